@@ -1,6 +1,6 @@
-//! Every decoder of the workspace that reads bytes from outside or from a disk, by name: what the fuzz targets in
-//! `tests/fuzz`, the replay of their corpus and the property tests run. None may panic, whatever the bytes; none may
-//! reserve more memory than its input justifies.
+//! The list of all decoders in the workspace that read bytes from the network or a disk. The fuzz targets in
+//! `tests/fuzz`, the replay of their corpus and the property tests use it. No decoder may panic on any input,
+//! or reserve more memory than its input justifies.
 
 use flotilla::fuzzing::RecoveryFiles;
 use flotilla_client::fuzzing as client;
@@ -10,13 +10,14 @@ use transport_quic::fuzzing as transport;
 
 /// One decoder.
 pub struct Target {
-    /// Also the name of its fuzz target and of the folder of its corpus.
+    /// The decoder's name, which is also that of its fuzz target and its corpus folder.
     pub name: &'static str,
-    /// True if the bytes were what they should be. Panics if a promise is broken.
+    /// Runs the decoder. Returns `true` if the input was valid, and panics if the decoder breaks a guarantee.
     pub run: fn(&[u8]) -> bool,
-    /// Encodings that it must take; none, if the corpus alone has them.
+    /// Returns encodings that the decoder must accept. The list is empty if only the corpus has them.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// Its memory is bounded by its input. Not so where a short command may ask for a long value.
+    /// Whether the decoder's memory use is bounded by its input. It is not if a short command may ask for a
+    /// long value.
     pub bounded: bool,
 }
 
@@ -29,7 +30,7 @@ const fn target(name: &'static str, run: fn(&[u8]) -> bool, seeds: fn() -> Vec<V
     }
 }
 
-/// All of them.
+/// All decoders.
 pub const TARGETS: &[Target] = &[
     target("transport_frames", transport::frames, transport::frames_seeds),
     target("transport_hello", transport::hello, transport::hello_seeds),
@@ -130,7 +131,7 @@ pub const TARGETS: &[Target] = &[
     target("store_runs", store::runs, store::runs_seeds),
 ];
 
-/// The folder of a target's corpus.
+/// Returns the folder of a target's corpus.
 pub fn corpus(target: &Target) -> PathBuf {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus");
     PathBuf::from(folder).join(target.name)

@@ -61,7 +61,8 @@ mod tests {
         }
     }
 
-    /// A git host shows the lines that rustdoc hides, and nobody sees that a snippet is left out.
+    /// Hidden lines are not allowed because a git host shows them, and ignored snippets because readers
+    /// cannot see that they are untested.
     #[test]
     fn no_snippet_is_ignored_or_hides_lines() {
         for page in PAGES {

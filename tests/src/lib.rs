@@ -1,5 +1,5 @@
-//! Everything that tests Flotilla from outside its crates: the simulator, clusters of real processes, tidy.
-//! A crate that is never published and that nothing depends on.
+//! The tools that test Flotilla from outside its crates: the simulator, clusters of real processes, the
+//! history checker and the tidy rules. This crate is never published.
 
 pub mod cluster;
 pub mod decoders;

@@ -1,4 +1,4 @@
-//! Feeds `flotilla_client::fuzzing::response`; what it promises is written there.
+//! Fuzzes `flotilla_client::fuzzing::response`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

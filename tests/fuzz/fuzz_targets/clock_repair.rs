@@ -1,4 +1,4 @@
-//! Feeds `flotilla::fuzzing::clock_repair`; what it promises is written there.
+//! Fuzzes `flotilla::fuzzing::clock_repair`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

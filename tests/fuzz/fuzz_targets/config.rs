@@ -1,4 +1,4 @@
-//! Feeds `flotilla::fuzzing::config`; what it promises is written there.
+//! Fuzzes `flotilla::fuzzing::config`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! Feeds `flotilla::fuzzing::forwarded`; what it promises is written there.
+//! Fuzzes `flotilla::fuzzing::forwarded`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

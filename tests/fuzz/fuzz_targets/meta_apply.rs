@@ -1,4 +1,4 @@
-//! Feeds `flotilla::fuzzing::meta_apply`; what it promises is written there.
+//! Fuzzes `flotilla::fuzzing::meta_apply`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

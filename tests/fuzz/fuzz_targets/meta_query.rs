@@ -1,4 +1,4 @@
-//! Feeds `flotilla::fuzzing::meta_query`; what it promises is written there.
+//! Fuzzes `flotilla::fuzzing::meta_query`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

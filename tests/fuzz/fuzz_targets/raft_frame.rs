@@ -1,4 +1,4 @@
-//! Feeds `multiraft::fuzzing::frame`; what it promises is written there.
+//! Fuzzes `multiraft::fuzzing::frame`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,4 +1,4 @@
-//! Feeds `store_redb::fuzzing::runs`; what it promises is written there.
+//! Fuzzes `store_redb::fuzzing::runs`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

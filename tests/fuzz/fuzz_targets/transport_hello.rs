@@ -1,4 +1,4 @@
-//! Feeds `transport_quic::fuzzing::hello`; what it promises is written there.
+//! Fuzzes `transport_quic::fuzzing::hello`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,18 +1,20 @@
-//! What the drivers share: CPU time of this process, and latencies as the JSON fields that `report.py` reads.
+//! Helpers for the load generators: the process's CPU time, and latencies as the JSON fields that `report.py`
+//! reads.
 
 use hdrhistogram::Histogram;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// CPU time of this process so far, user and system.
+/// Returns the user and system CPU time of this process so far.
 pub fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// Rate, latencies in microseconds and CPU per operation, of a histogram of nanoseconds.
+/// Returns the rate, the latencies in microseconds and the CPU time per operation, from a histogram in
+/// nanoseconds.
 pub fn figures(latencies: &Histogram<u64>, measured: Duration, cpu: Duration) -> Value {
     let micros = |quantile: f64| latencies.value_at_quantile(quantile) as f64 / 1000.0;
     let count = latencies.len();

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// How long requests in flight may take after the time limit.
+/// The time that requests in flight may take after the time limit.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a connection pauses after an error reply.
+/// The pause of a connection after an error reply.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// One value in this many is compared byte by byte. The length of every value is checked.
 const VERIFY_EVERY: u64 = 8;

@@ -1,28 +1,28 @@
-//! `crash`: cuts the power under a store, everywhere and again and again, and says what was exercised; a failure
-//! comes with the command that repeats it.
+//! `crash`: repeatedly simulates power cuts under a store, at every point of its work, and reports the
+//! coverage. A failure is printed with the command that reproduces it.
 
 use clap::Parser;
 use std::process::ExitCode;
 use std::time::Instant;
 use store_redb::testing::{AnyBug, Coverage, Failure, prove_seed, prove_seeds};
 
-/// Crash proof of the store: recovers crash images and compares them with a model.
+/// Test the store by recovering crash images and comparing them with a model.
 #[derive(Debug, Parser)]
 #[command(name = "crash")]
 struct Arguments {
-    /// Images to recover and verify, at least.
+    /// Minimum number of images to recover and verify.
     #[arg(long, default_value_t = 100_000, conflicts_with = "seed")]
     images: u64,
-    /// The first seed; each is a chain of lives and some hundred images.
+    /// First seed. Each seed is a series of restarts with a few hundred images.
     #[arg(long, default_value_t = 1, conflicts_with = "seed")]
     first: u64,
-    /// One seed only.
+    /// Run only this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Threads; seeds are independent.
+    /// Number of threads that run seeds in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Break something on purpose, to see it found.
+    /// Seed this bug, to show that the test finds it.
     #[arg(long, value_parser = AnyBug::parse)]
     bug: Option<AnyBug>,
 }
@@ -30,7 +30,7 @@ struct Arguments {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.seed.is_none() {
-        // A failed check is a panic that is caught and told below.
+        // A failed check panics. The panic is caught and reported below.
         std::panic::set_hook(Box::new(|_| {}));
     }
     let started = Instant::now();

@@ -1,4 +1,5 @@
-//! The kill test by command: real processes, faults by seed, for as long as wanted; or a kept history judged again.
+//! `kill-test`: runs the kill test on real processes for a given time and seed, or checks a saved history
+//! again.
 
 use clap::Parser;
 use flotilla_tests::history::{Limits, judge};
@@ -6,19 +7,19 @@ use flotilla_tests::kill_test::{Kind, Plan, read_history, run};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Kills, freezes and cuts apart the nodes of a real cluster and judges what its clients saw.
+/// Kill, freeze and partition the nodes of a real cluster, and check the results that its clients saw.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How long faults come.
+    /// Duration of the fault phase, in seconds.
     #[arg(long, default_value_t = 300)]
     seconds: u64,
-    /// Names what is asked and which faults come when; drawn from the clock when left out.
+    /// Seed for the workload and the fault schedule. Defaults to a value taken from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// This kind of fault alone, as the report calls it.
+    /// Inject only this kind of fault, named as in the report.
     #[arg(long, value_name = "NAME", value_parser = Kind::named)]
     only: Option<Kind>,
-    /// Judge this history instead (JSON lines, as a failed run leaves them).
+    /// Check this history instead of running a test (JSON lines, as saved by a failed run).
     #[arg(long, value_name = "FILE")]
     judge: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! `sim`: runs simulator seeds and reports the first properties that fail, with the command that repeats each.
+//! `sim`: runs simulator seeds, and reports the first violations with the command that reproduces each.
 
 use clap::Parser;
 use flotilla_tests::sim::{Bug, DiskKind, Report, Settings, Totals, run};
@@ -8,52 +8,52 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// A sixth of a run is memory that comes and goes.
+/// A faster allocator, because allocation takes a sixth of a run's time.
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// More runs than this share (in permille) that prove nothing fail the whole.
+/// The maximum share of invalid runs, in permille. Above it, the whole test fails.
 const INVALID_PERMILLE_MAX: u64 = 80;
 
-/// Failures shown in full.
+/// The maximum number of failures that are shown in full.
 const SHOWN_MAX: usize = 10;
 
-/// What a release build needs so that a failed assertion is a result.
+/// The setting that a release build needs so that a failed assertion is reported instead of aborting.
 const UNWINDING: &str = "CARGO_PROFILE_RELEASE_PANIC=unwind";
 
-/// Deterministic simulation of a Flotilla cluster: one seed, one run.
+/// Simulate a Flotilla cluster deterministically, with one run per seed.
 #[derive(Debug, Parser)]
 #[command(name = "sim")]
 struct Arguments {
-    /// Seeds to run: `1..500`, both ends included.
+    /// Seeds to run, such as `1..500`. Both ends are included.
     #[arg(long, value_parser = parse_seeds, default_value = "1..500", conflicts_with = "seed")]
     seeds: RangeInclusive<u64>,
-    /// One seed, with its options and totals.
+    /// Run only this seed, and print its options and totals.
     #[arg(long)]
     seed: Option<u64>,
-    /// Print every event of the one seed.
+    /// Print every event of the seed given with `--seed`.
     #[arg(long, requires = "seed")]
     transcript: bool,
-    /// Threads; seeds are independent.
+    /// Number of threads that run seeds in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Leave the faults out.
+    /// Run without faults.
     #[arg(long)]
     calm: bool,
-    /// What lies under the workers, whatever the seed says: `model` or `file` (store-redb on a disk in memory).
+    /// Override the seed's choice of storage: `model`, or `file` for store-redb on an in-memory disk.
     #[arg(long, value_parser = parse_disk)]
     disk: Option<DiskKind>,
-    /// Split no range, whatever the seed says.
+    /// Disable splits and merges, regardless of the seed.
     #[arg(long)]
     unsplit: bool,
-    /// Whether the cluster places its replicas itself, whatever the seed says: `true` (on stores) or `false`.
+    /// Override the seed's choice of automatic placement: `true` (uses store-redb) or `false`.
     #[arg(long)]
     placed: Option<bool>,
-    /// Break something on purpose, to see the checkers fire.
+    /// Seed this bug, to show that the checkers find it.
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
-    /// Switch on the faults that expose a bug which leaves a range or replica stuck or lets a read overtake a write,
-    /// without the bug.
+    /// Enable the faults that expose this bug, without the bug itself. Applies to bugs that leave a range or
+    /// replica stuck, or let a read overtake a write.
     #[arg(long, value_name = "BUG", value_parser = Bug::parse)]
     faults_of: Option<Bug>,
 }
@@ -123,7 +123,7 @@ fn run_one(seed: u64, settings: &Settings) -> ExitCode {
     }
 }
 
-/// What many runs came to.
+/// The combined results of many runs.
 #[derive(Default)]
 struct Sum {
     totals: Totals,

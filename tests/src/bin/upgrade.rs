@@ -11,20 +11,20 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// Writes between two steps.
+/// The number of writes between two steps of the upgrade.
 const WRITES: u64 = 500;
 
 fn connect(port: u16) -> redis::RedisResult<redis::Connection> {
     redis::Client::open(format!("redis://127.0.0.1:{port}/"))?.get_connection()
 }
 
-/// Spread over all ranges.
+/// Returns the key with this number. Consecutive keys are spread over all ranges.
 fn key(number: u64) -> String {
     format!("{:x}:{number}", number % 16)
 }
 
-/// Writes keys in a row, each until some node acknowledges it. Returns the longest time that one took, without the attempts
-/// through nodes that are `excused`. Those nodes are given by their index.
+/// Writes consecutive keys, and retries each until some node acknowledges it. Returns the longest time that
+/// one write took, not counting attempts through the nodes whose index is `excused`.
 fn write(
     ports: &[u16],
     excused: impl Fn(usize) -> bool,
@@ -58,7 +58,7 @@ fn log(node: &Node) -> String {
     std::fs::read_to_string(&node.log).expect("a log")
 }
 
-/// Ends the writer, also when the test fails.
+/// A guard that stops the writer, even if the test fails.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -93,7 +93,7 @@ fn main() {
         let wanted = written.load(Ordering::Relaxed) + WRITES;
         wait_until("writes go on", || written.load(Ordering::Relaxed) >= wanted);
     };
-    // A node of c145072 waits for seconds if it has forwarded a write to a node that was killed.
+    // A node of 0.1.0 waits for seconds if it has forwarded a write to a node that was killed.
     let upgraded = AtomicUsize::new(0);
     let excused = |at| from == Release::C145072 && at >= upgraded.load(Ordering::Relaxed);
     let longest = std::thread::scope(|scope| {
@@ -156,7 +156,8 @@ fn succeed(binary: &Path, cluster: &Cluster, at: usize, words: &[&str]) {
     });
 }
 
-/// Inspects the cluster and gives orders with both command lines, through the nodes that are upgraded first and last.
+/// Inspects the cluster and sends admin requests with the command lines of both versions, through the nodes
+/// that are upgraded first and last.
 fn operate(cluster: &Cluster, released: &Path) {
     let commands = [
         "status",

@@ -1,10 +1,10 @@
-//! The smallest HTTP client a test needs: one GET on a fresh loopback connection.
+//! A minimal HTTP client for tests, which sends one GET on a new loopback connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Status code and body of `GET path`; an error if nobody answers within two seconds.
+/// Returns the status code and body of `GET path`. Fails if there is no response within two seconds.
 pub fn get(port: u16, path: &str) -> io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;

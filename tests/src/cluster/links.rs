@@ -1,19 +1,20 @@
-//! The network between the nodes of a cluster: one proxy for every ordered pair, in front of the second as the first
-//! sees it. Whoever dialed, what `from` sends to `to` passes one of the pair's two proxies.
+//! The network between the nodes of a test cluster, with one proxy for each ordered pair of nodes. The first
+//! node dials the second through that proxy. Whichever node dialed, their traffic passes through one of the
+//! pair's two proxies.
 
 use crate::proxy::{Direction, Faults, Proxy, Tally};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// All links of a cluster. Nodes are named by their place, from 0.
+/// All links of a cluster. Nodes are identified by their index, from 0.
 #[derive(Debug)]
 pub struct Links {
-    /// From a node that dials to the node that listens.
+    /// The proxies, by dialing node and listening node.
     proxies: BTreeMap<(usize, usize), Proxy>,
 }
 
 impl Links {
-    /// Proxies between nodes that will listen on these ports.
+    /// Starts proxies between nodes that will listen on `ports`.
     pub(super) fn between(ports: &[u16], seed: u64) -> Links {
         let mut proxies = BTreeMap::new();
         for dialer in 0..ports.len() {
@@ -26,35 +27,35 @@ impl Links {
         Links { proxies }
     }
 
-    /// Where `from` reaches `to`; None for itself.
+    /// Returns the address at which `from` reaches `to`, or `None` if they are the same node.
     pub(super) fn address(&self, from: usize, to: usize) -> Option<SocketAddr> {
         self.proxies.get(&(from, to)).map(Proxy::address)
     }
 
-    /// What happens from now on to whatever `from` sends to `to`.
+    /// Applies `faults` to everything that `from` sends to `to` from now on.
     pub fn set(&self, from: usize, to: usize, faults: &Faults) {
         self.proxies[&(from, to)].set(Direction::Up, faults.clone());
         self.proxies[&(to, from)].set(Direction::Down, faults.clone());
     }
 
-    /// The same for all pairs.
+    /// Applies `faults` to all links in both directions.
     pub fn set_all(&self, faults: &Faults) {
         self.proxies
             .values()
             .for_each(|proxy| proxy.set_both(faults.clone()));
     }
 
-    /// Returns the sum of a figure over everything that `from` has sent to `to`.
+    /// Returns the sum of a counter over everything that `from` has sent to `to`.
     pub fn count(&self, from: usize, to: usize, figure: impl Fn(&Tally) -> u64) -> u64 {
         figure(&self.proxies[&(from, to)].counts().up) + figure(&self.proxies[&(to, from)].counts().down)
     }
 
-    /// No faults any more.
+    /// Removes all faults.
     pub fn heal(&self) {
         self.proxies.values().for_each(Proxy::heal);
     }
 
-    /// Packets that met a fault since the beginning: lost, cut or late.
+    /// Returns the total number of packets that were lost, cut or delayed.
     pub fn harmed(&self) -> u64 {
         let harmed = |proxy: &Proxy| {
             let counts = proxy.counts();

@@ -1,5 +1,5 @@
-//! Clusters of real `flotilla start` processes on loopback: started, killed and restarted by pid, never by name.
-//! No load and no checks here; those are the tests'.
+//! Test clusters of real `flotilla start` processes on loopback. Processes are killed by PID, never by name.
+//! The tests provide the load and the checks.
 
 mod http;
 mod links;
@@ -19,32 +19,34 @@ use std::process::{Command, Output};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// How long a wait may take before the test fails: generous, because a loaded machine is slow, never a measurement.
+/// The time after which a wait fails the test. It is generous because a loaded machine is slow, so it never
+/// serves as a measurement.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A static cluster with its own CA, directories and ports. Dropping it kills what still runs.
+/// A static cluster with its own CA, directories and ports. Dropping it kills all remaining processes.
 #[derive(Debug)]
 pub struct Cluster {
     /// Nodes 1..=n in order.
     pub nodes: Vec<Node>,
-    /// Holds certificates, node directories and logs; removed when dropped.
+    /// The directory with the certificates, node directories and logs. It is removed when dropped.
     pub dir: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// Starts `count` processes with `ranges` ranges and waits until each says it is ready.
+    /// Starts `count` processes with `ranges` ranges, and waits until each is ready.
     pub fn start(count: usize, ranges: usize, more: &[&str]) -> Cluster {
         Cluster::start_in(temporary(), count, ranges, more)
     }
 
-    /// The same; `prepare` is called for each node before it starts.
+    /// Starts a cluster like [`Cluster::start`], and calls `prepare` for each node before it starts.
     pub fn start_prepared(count: usize, ranges: usize, prepare: impl Fn(&mut Node)) -> Cluster {
         let ports = free_ports(count);
         let members = members(ports.iter().map(|ports| loopback(ports[0])));
         Cluster::start_on(temporary(), &ports, |_| members.clone(), ranges, prepare)
     }
 
-    /// Nodes that are not started and know of no cluster: the first one waits for `flotilla init`, the others join it.
+    /// Prepares nodes that belong to no cluster, without starting them. The first will wait for
+    /// `flotilla init`, and the others will join it.
     pub fn unformed(count: usize, ranges: usize) -> Cluster {
         let (dir, ports) = (temporary(), free_ports(count));
         make_certificates(dir.path(), count);
@@ -57,14 +59,14 @@ impl Cluster {
         Cluster { nodes, dir }
     }
 
-    /// The same in a directory that may hold the nodes' directories `data-<id>` already.
+    /// Starts a cluster in `dir`, which may already hold the nodes' directories `data-<id>`.
     pub fn start_in(dir: tempfile::TempDir, count: usize, ranges: usize, more: &[&str]) -> Cluster {
         let ports = free_ports(count);
         let members = members(ports.iter().map(|ports| loopback(ports[0])));
         Cluster::start_on(dir, &ports, |_| members.clone(), ranges, |node| node.tell(more))
     }
 
-    /// The same, but every node reaches every other through a proxy of its own.
+    /// Starts a cluster in which each node reaches each other node through a separate proxy.
     pub fn start_behind_links(
         count: usize,
         ranges: usize,
@@ -101,7 +103,7 @@ impl Cluster {
         cluster
     }
 
-    /// Waits until every running node says it is ready; fails the test with the node's log if one does not.
+    /// Waits until every running node is ready. Otherwise fails the test with the node's log.
     pub fn wait_ready(&self) {
         self.nodes
             .iter()
@@ -110,7 +112,7 @@ impl Cluster {
     }
 }
 
-/// Polls `condition` until it holds; fails the test with `what` after `WAIT_TIMEOUT`.
+/// Polls `condition` until it holds. Fails the test with `what` after `WAIT_TIMEOUT`.
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !condition() {
@@ -118,12 +120,13 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
             begin.elapsed() < WAIT_TIMEOUT,
             "still waiting after {WAIT_TIMEOUT:?}: {what}"
         );
-        std::thread::sleep(Duration::from_millis(20)); // pace: polling, bounded by PATIENCE
+        std::thread::sleep(Duration::from_millis(20)); // pace: polling, bounded by WAIT_TIMEOUT
     }
 }
 
-/// The binary under test, built once per run in the profile of this test, unless `FLOTILLA_TESTS_BINARY` names another
-/// one: a release, or one with a bug that the tests must find.
+/// Returns the path of the binary under test, which is built once per run in this test's profile.
+/// `FLOTILLA_TESTS_BINARY` selects another one, such as a release or a build with a bug that the tests must
+/// find.
 pub fn flotilla() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(build).clone()
@@ -143,10 +146,12 @@ fn build() -> PathBuf {
         &[]
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    // Minutes, if nothing is built yet or another cargo holds the folder: nobody should take that for a test that hangs.
+    // The build can take minutes if nothing is built yet or another cargo holds the lock. Print a note, so
+    // that it does not look like a hung test.
     eprintln!("building the binary under test (FLOTILLA_TESTS_BINARY names none)");
     let status = Command::new(cargo)
-        // The whole workspace's features, as in the run of the tests: nothing is compiled twice.
+        // Build with the features of the whole workspace, as the test run does, so that nothing is compiled
+        // twice.
         .args(["build", "--quiet", "--workspace", "--bins"])
         .args(release)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
@@ -174,7 +179,7 @@ pub fn run(arguments: &[&str]) -> String {
     out.into_owned()
 }
 
-/// What the command line says of the cluster whose certificates lie in `dir`, when it asks this node.
+/// Runs a CLI command against `node`, with the certificates in `dir`, and returns its output.
 pub fn ask(dir: &Path, node: &Node, words: &[&str]) -> Output {
     ask_with(&flotilla(), dir, node, words)
 }
@@ -196,7 +201,7 @@ pub fn ask_with(binary: &Path, dir: &Path, node: &Node, words: &[&str]) -> Outpu
     command.output().expect("the binary runs")
 }
 
-/// A CA, a certificate for each node, and one for a client, made by the CLI.
+/// Creates a CA, a certificate for each node and one for a client, using the CLI.
 fn make_certificates(dir: &Path, count: usize) {
     let dir = dir.to_str().expect("temporary paths are text");
     run(&["cert", "ca", "--dir", dir]);
@@ -219,7 +224,7 @@ fn temporary() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
 }
 
-/// Ports for QUIC, HTTP and RESP of so many nodes.
+/// Returns free QUIC, HTTP and RESP ports for `count` nodes.
 pub fn free_ports(count: usize) -> Vec<[u16; 3]> {
     (0..count).map(|_| [(); 3].map(|()| ports::free())).collect()
 }
@@ -228,7 +233,7 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// The text of `--initial-cluster`.
+/// Returns the value of `--initial-cluster`.
 fn members(addresses: impl Iterator<Item = SocketAddr>) -> String {
     let member = |(at, address)| format!("{}={address}", at + 1);
     addresses.enumerate().map(member).collect::<Vec<_>>().join(",")

@@ -1,4 +1,4 @@
-//! One real process: its command line, its pid, its log.
+//! One real node process, with its command line, PID and log.
 
 use super::{WAIT_TIMEOUT, flotilla, get, threads, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,17 +11,17 @@ use store_redb::ClusterId;
 /// A `flotilla start` process, running or not.
 #[derive(Debug)]
 pub struct Node {
-    /// Its id, from 1.
+    /// The node's ID, from 1.
     pub id: usize,
-    /// UDP port of its QUIC endpoint.
+    /// The UDP port of the QUIC endpoint.
     pub quic_port: u16,
-    /// TCP port of health and metrics.
+    /// The TCP port for health checks and metrics.
     pub http_port: u16,
     /// TCP port for Redis clients.
     pub resp_port: u16,
-    /// Where its output goes.
+    /// The file that receives the process's output.
     pub log: PathBuf,
-    /// What it runs from its next start on, if not the binary under test.
+    /// The binary to run from the next start on. `None` selects the binary under test.
     pub binary: Option<PathBuf>,
     arguments: Vec<String>,
     tuned: Vec<String>,
@@ -31,19 +31,20 @@ pub struct Node {
 }
 
 impl Node {
-    /// Prepares node `id` of a cluster that exists: it joins the node at this port.
+    /// Prepares node `id` to join an existing cluster through the node at `port`.
     pub fn joining(id: usize, ports: [u16; 3], dir: &Path, port: u16) -> Node {
         Node::alone(id, ports, dir, &["--join", &format!("127.0.0.1:{port}")])
     }
 
-    /// Prepares node `id`; `members` is the whole `--initial-cluster`, `ports` are quic, http, resp.
+    /// Prepares node `id`. `members` is the value of `--initial-cluster`, and `ports` are for QUIC, HTTP and
+    /// RESP.
     pub fn new(id: usize, ports: [u16; 3], dir: &Path, members: &str, ranges: usize, more: &[&str]) -> Node {
         let ranges = ranges.to_string();
         let begins = ["--initial-cluster", members, "--ranges", &ranges];
         Node::alone(id, ports, dir, &[&begins[..], more].concat())
     }
 
-    /// Prepares node `id`, which is told of no other one.
+    /// Prepares node `id` without any information about other nodes.
     pub fn alone(id: usize, ports: [u16; 3], dir: &Path, more: &[&str]) -> Node {
         let path = |name: String| dir.join(name).display().to_string();
         let mut arguments: Vec<String> = vec!["start".into()];
@@ -73,28 +74,28 @@ impl Node {
         }
     }
 
-    /// More flags from the next start on.
+    /// Adds flags for all later starts.
     pub fn tell(&mut self, flags: &[&str]) {
         self.arguments.extend(flags.iter().map(|text| (*text).to_owned()));
     }
 
-    /// Flags from the next start on, in place of those that this told it before.
+    /// Sets flags for later starts, replacing those from the previous call.
     pub fn tune(&mut self, flags: Vec<String>) {
         self.tuned = flags;
     }
 
-    /// An environment variable from the next start on.
+    /// Sets an environment variable for all later starts.
     pub fn set(&mut self, variable: &str, value: &Path) {
         let value = value.display().to_string();
         self.variables.push((variable.to_owned(), value));
     }
 
-    /// From the next start on it runs behind this command of a shell: `ulimit`.
+    /// Sets a shell command, such as `ulimit`, that runs before the node in all later starts.
     pub fn limit(&mut self, command: &str) {
         command.clone_into(&mut self.limits);
     }
 
-    /// Other ports from the next start on.
+    /// Changes the ports for all later starts.
     pub fn move_to(&mut self, ports: [u16; 3]) {
         for (port, name) in ports
             .iter()
@@ -106,13 +107,13 @@ impl Node {
         [self.quic_port, self.http_port, self.resp_port] = ports;
     }
 
-    /// Leaves a flag out from the next start on; its value.
+    /// Removes a flag for all later starts, and returns its value.
     pub fn forget(&mut self, flag: &str) -> Option<String> {
         let at = self.arguments.iter().position(|argument| argument == flag)?;
         self.arguments.drain(at..at + 2).nth(1)
     }
 
-    /// Starts the process; its output is appended to `log`.
+    /// Starts the process, and appends its output to `log`.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "node {} runs already", self.id);
         let log: File = OpenOptions::new()
@@ -143,35 +144,35 @@ impl Node {
         self.child = Some(child);
     }
 
-    /// True from `spawn` until `kill` or `stop`.
+    /// Returns `true` from `spawn` until the process's exit has been collected.
     pub fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
-    /// The process id while running.
+    /// Returns the process ID while the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// kill -9: no goodbye, no flush.
+    /// Kills the process with SIGKILL, and waits for it to exit.
     pub fn kill(&mut self) {
         self.strike();
         self.bury();
     }
 
-    /// Sends SIGKILL and does not wait: so that several fall at once.
+    /// Sends SIGKILL without waiting, so that several nodes can be killed at once.
     pub fn strike(&mut self) {
         let child = self.child.as_mut().expect("only a running node is killed");
         child.kill().expect("SIGKILL is delivered");
     }
 
-    /// Waits for the end of a process that was struck; how it ended.
+    /// Waits for a process to exit after `strike`, and returns its exit status.
     pub fn bury(&mut self) -> ExitStatus {
         let status = self.end_within(WAIT_TIMEOUT);
         status.expect("the kernel ends a process that was killed")
     }
 
-    /// How the process ended by itself, if it did; it counts as running until then.
+    /// Returns the exit status if the process has exited. The node counts as running until this returns one.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let child = self.child.as_mut()?;
         let status = child.try_wait().expect("our own child");
@@ -181,17 +182,17 @@ impl Node {
         status
     }
 
-    /// SIGSTOP: the process stands still, its sockets stay open.
+    /// Suspends the process with SIGSTOP. Its sockets stay open.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// SIGCONT: it goes on.
+    /// Resumes the process with SIGCONT.
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Whether the process stands still.
+    /// Returns `true` if the process is suspended.
     pub fn is_frozen(&self) -> bool {
         self.pid().is_some_and(|pid| state_of(pid) == Some('T'))
     }
@@ -201,14 +202,15 @@ impl Node {
         kill_process(Pid::from_child(child), signal).expect("the signal is delivered");
     }
 
-    /// SIGTERM, and the exit status it leads to; fails the test if that takes longer than `WAIT_TIMEOUT`.
+    /// Sends SIGTERM, and returns the exit status. Fails the test if the exit takes longer than
+    /// `WAIT_TIMEOUT`.
     pub fn stop(&mut self) -> ExitStatus {
         self.stop_within(WAIT_TIMEOUT)
             .unwrap_or_else(|why| panic!("{why}"))
     }
 
-    /// SIGTERM, and the exit status it leads to. A process that is still there after `patience` is killed; the error
-    /// says what its threads were doing.
+    /// Sends SIGTERM, and returns the exit status. A process that is still running after the timeout
+    /// `patience` is killed, and the error describes what its threads were doing.
     pub fn stop_within(&mut self, patience: Duration) -> Result<ExitStatus, String> {
         self.signal(Signal::TERM);
         if let Some(status) = self.end_within(patience) {
@@ -221,7 +223,7 @@ impl Node {
         ))
     }
 
-    /// How the process ended, None if it has not within this time.
+    /// Returns the exit status, or `None` if the process does not exit within the timeout `patience`.
     fn end_within(&mut self, patience: Duration) -> Option<ExitStatus> {
         let begin = Instant::now();
         loop {
@@ -233,13 +235,14 @@ impl Node {
         }
     }
 
-    /// SIGHUP: the certificates are read again.
+    /// Sends SIGHUP, which makes the node reload its certificates.
     pub fn hang_up(&self) {
         self.signal(Signal::HUP);
     }
 
-    /// The sum of the series whose line begins with `series` (a name, or a name with labels up to some point). Not a number
-    /// if the node does not answer or has no such series: every comparison with it fails, and a wait goes on.
+    /// Returns the sum of the series whose lines begin with `series`, which is a name, optionally with a
+    /// prefix of its labels. Returns NaN if the node does not respond or has no such series, so that
+    /// comparisons fail and a wait continues.
     pub fn metric(&self, series: &str) -> f64 {
         let page = get(self.http_port, "/metrics").map(|(_, page)| page);
         let page = page.unwrap_or_default();
@@ -248,7 +251,7 @@ impl Node {
         values.reduce(|sum, value| sum + value).unwrap_or(f64::NAN)
     }
 
-    /// The cluster that a running node belongs to.
+    /// Returns the ID of the cluster that a running node belongs to.
     pub fn cluster_id(&self) -> ClusterId {
         let (_, page) = get(self.http_port, "/metrics").expect("a running node has metrics");
         let (_, rest) = page
@@ -261,7 +264,7 @@ impl Node {
         ClusterId(id)
     }
 
-    /// Waits until `/readyz` answers 200; fails the test with the log's end otherwise.
+    /// Waits until `/readyz` returns 200. Otherwise fails the test with the node's log.
     pub fn wait_ready(&self) {
         let log = self.log.clone();
         let tail = move || std::fs::read_to_string(&log).unwrap_or_default();
@@ -277,14 +280,14 @@ impl Node {
         });
     }
 
-    /// True if there is no process, or only what is left of one that ended by itself.
+    /// Returns `true` if there is no process, or only a zombie.
     pub fn has_ended(&self) -> bool {
         self.pid()
             .is_none_or(|pid| state_of(pid).is_none_or(|state| state == 'Z'))
     }
 }
 
-/// The letter of the process's state; None: there is no such process.
+/// Returns the state letter of a process, or `None` if it does not exist.
 fn state_of(pid: u32) -> Option<char> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit(')').next()?.trim_start().chars().next()

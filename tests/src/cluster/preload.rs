@@ -1,5 +1,6 @@
-//! A small library between a node's process and the system (`preload.c`): the process sees another wall clock, and some of its calls
-//! fail. Only nodes that were equipped with it know of it, and each has orders of its own, which change while it runs.
+//! Injects faults into a node's system calls through a small preloaded library (`preload.c`). The process
+//! sees a different wall clock, or some of its calls fail. Only equipped nodes are affected. Each has its own
+//! settings, which can change while it runs.
 
 use super::Node;
 use std::fs::File;
@@ -7,23 +8,23 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// What can be made wrong.
+/// A fault that the library can inject. Each takes a number N, and 0 disables it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wrong {
-    /// The wall clock is so many milliseconds ahead.
+    /// The wall clock is N milliseconds ahead.
     Clock,
-    /// Every so many calls that send or receive messages fail (ENOBUFS). These and the others: 0 is none.
+    /// Every Nth call that sends or receives messages fails (ENOBUFS).
     Sockets,
-    /// Every so many connections are not accepted (EMFILE).
+    /// Every Nth attempt to accept a connection fails (EMFILE).
     Accepts,
-    /// Every so many files are not opened (EMFILE).
+    /// Every Nth attempt to open a file fails (EMFILE).
     Opens,
-    /// `fdatasync`, with which checkpoints are written: below 0 it hangs, above every so many fail (EIO).
+    /// `fdatasync`, which checkpoints use, hangs if N is negative. Otherwise every Nth call fails (EIO).
     Syncs,
 }
 
 impl Wrong {
-    /// All of them.
+    /// All faults.
     pub const ALL: [Wrong; 5] = [
         Wrong::Clock,
         Wrong::Sockets,
@@ -35,7 +36,7 @@ impl Wrong {
 
 const KINDS: u64 = Wrong::ALL.len() as u64;
 
-/// The compiled library, and the orders of each node.
+/// The compiled library, and the settings file of each node.
 #[derive(Debug)]
 pub struct Preload {
     dir: tempfile::TempDir,
@@ -43,7 +44,7 @@ pub struct Preload {
 }
 
 impl Preload {
-    /// The error: why there is none. Then whoever needs it was NOT RUN.
+    /// Compiles the library. On an error, tests that need it must report that they were NOT RUN.
     pub fn new() -> Result<Preload, String> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (source, library) = (dir.path().join("preload.c"), dir.path().join("preload.so"));
@@ -57,7 +58,7 @@ impl Preload {
         }
     }
 
-    /// The node has the library from its next start on. Nothing is wrong at first.
+    /// Makes the node load the library from its next start on. No fault is enabled at first.
     pub fn equip(&self, node: &mut Node) {
         let orders = self.orders(node);
         orders.set_len(2 * KINDS * 8).expect("room for a few bytes");
@@ -65,7 +66,7 @@ impl Preload {
         node.set("FLOTILLA_TESTS_PRELOAD", &self.path(node));
     }
 
-    /// From now on, also while the node runs.
+    /// Sets the parameter of a fault. It takes effect at once, even while the node runs.
     pub fn set(&self, node: &Node, wrong: Wrong, how: i64) {
         let written = self
             .orders(node)
@@ -73,7 +74,7 @@ impl Preload {
         written.expect("the orders are written");
     }
 
-    /// Calls of the node that met it so far.
+    /// Returns the number of the node's calls that the fault has affected so far.
     pub fn met(&self, node: &Node, wrong: Wrong) -> u64 {
         let mut met = [0; 8];
         let read = self

@@ -1,10 +1,11 @@
-//! What the threads of a process are doing, from /proc: evidence about one that does not end.
+//! Reads the state of a process's threads from /proc, to diagnose a process that does not exit.
 
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-/// One line per thread: its name, its state, and where in the kernel it waits. Empty if there is no such process.
+/// Returns one line per thread, with its name, its state and where it waits in the kernel. The text is empty
+/// if the process does not exist.
 pub fn of(pid: u32) -> String {
     let mut lines = String::new();
     let tasks = fs::read_dir(format!("/proc/{pid}/task"));
@@ -18,7 +19,7 @@ pub fn of(pid: u32) -> String {
     lines
 }
 
-/// Processes that this one started and that are still there.
+/// Returns the PIDs of the remaining children of this process.
 pub fn children() -> Vec<u32> {
     let own = format!("PPid:\t{}", std::process::id());
     let is_child = |pid: &u32| {

@@ -1,9 +1,10 @@
-//! The definition itself, for histories of a handful of operations: tries every order. Proves the quick paths.
+//! A direct implementation of the definition of linearizability, which tries every order. It suits only tiny
+//! histories, and is used to test the fast paths.
 
 use super::model::State;
 use super::operation::{Ask, Operation, Outcome};
 
-/// Whether one key's operations have an order. Exponential.
+/// Returns `true` if one key's operations have a valid order. Takes exponential time.
 pub(super) fn has_order(operations: &[Operation]) -> bool {
     let mut left: Vec<Operation> = operations
         .iter()
@@ -14,7 +15,7 @@ pub(super) fn has_order(operations: &[Operation]) -> bool {
     any_order(&left, State::NEVER)
 }
 
-/// Places one of those left that no other must precede, and goes on with the rest.
+/// Tries each remaining operation that no other one must precede, and recurses on the rest.
 fn any_order(left: &[Operation], state: State) -> bool {
     if left.iter().all(Operation::is_unknown) {
         return true;

@@ -1,19 +1,21 @@
-//! Acknowledged means kept, checked without any search: what the last reads show must not be older than a write that was
-//! acknowledged before they began. Weaker than the search on purpose, and independent of it; and it demands that every
-//! key that was written was read at the end, without which a run proves nothing.
+//! Checks without any search that acknowledged writes are kept: the final reads must not be older than a
+//! write that was acknowledged before they began.
+//!
+//! This check is deliberately weaker than the search, and independent of it. It also requires a final read of
+//! every key that was written, because a run proves nothing without one.
 
 use super::operation::{Answer, Ask, Operation, Seen};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A key whose acknowledged write is gone, or unproven.
+/// A key whose acknowledged write is lost, or was never verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// The key.
     pub key: u64,
     /// The acknowledged write.
     pub write: Operation,
-    /// The last read that does not show it; None: nobody read the key at the end.
+    /// The final read that does not show the write, or `None` if the key had no final read.
     pub read: Option<Operation>,
 }
 
@@ -34,7 +36,8 @@ impl fmt::Display for Loss {
     }
 }
 
-/// What was lost, as far as the gets called at `last_reads` or later show. No other operation may be called after that.
+/// Returns the losses that the gets called at or after `last_reads` reveal. No other operation may be called
+/// after that time.
 pub fn losses(history: &[Operation], last_reads: u64) -> Vec<Loss> {
     let mut keys: BTreeMap<u64, Vec<Operation>> = BTreeMap::new();
     for operation in history {
@@ -61,7 +64,8 @@ fn found(read: &Operation) -> Option<Option<i64>> {
     }
 }
 
-/// The acknowledged write that began last must not lie wholly after whatever could have left the value that was read.
+/// Returns the acknowledged write that began last if it lies entirely after every write that could have
+/// produced the value read.
 fn overwritten(others: &[Operation], reads: &[Operation]) -> Option<(Operation, Option<Operation>)> {
     let acknowledged = others.iter().filter(|one| one.is_acknowledged_write());
     let last = *acknowledged.max_by_key(|one| one.called)?;
@@ -82,8 +86,8 @@ fn overwritten(others: &[Operation], reads: &[Operation]) -> Option<(Operation, 
     reads.iter().find(lost).map(|read| (last, Some(*read)))
 }
 
-/// Only counted up: the sum lies between what was acknowledged and what was asked for. Mixed with other writes, or
-/// counted down, it is left to the search.
+/// Checks a key that was only incremented: its value must lie between the sum of the acknowledged increments
+/// and the sum of all. Keys with other writes or with decrements are left to the search.
 fn miscounted(others: &[Operation], reads: &[Operation]) -> Option<(Operation, Option<Operation>)> {
     let delta = |one: &Operation| match one.ask {
         Ask::Add(delta) if delta >= 0 => Some(delta),

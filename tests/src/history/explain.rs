@@ -1,6 +1,8 @@
-//! Why a key has no order, in few lines. A history is cut to its shortest prefix without an order; then answers are
-//! forgotten, many at a time and finally one by one, as long as what is left still has none. What remains contradicts
-//! itself whatever all the others did.
+//! Explains in a few lines why a key's history is not linearizable.
+//!
+//! The history is cut to its shortest prefix without a valid order. Then answers are dropped, many at a time
+//! and finally one by one, as long as the rest still has no valid order. The remaining answers contradict
+//! each other regardless of all other operations.
 
 use super::operation::{Answer, Ask, Expect, Operation, Outcome, Seen};
 use super::{Finding, Limits, search, zones};
@@ -8,12 +10,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// Attempts for each question asked while the history is cut down: an undecided one counts as "still has an order".
+/// The limits for each search during minimization. An undecided search counts as having a valid order.
 const LIMITS: Limits = Limits {
     steps: 20_000,
     words: 4 << 20,
 };
-/// The cutting ends after this time, with what it has come to.
+/// The time after which minimization stops with its current result.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The answers of one key that contradict each other.
@@ -21,15 +23,15 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Explanation {
     /// The key.
     pub key: u64,
-    /// All its operations.
+    /// The total number of operations on the key.
     pub operations: usize,
-    /// Those whose answers contradict each other, in order of their calls.
+    /// The operations whose answers contradict each other, in the order of their calls.
     pub core: Vec<Operation>,
-    /// Those that could have written what the core speaks of.
+    /// The operations that could have written the values that `core` mentions.
     pub writers: Vec<Operation>,
 }
 
-/// Cuts one key's operations, which have no order, down to the few that show it.
+/// Reduces one key's operations, which have no valid order, to a few that prove it.
 pub(super) fn explain(operations: &[Operation]) -> Explanation {
     let begin = Instant::now();
     let mut impossible = |some: &[Operation]| {
@@ -61,7 +63,7 @@ pub(super) fn explain(operations: &[Operation]) -> Explanation {
     }
 }
 
-/// The history up to the first answer with which it has no order any more.
+/// Returns the history up to the first answer that leaves it without a valid order.
 fn shortest_prefix(
     operations: &[Operation],
     impossible: &mut impl FnMut(&[Operation]) -> bool,
@@ -98,7 +100,7 @@ fn until(operations: &[Operation], end: u64) -> Vec<Operation> {
         .collect()
 }
 
-/// Forgets answers in ever smaller runs, the oldest first.
+/// Drops answers in ever smaller batches, the oldest first.
 fn forget_answers(left: &mut Vec<Operation>, impossible: &mut impl FnMut(&[Operation]) -> bool) {
     left.sort_by_key(|one| one.called);
     let mut run = left.len().div_ceil(2);
@@ -118,7 +120,7 @@ fn forget_answers(left: &mut Vec<Operation>, impossible: &mut impl FnMut(&[Opera
     }
 }
 
-/// The value that an operation's answer speaks of.
+/// Returns the value that an operation's answer refers to.
 fn names(one: &Operation) -> Option<i64> {
     match (one.ask, one.answered()?.1) {
         (Ask::Get, Answer::Found(Some(seen))) => Some(seen.value),
@@ -153,7 +155,7 @@ fn last_moment(one: &Operation) -> u64 {
     one.answered().map_or(one.called, |(at, _)| at)
 }
 
-/// Where the operation lies in the window.
+/// Draws the operation's time span within the window from `from` to `to`.
 fn bar(one: &Operation, from: u64, to: u64) -> String {
     const COLUMNS: u64 = 40;
     let span = (to - from).max(1);
@@ -174,7 +176,7 @@ fn bar(one: &Operation, from: u64, to: u64) -> String {
     (0..COLUMNS).map(place).collect()
 }
 
-/// Seconds to the microsecond.
+/// A time in nanoseconds, displayed as seconds with microsecond precision.
 struct At(u64);
 
 impl fmt::Display for At {

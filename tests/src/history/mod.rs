@@ -1,21 +1,23 @@
-//! Judges what clients saw: is there, for each key, one order of its operations that explains every answer and in which
-//! nothing takes effect before it was called or after it was answered (linearizability, Herlihy and Wing 1990)?
+//! Checks that a history of client operations is linearizable (Herlihy and Wing 1990). For each key there
+//! must be one order of its operations that explains every answer, and in which no operation takes effect
+//! before its call or after its answer.
 //!
-//! Keys are judged one by one: a map is linearizable if each of its keys is. Values are numbers, so that counting is one
-//! operation among others; a client that reads something else reports it as `NOT_A_VALUE`, which nobody wrote. What one
-//! client asks of a key takes effect in that order, also when it does not wait for answers. Expiry is judged by the kill test.
+//! Keys are checked one by one, because a map is linearizable if each of its keys is. Values are numbers, so
+//! that increments are ordinary operations. A client that reads anything else reports `NOT_A_VALUE`, which no
+//! client writes. One client's operations on a key take effect in the order in which it sent them, even if it
+//! does not wait for the answers. The kill test checks expiry separately.
 //!
-//! | part | its one idea |
+//! | module | purpose |
 //! |---|---|
-//! | `operation` | what a client asked and what it was told |
-//! | `model` | what one key answers, one operation after the other |
-//! | `zones` | only puts of unique values and gets: order the values (Gibbons and Korach 1997), n log n |
-//! | `search` | everything else: look for an order, never twice from the same place (Wing and Gong 1993, Lowe 2017) |
-//! | `explain` | the few answers that contradict each other already |
-//! | `durability` | the last reads show no acknowledged write undone: an oracle of its own, without any search |
+//! | `operation` | A client's request and its outcome. |
+//! | `model` | The sequential behaviour of one key. |
+//! | `zones` | Checks keys with only unique puts and gets in O(n log n) (Gibbons and Korach 1997). |
+//! | `search` | Searches all other keys for an order, with memoization (Wing and Gong 1993, Lowe 2017). |
+//! | `explain` | Finds a few answers that already contradict each other. |
+//! | `durability` | Checks without a search that the final reads show every acknowledged write. |
 //!
-//! An operation whose outcome its client does not know may take effect at any later time, or never. A refused one has
-//! none. A search that takes too long is `Undecided`, which is no pass.
+//! An operation whose outcome is unknown may take effect at any later time, or never. A refused operation has
+//! no effect. A search that takes too long is `Undecided`, which does not count as a pass.
 
 #[cfg(test)]
 mod brute;
@@ -36,17 +38,17 @@ pub use operation::{Answer, Ask, Expect, NOT_A_VALUE, Operation, Outcome, Seen};
 
 use std::collections::BTreeMap;
 
-/// Bounds of the search for one key; beyond them the verdict is `Undecided`.
+/// The limits of the search for one key. Beyond them, the verdict is `Undecided`.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Attempts to place an operation.
+    /// The maximum number of attempts to place an operation.
     pub steps: u64,
-    /// Memory of the places that were searched, in 64-bit words.
+    /// The maximum memory for visited search states, in 64-bit words.
     pub words: usize,
 }
 
 impl Default for Limits {
-    /// Some seconds and 256 MiB at most.
+    /// Returns limits of a few seconds and 256 MiB.
     fn default() -> Limits {
         Limits {
             steps: 20_000_000,
@@ -55,38 +57,38 @@ impl Default for Limits {
     }
 }
 
-/// What is to be said about a history. Only `Linearizable` is a pass.
+/// The verdict on a history. Only `Linearizable` is a pass.
 #[derive(Clone, Debug)]
 pub enum Verdict {
     /// Every key has an order that explains its answers.
     Linearizable,
-    /// A key has none.
+    /// A key has no valid order.
     Violated(Box<Explanation>),
-    /// Nobody knows: the search for this key was given up.
+    /// The search for this key exceeded its limits.
     Undecided {
         /// The key.
         key: u64,
-        /// How many operations it has.
+        /// The number of operations on the key.
         operations: usize,
     },
 }
 
-/// A verdict and what it rests on.
+/// A verdict, with statistics about the history that was checked.
 #[derive(Clone, Debug)]
 pub struct Judgement {
     /// The first violation, or else the first key that is undecided.
     pub verdict: Verdict,
-    /// Keys judged.
+    /// The number of keys checked.
     pub keys: usize,
-    /// Of these, judged by the fast path.
+    /// The number of keys that the fast path checked.
     pub keys_by_zones: usize,
-    /// Operations judged.
+    /// The number of operations checked.
     pub operations: usize,
-    /// Of these, with unknown outcome.
+    /// The number of operations with an unknown outcome.
     pub unknown: usize,
 }
 
-/// Whether one key's operations have an order, and how that was found out.
+/// The result of looking for an order of one key's operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finding {
     Ordered,
@@ -94,7 +96,7 @@ enum Finding {
     GaveUp,
 }
 
-/// Judges all keys.
+/// Checks the history of every key.
 pub fn judge(history: &[Operation], limits: Limits) -> Judgement {
     let mut keys: BTreeMap<u64, Vec<Operation>> = BTreeMap::new();
     for operation in history {

@@ -1,14 +1,17 @@
-//! One key as it should behave when operations come one after the other. Versions grow with every write, by how much
-//! nobody outside knows; so after a write whose answer names no version, the model knows a floor and learns the rest
-//! from the next answer that names it.
+//! The sequential model of one key.
+//!
+//! Versions grow with every write, by an amount that clients cannot know. So after a write whose answer has
+//! no version, the model knows only a lower bound. It learns the exact version from the next answer that has
+//! one.
 
 use super::operation::{Answer, Ask, Expect, Seen};
 
-/// What is known about the key.
+/// The model's knowledge of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct State {
     value: Option<i64>,
-    /// The version if `exact`; otherwise it is greater than this. Of an absent key: the next one is greater.
+    /// The key's version if `exact`, and otherwise an exclusive lower bound. For an absent key, the next
+    /// version is greater than this.
     version: u64,
     exact: bool,
 }
@@ -21,8 +24,8 @@ impl State {
         exact: true,
     };
 
-    /// The state after `ask` was answered like this, None if it cannot be answered like this here. Without an answer:
-    /// the state after it took effect, None if it would have none.
+    /// Returns the state after `ask` received `answer`, or `None` if that answer is impossible in this state.
+    /// Without an answer, returns the state after `ask` took effect, or `None` if it would have no effect.
     pub fn after(&self, ask: &Ask, answer: Option<Answer>) -> Option<State> {
         let told = |expected: Answer| answer.is_none_or(|answer| answer == expected);
         match *ask {
@@ -59,7 +62,7 @@ impl State {
             None => Some(self.meeting(expect)?.holding(value)),
             Some(Answer::Swapped(version)) => {
                 let met = self.meeting(expect)?;
-                // Deleting what is absent moves no counter on.
+                // Deleting an absent key does not advance the version.
                 let is_idle = value.is_none() && met.value.is_none();
                 (version > met.version || is_idle && version == met.version).then_some(State {
                     value,
@@ -78,7 +81,7 @@ impl State {
         }
     }
 
-    /// Another value; of its version only a floor is known.
+    /// Returns the state with a new value, for whose version only a lower bound is known.
     fn holding(&self, value: Option<i64>) -> State {
         State {
             value,
@@ -87,7 +90,7 @@ impl State {
         }
     }
 
-    /// This state if a reader may see that.
+    /// Returns the state after a read of `seen`, or `None` if no reader can see that.
     fn showing(&self, seen: Option<Seen>) -> Option<State> {
         let Some(seen) = seen else {
             return self.value.is_none().then_some(*self);
@@ -112,7 +115,7 @@ impl State {
         (self.value.is_some() && possible).then_some(exact)
     }
 
-    /// What is known if the expectation holds; None if it does not.
+    /// Returns the state that is known if `expect` holds, or `None` if it cannot hold.
     fn meeting(&self, expect: Expect) -> Option<State> {
         match expect {
             Expect::Absent => self.value.is_none().then_some(*self),

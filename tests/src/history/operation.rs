@@ -1,45 +1,46 @@
-//! One operation of one client: what it asked of one key, when, and what it was told. Serialized as one JSON line each.
+//! One operation of one client on one key: its request, its times and its outcome. Each is serialized as one
+//! line of JSON.
 
 use serde::{Deserialize, Serialize};
 
-/// Stands for bytes that no client ever wrote.
+/// The value that stands for bytes that no client ever wrote.
 pub const NOT_A_VALUE: i64 = i64::MIN;
 
 /// An operation, from the call to the answer if there was one. Times are nanoseconds of one clock that all clients share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Who asked.
+    /// The client that sent the request.
     pub client: u32,
-    /// Which key, by the number the workload gave it.
+    /// The key, as the number that the workload gave it.
     pub key: u64,
-    /// When, before the first byte left.
+    /// The time of the call, taken before the first byte was sent.
     pub called: u64,
-    /// What was asked.
+    /// The request.
     pub ask: Ask,
-    /// What is known about it.
+    /// The outcome as the client knows it.
     pub outcome: Outcome,
 }
 
-/// What can be asked of a key.
+/// A request for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ask {
-    /// Its value.
+    /// Read the key's value.
     Get,
-    /// Write it.
+    /// Write this value.
     Put(i64),
-    /// Write it if it does not exist (SET NX).
+    /// Write this value if the key does not exist (SET NX).
     PutIfAbsent(i64),
-    /// Write it if it exists (SET XX).
+    /// Write this value if the key exists (SET XX).
     PutIfPresent(i64),
-    /// Add to it; an absent key counts as 0.
+    /// Add this number to the value. An absent key counts as 0.
     Add(i64),
-    /// Remove it.
+    /// Delete the key.
     Delete,
-    /// Write it, or remove it (None), if it is as expected.
+    /// Write the value, or delete the key if it is `None`, provided that the expectation holds.
     Cas(Expect, Option<i64>),
 }
 
-/// What `Cas` expects.
+/// The condition of a `Cas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Expect {
     /// The key does not exist.
@@ -52,47 +53,47 @@ pub enum Expect {
     Value(i64),
 }
 
-/// What an operation came to.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The answer, and when it was there.
+    /// The time at which the answer arrived, and the answer.
     Answered(u64, Answer),
-    /// It definitely has no effect, ever.
+    /// The operation has no effect, now or later.
     Refused,
-    /// It may take effect at any time after the call, or never.
+    /// The operation may take effect at any time after the call, or never.
     Unknown,
 }
 
-/// What a client was told.
+/// The answer that a client received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To `Get`.
+    /// The answer to `Get`.
     Found(Option<Seen>),
-    /// To `Put`.
+    /// The answer to `Put`.
     Done,
-    /// To `PutIfAbsent` and `PutIfPresent`: whether it wrote.
+    /// The answer to `PutIfAbsent` and `PutIfPresent`: whether the value was written.
     Written(bool),
-    /// To `Add`.
+    /// The answer to `Add`: the new value.
     Sum(i64),
-    /// To `Delete`: whether there was something to remove.
+    /// The answer to `Delete`: whether the key existed.
     Deleted(bool),
-    /// To `Cas`: done, and the key's version since.
+    /// The answer to a successful `Cas`: the key's new version.
     Swapped(u64),
-    /// To `Cas`: left alone, because the key has this version, or does not exist.
+    /// The answer to a failed `Cas`: the key's current version, or `None` if it does not exist.
     Mismatch(Option<u64>),
 }
 
-/// A value that was read, with its version if the client's protocol tells it.
+/// A value that was read, with its version if the client's protocol reports one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
     /// The value.
     pub value: i64,
-    /// Grows with every write to the key.
+    /// The key's version, which grows with every write.
     pub version: Option<u64>,
 }
 
 impl Operation {
-    /// When and what was answered.
+    /// Returns the time and the contents of the answer, if there was one.
     pub fn answered(&self) -> Option<(u64, Answer)> {
         match self.outcome {
             Outcome::Answered(at, answer) => Some((at, answer)),
@@ -100,25 +101,25 @@ impl Operation {
         }
     }
 
-    /// Whether it may take effect at any later time.
+    /// Returns `true` if the outcome is unknown, so that the operation may take effect at any later time.
     pub fn is_unknown(&self) -> bool {
         self.outcome == Outcome::Unknown
     }
 
-    /// The same, but nobody heard of its outcome.
+    /// Returns a copy of the operation with an unknown outcome.
     pub(super) fn unanswered(&self) -> Operation {
         let outcome = Outcome::Unknown;
         Operation { outcome, ..*self }
     }
 
-    /// Whether its client was told that it changed the key.
+    /// Returns `true` if the answer confirms that the operation changed the key.
     pub fn is_acknowledged_write(&self) -> bool {
         self.answered().is_some_and(|(_, answer)| answer.is_of_write())
     }
 }
 
 impl Answer {
-    /// Whether it says that the key was changed.
+    /// Returns `true` if the answer reports that the key was changed.
     pub(super) fn is_of_write(self) -> bool {
         match self {
             Answer::Done | Answer::Sum(_) | Answer::Swapped(_) => true,
@@ -129,7 +130,7 @@ impl Answer {
 }
 
 impl Ask {
-    /// The value it would write, if that does not depend on the key.
+    /// Returns the value that the request would write, unless that depends on the key's current value.
     pub fn value(&self) -> Option<i64> {
         match *self {
             Ask::Put(value) | Ask::PutIfAbsent(value) | Ask::PutIfPresent(value) => Some(value),

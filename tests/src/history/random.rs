@@ -1,30 +1,31 @@
-//! Histories that have an order because they were made from one, for the proofs and measurements of this checker. What
-//! happens is decided at one instant between call and answer, against one value and one counter of versions; nothing of
-//! the checker's model is used.
+//! Generates histories that are linearizable by construction, to test and benchmark the checker.
+//!
+//! Each operation takes effect at one instant between its call and its answer, on one value and one version
+//! counter. The generator does not use the checker's model.
 
 use super::operation::{Answer, Ask, Expect, Operation, Outcome, Seen};
 use crate::sim::Rng;
 
-/// What kind of history.
+/// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Keys; each has its own clients.
+    /// The number of keys. Each has its own clients.
     pub keys: u64,
-    /// Clients of a key, each with one operation at a time unless they pipeline.
+    /// The number of clients per key. Each has one operation in flight, unless it pipelines.
     pub clients: u32,
-    /// Operations of each client.
+    /// The number of operations per client.
     pub operations: u32,
-    /// Only puts of unique values and gets.
+    /// Whether to generate only gets and puts of unique values.
     pub only_registers: bool,
-    /// How many of 1000 operations are never answered.
+    /// The share of operations, in permille, that are never answered.
     pub unknown: u64,
-    /// How many of 1000 gets are told a version.
+    /// The share of gets, in permille, whose answer includes a version.
     pub versions: u64,
-    /// How many of 1000 operations do not wait for the answer to the one before.
+    /// The share of operations, in permille, that do not wait for the previous answer.
     pub pipelined: u64,
 }
 
-/// The history of this shape that `seed` names.
+/// Generates the history of this shape for `seed`.
 pub fn history(seed: u64, shape: &Shape) -> Vec<Operation> {
     drawn(&mut Rng::new(seed), shape)
 }
@@ -33,13 +34,13 @@ pub(super) fn drawn(rng: &mut Rng, shape: &Shape) -> Vec<Operation> {
     (0..shape.keys).flat_map(|key| of_key(rng, shape, key)).collect()
 }
 
-/// An operation before it is known what it came to.
+/// The timing of an operation whose outcome has not been computed yet.
 struct Plan {
     client: u32,
     called: u64,
-    /// When it takes effect.
+    /// The time at which the operation takes effect.
     happens: u64,
-    /// None: never answered.
+    /// The time of the answer, or `None` if there is none.
     answered: Option<u64>,
 }
 
@@ -73,7 +74,7 @@ fn of_key(rng: &mut Rng, shape: &Shape, key: u64) -> Vec<Operation> {
 }
 
 fn plans_of(rng: &mut Rng, shape: &Shape, client: u32) -> Vec<Plan> {
-    // Of the last one that was answered: when it was called, took effect, and was answered.
+    // The times at which the last answered operation was called, took effect and was answered.
     let mut last = (0, 0, 1);
     let mut plan = |number: u32| {
         let is_pipelined = shape.pipelined > 0 && rng.chance(shape.pipelined);
@@ -81,7 +82,7 @@ fn plans_of(rng: &mut Rng, shape: &Shape, client: u32) -> Vec<Plan> {
         let called = from + rng.around(20);
         let happens = called.max(last.1 + 1) + rng.around(20);
         if rng.chance(shape.unknown) {
-            // Nobody waits for it: its client goes on as if it were another.
+            // The client does not wait for this operation, so it is recorded under a separate client number.
             let happens = happens + rng.below(200);
             let client = client + (number + 1) * 1000;
             last.2 = last.2.max(called);
@@ -112,7 +113,7 @@ fn draw(rng: &mut Rng, shape: &Shape, register: &Register, unique: i64) -> Ask {
             Ask::Put(unique)
         };
     }
-    // Sometimes a value that was used before: values need not be unique.
+    // Sometimes reuse a value, because values need not be unique.
     let value = if rng.chance(150) {
         rng.between(1, 3).cast_signed()
     } else {
@@ -139,13 +140,13 @@ fn draw(rng: &mut Rng, shape: &Shape, register: &Register, unique: i64) -> Ask {
     }
 }
 
-/// What the key really is.
+/// The true state of the key.
 #[derive(Default)]
 struct Register {
     value: Option<i64>,
-    /// The counter, which writes to other keys move on too.
+    /// The version counter, which writes to other keys also advance.
     version: u64,
-    /// The counter when the key was written last.
+    /// The counter's value at the last write to the key.
     written: u64,
 }
 

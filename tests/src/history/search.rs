@@ -1,30 +1,37 @@
-//! The general path: looks for an order of one key's operations, each placed between its call and its answer, with the
-//! model agreeing to every answer. Depth first, and never twice from the same place: the same operations placed and the
-//! same state (Lowe's memo). Exponential at worst in how many operations overlap; the limits end that.
+//! The general path: searches for an order of one key's operations that places each between its call and its
+//! answer, and in which the model agrees with every answer.
 //!
-//! Four observations keep it short. Each speaks of an order with as few operations of unknown outcome as possible:
-//! * An answer that fits now, of an operation that changes nothing and teaches nothing, may as well be placed now.
-//! * An operation of unknown outcome that is overwritten at once, unseen, may as well never have happened.
-//! * Of two such operations that ask for the same, the one that was called first goes first.
-//! * Those are tried after all others.
+//! The search is depth-first. It never revisits a search state, which is a set of placed operations with a
+//! model state (Lowe's memoization). In the worst case it is exponential in the number of overlapping
+//! operations, so it has limits.
+//!
+//! Four rules prune the search. Each is safe for an order with as few operations of unknown outcome as
+//! possible:
+//!
+//! * An operation whose answer fits now, and which neither changes the state nor reveals anything, is placed
+//!   now.
+//! * An operation of unknown outcome that is overwritten at once, unseen, is treated as if it never happened.
+//! * Of two equal requests of unknown outcome, the one that was called first is placed first.
+//! * Operations of unknown outcome are tried after all others.
 
 use super::model::State;
 use super::operation::{Answer, Ask, Operation, Outcome};
 use super::{Finding, Limits};
 use std::collections::HashSet;
 
-/// An operation to be placed. The answered ones come first, then those of unknown outcome, each in order of their calls.
+/// An operation to be placed. Answered operations are numbered first, then those of unknown outcome, each in
+/// the order of their calls.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     called: u64,
     ask: Ask,
     answer: Option<Answer>,
-    /// One that goes first. Of answered ones: what the same client asked before. Of unknown outcome: the one before that
-    /// asks for the same.
+    /// The piece that must be placed before this one. For an answered operation, it is the same client's
+    /// previous one. For an unknown outcome, it is the previous equal request.
     first: Option<usize>,
 }
 
-/// A call or an answer in the list of those not placed yet. Number 0 is the list's head and end.
+/// A call or an answer in the linked list of unplaced operations. Index 0 is the list's sentinel.
 #[derive(Clone, Copy, Debug)]
 struct Event {
     at: u64,
@@ -34,16 +41,16 @@ struct Event {
     after: usize,
 }
 
-/// What to try next at the current place.
+/// The next candidate to try in the current search state.
 #[derive(Clone, Copy, Debug)]
 enum Cursor {
     /// The answered operation called in this event.
     Answered(usize),
-    /// This piece of unknown outcome, if it was called by then.
+    /// This piece of unknown outcome, if it was called by the given time.
     Unknown(usize, u64),
 }
 
-/// A piece that was placed, and how to go back to where it was.
+/// A placed piece, with the data needed to backtrack.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     piece: usize,
@@ -58,9 +65,9 @@ type Place = (Box<[u64]>, State, bool);
 
 struct Search {
     pieces: Vec<Piece>,
-    /// How many of them were answered.
+    /// The number of pieces that were answered.
     answered: usize,
-    /// For each answered piece, its call and its answer.
+    /// The indexes of the call event and the answer event of each answered piece.
     events_of: Vec<[usize; 2]>,
     events: Vec<Event>,
     placed: Box<[u64]>,
@@ -72,7 +79,7 @@ struct Search {
     searched: HashSet<Place>,
 }
 
-/// Whether there is an order for these operations of one key.
+/// Searches for a valid order of one key's operations.
 pub(super) fn order(operations: &[Operation], limits: Limits) -> Finding {
     Search::new(operations).run(limits)
 }
@@ -142,7 +149,7 @@ impl Search {
         Cursor::Answered(self.events[0].after)
     }
 
-    /// The next piece that nothing unplaced must precede, from the cursor on, and the cursor behind it.
+    /// Returns the next piece from `cursor` on that no unplaced piece must precede, and the cursor after it.
     fn candidate(&self, cursor: Cursor) -> Option<(usize, Cursor)> {
         let (mut piece, horizon) = match cursor {
             Cursor::Answered(mut number) => loop {
@@ -165,7 +172,7 @@ impl Search {
         None
     }
 
-    /// Places the piece if the model agrees and the place that leads to is new.
+    /// Places the piece if the model agrees and the resulting search state is new. Returns `true` if it did.
     fn place(&mut self, number: usize, next: Cursor) -> bool {
         let piece = self.pieces[number];
         let Some(state) = self.state.after(&piece.ask, piece.answer) else {
@@ -199,7 +206,7 @@ impl Search {
         true
     }
 
-    /// Goes back to the last place with an alternative; the cursor to try there.
+    /// Backtracks to the last search state with an alternative. Returns the cursor to continue from.
     fn take_back(&mut self) -> Option<Cursor> {
         loop {
             let step = self.path.pop()?;
@@ -245,7 +252,7 @@ impl Search {
     }
 }
 
-/// Links each piece to the one before it that is of the same kind. `offset`: the number of the first.
+/// Links each piece to the previous one of the same kind. `offset` is the number of the first piece.
 fn in_order<K: Ord>(pieces: impl Iterator<Item = (K, Piece)>, offset: usize) -> Vec<Piece> {
     let mut last = std::collections::BTreeMap::new();
     let number = |(at, (kind, piece)): (usize, (K, Piece))| Piece {
@@ -255,7 +262,8 @@ fn in_order<K: Ord>(pieces: impl Iterator<Item = (K, Piece)>, offset: usize) -> 
     pieces.enumerate().map(number).collect()
 }
 
-/// The list of calls and answers in order of time; what happens at the same time overlaps.
+/// Builds the list of calls and answers in time order. Operations that touch at the same instant count as
+/// overlapping.
 fn events(pieces: &[Piece], ends: &[u64]) -> (Vec<Event>, Vec<[usize; 2]>) {
     let mut order: Vec<(u64, bool, usize)> = Vec::with_capacity(ends.len() * 2);
     for (piece, end) in ends.iter().enumerate() {
@@ -263,7 +271,7 @@ fn events(pieces: &[Piece], ends: &[u64]) -> (Vec<Event>, Vec<[usize; 2]>) {
         order.push((*end, true, piece));
     }
     order.sort_unstable();
-    // The head is an answer too, after all others: whoever reaches it has seen every call.
+    // The sentinel acts as an answer after all others, so a scan that reaches it has seen every call.
     order.insert(0, (u64::MAX, true, usize::MAX));
     let count = order.len();
     let mut events_of = vec![[0; 2]; ends.len()];

@@ -1,5 +1,6 @@
-//! The checker, checked: against the definition on thousands of small histories, its two paths against each other, and
-//! by hand where a reader should see the point. Both verdicts must come up often, or nothing was shown.
+//! Tests of the history checker. They compare it with the definition on thousands of small histories, compare
+//! its two paths with each other, and give readable examples. Both verdicts must occur often, or the
+//! comparison proves nothing.
 
 use super::operation::{Answer, Ask, Expect, NOT_A_VALUE, Operation, Outcome, Seen};
 use super::random::{Shape, drawn};
@@ -94,7 +95,8 @@ fn wrong(rng: &mut Rng, answer: Answer) -> Answer {
     }
 }
 
-/// Judges `count` histories of this shape, some as they are and some spoiled, by both; how often each verdict came up.
+/// Checks `count` histories of this shape, some of them corrupted, with both the checker and the definition.
+/// Returns how often each verdict occurred.
 fn agree_with_the_definition(name: &str, shape: Shape, count: u64) -> (u64, u64) {
     let (mut ordered, mut impossible) = (0, 0);
     for seed in 0..count {

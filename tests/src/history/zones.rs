@@ -1,19 +1,22 @@
-//! The fast path: a key that is only put and read, every put with a value of its own. Each value then has a zone, from
-//! the first end of the operations that speak of it (its put and the gets that saw it) to their last start: if the first
-//! end of A lies before the last start of B, then A comes before B. Versions that readers were told order values too.
-//! The operations have an order if and only if the values have one (after Gibbons and Korach 1997), and that is found by
-//! taking, again and again, a value that nothing left must precede. Clients that pipeline order values, too.
+//! The fast path, for a key that has only gets and puts of unique values.
+//!
+//! Each value has a zone, from the earliest end to the latest start of its operations (its put and the gets
+//! that saw it). If the earliest end of A lies before the latest start of B, then A comes before B. The
+//! versions that readers saw, and the order within a client's pipeline, also order values.
+//!
+//! The operations have a valid order if and only if the values have one (after Gibbons and Korach 1997). It
+//! is found by repeatedly taking a value that no remaining value must precede.
 
 use super::Finding;
 use super::operation::{Answer, Ask, Operation, Outcome, Seen};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A value, or the absence before the first put, with everybody who speaks of it.
+/// The zone of one value, or of the key's absence before the first put.
 #[derive(Clone, Copy, Debug, Default)]
 struct Zone {
-    /// When its put was called; None: there is no such put.
+    /// The time at which the value's put was called, or `None` if there is no such put.
     put_called: Option<u64>,
-    /// Whether its put was answered, or a get saw it: it was there at some time.
+    /// Whether the key certainly held the value at some time, because its put was answered or a get saw it.
     was_there: bool,
     first_end: Option<u64>,
     last_start: Option<u64>,
@@ -43,14 +46,15 @@ impl Zone {
         }
     }
 
-    /// Seen before it was put, or never put, or with two versions.
+    /// Returns `true` if the value was read before it was put, was never put, or was seen with two versions.
     fn contradicts_itself(&self) -> bool {
         let early = |put| self.first_end.is_some_and(|end| end < put);
         self.impossible || self.put_called.is_none_or(early)
     }
 }
 
-/// Whether there is an order for these operations of one key; None: this path does not know such operations.
+/// Decides whether one key's operations have a valid order. Returns `None` if the fast path does not apply to
+/// them.
 pub(super) fn order(operations: &[Operation]) -> Option<Finding> {
     let mut values: BTreeMap<i64, Zone> = BTreeMap::new();
     let mut absence = Zone {
@@ -86,12 +90,12 @@ pub(super) fn order(operations: &[Operation]) -> Option<Finding> {
     if absence.contradicts_itself() || zones.iter().any(Zone::contradicts_itself) {
         return Some(Finding::Impossible);
     }
-    absence.first_end = None; // it ended before anything began
+    absence.first_end = None; // the absence precedes all operations
     Some(Left::new(absence, zones, pipelined).take_all())
 }
 
-/// Pairs of numbers of values, of which the first comes before the second because a client asked in that order, without
-/// waiting for the answer in between. None: a client saw a value before it put it.
+/// Returns the pairs of value numbers that are ordered because one client sent their operations in that order
+/// in a pipeline. Returns `None` if a client read a value before it put it.
 fn pipelined(operations: &[Operation], values: &BTreeMap<i64, Zone>) -> Option<BTreeSet<(usize, usize)>> {
     let numbers: BTreeMap<i64, usize> = values.keys().copied().zip(1..).collect();
     let mut answered: Vec<(&Operation, u64, usize)> = operations
@@ -125,9 +129,9 @@ struct Left {
     by_end: BTreeSet<(Option<u64>, usize)>,
     by_start: BTreeSet<(Option<u64>, usize)>,
     by_version: BTreeSet<(u64, usize)>,
-    /// The first of two comes before the second.
+    /// Pairs of values in which the first must precede the second.
     pairs: BTreeSet<(usize, usize)>,
-    /// Of the value taken last, if it was told.
+    /// The version of the value taken last, if a reader saw one.
     version: u64,
 }
 
@@ -159,7 +163,7 @@ impl Left {
                 self.by_start.first().map(|(_, number)| *number),
                 self.by_version.first().map(|(_, number)| *number),
             ];
-            // Without pipelines one of these is free, or none.
+            // Without pipelines, only these candidates can be free.
             let others = self.by_end.iter().filter(|_| !self.pairs.is_empty());
             let free = candidates
                 .into_iter()
@@ -174,7 +178,7 @@ impl Left {
         Finding::Ordered
     }
 
-    /// Whether nothing left must come before it.
+    /// Returns `true` if no remaining value must precede value `number`.
     fn is_free(&self, number: usize) -> bool {
         let zone = self.zones[number];
         let others = self.by_end.iter().filter(|(_, other)| *other != number);

@@ -1,5 +1,5 @@
-//! Splits ranges at the keys that clients use, all the time and through every node, whatever is done to the nodes meanwhile.
-//! What is refused or lost is tried again at other keys; a run counts what was done.
+//! Continuously splits ranges at the keys that clients use, through every node and during all faults. A split
+//! that is refused or lost is retried at another key. The run counts the successful ones.
 
 use super::record::Record;
 use super::workload::{key_in_use, key_name};
@@ -9,45 +9,46 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Splits of a run, about: every range costs its heartbeats.
+/// The approximate number of splits in a run. It is limited because every range adds heartbeats.
 const SPLITS: u64 = 300;
-/// Between two of them, at least.
+/// The minimum pause between two splits.
 const PAUSE: Duration = Duration::from_millis(200);
-/// For one split: some are ordered where nobody can take them.
+/// The timeout of one split. Some requests go to nodes that cannot serve them.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// What all who look at splits share.
+/// The state that the splitting thread shares with the rest of the test.
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
     done: Mutex<Vec<Cut>>,
-    /// Somebody waits for the next one.
+    /// Whether the test is waiting for the next split.
     is_urgent: AtomicBool,
-    /// Places of nodes that need not be asked: they do not run.
+    /// The indexes of the nodes to skip because they are down.
     down: Mutex<Vec<usize>>,
 }
 
-/// A range that was split.
+/// A completed split.
 #[derive(Clone, Copy, Debug)]
 struct Cut {
-    /// Through which node, by place.
+    /// The index of the node that received the request.
     node: usize,
     begun: u64,
     ended: u64,
 }
 
 impl Cuts {
-    /// Splits that were done from beginning to end since then.
+    /// Returns the number of splits that both started and completed after `begin`.
     pub(super) fn since(&self, begin: u64) -> u64 {
         let done = self.lock();
         done.iter().filter(|cut| cut.begun >= begin).count() as u64
     }
 
-    /// Splits go through other nodes than these from now on.
+    /// Sends later splits to nodes other than those at `places`.
     pub(super) fn avoid(&self, places: &[usize]) {
         *self.down.lock().expect("nobody panics here") = places.to_vec();
     }
 
-    /// Waits until this many nodes have split something since then; whether they did within this time.
+    /// Waits until splits have gone through `nodes` different nodes since `begin`. Returns `false` if the
+    /// timeout `patience` expires first.
     pub(super) fn wait(&self, begin: u64, nodes: usize, patience: Duration) -> bool {
         let end = Instant::now() + patience;
         let have = || {
@@ -69,7 +70,7 @@ impl Cuts {
         have() >= nodes
     }
 
-    /// How many were done, and the median and longest time they took.
+    /// Returns the number of splits, and their median and longest duration.
     pub(super) fn summary(&self) -> (usize, Duration, Duration) {
         let mut took: Vec<u64> = self.lock().iter().map(|cut| cut.ended - cut.begun).collect();
         took.sort_unstable();
@@ -82,7 +83,7 @@ impl Cuts {
     }
 }
 
-/// Splits until the record stops.
+/// Splits ranges until the run stops.
 pub(super) async fn run(
     record: &Record,
     cuts: &Cuts,
@@ -99,12 +100,13 @@ pub(super) async fn run(
         turn += 1;
         let node = turn % endpoints.len();
         if cuts.down.lock().expect("nobody panics here").contains(&node) {
-            tokio::time::sleep(Duration::from_millis(5)).await; // pace: all of them may be down
+            tokio::time::sleep(Duration::from_millis(5)).await; // pace: all nodes may be down
             continue;
         }
         let mut key = key_name(key_in_use(record, &mut rng)).into_bytes();
-        // Behind the key as often as before it: so it is now the first one of its range, now the last.
-        let is_behind = rng.chance(500) && !key.ends_with(b"}"); // what shares a tag stays together
+        // Split after the key as often as before it, so that it is sometimes the first key of its range and
+        // sometimes the last.
+        let is_behind = rng.chance(500) && !key.ends_with(b"}"); // keys that share a tag stay together
         key.extend(is_behind.then_some(0));
         let begun = record.now();
         if clients[node].is_none() {
@@ -119,7 +121,7 @@ pub(super) async fn run(
                 ..SplitOrder::default()
             };
             match client.split(&order).await {
-                Ok(report) if report.after.is_empty() => {} // somebody was there before
+                Ok(report) if report.after.is_empty() => {} // the range was already split there
                 Ok(_) => cuts.lock().push(Cut {
                     node,
                     begun,
@@ -136,7 +138,7 @@ pub(super) async fn run(
     }
 }
 
-/// The thread that runs it.
+/// Starts the thread that splits ranges.
 pub(super) fn start(
     record: &Arc<Record>,
     cuts: &Arc<Cuts>,

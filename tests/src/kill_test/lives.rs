@@ -1,5 +1,5 @@
-//! Keys with a time to live, judged by the clock: a value is there until its time is over, is not seen afterwards, and does not
-//! come back, give or take a margin. Only the client that wrote a key asks for it.
+//! Checks keys with a time to live against the clock. Within a margin, a value must exist until it expires,
+//! must not be seen afterwards, and must never come back. Only the client that wrote a key reads it.
 
 use super::record::Record;
 use super::redis::connect;
@@ -7,41 +7,41 @@ use crate::sim::Rng;
 use redis::{Connection, RedisResult};
 use std::time::Duration;
 
-/// A value may be seen for so long after its time, or be gone so long before it: a range's time is late by a second when its
-/// leader changes, and goes wrong by one part in a hundred while clocks are (docs/concepts/guarantees.md).
+/// The time by which a key may expire late or early. A range's clock falls behind by a second when its leader
+/// changes, and drifts by 1 % while wall clocks are wrong (docs/concepts/guarantees.md).
 pub(super) const MARGIN: Duration = Duration::from_secs(2);
-/// Times to live, in milliseconds.
+/// The shortest and longest time to live, in milliseconds.
 const TIMES: (u64, u64) = (500, 12_000);
-/// A key is asked for until so long after its time.
+/// The time for which a key is still read after it has expired.
 const AFTERLIFE: Duration = Duration::from_secs(8);
-/// Keys of one client at a time.
+/// The number of keys that one client tracks at a time.
 const KEYS: usize = 24;
-/// Between two questions of one client.
+/// The pause between two requests of one client.
 const PAUSE: Duration = Duration::from_millis(25);
-/// How long it waits for an answer.
+/// The timeout of one request.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What was seen of all keys.
+/// The statistics of all observed keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lives {
-    /// Answers that showed a value, and answers that showed none any more.
+    /// The number of reads that found a value, and the number that found it expired.
     pub(super) seen: (u64, u64),
-    /// How long after its time a value was seen, and how long before it one was gone, at most.
+    /// The longest time after its expiry at which a value was still seen. `early` is the opposite.
     pub(super) late: Duration,
     pub(super) early: Duration,
 }
 
-/// One key, by the record's clock.
+/// One key with a time to live. Times are on the record's clock.
 #[derive(Clone, Debug)]
 struct Life {
     name: String,
-    /// It ends between these.
+    /// The earliest and the latest time at which the key may expire.
     ends: (u64, u64),
-    /// An answer showed that it is over.
+    /// Whether a read has found the key expired.
     is_over: bool,
 }
 
-/// Writes keys and looks at them until the run stops.
+/// Writes keys and reads them back until the run stops.
 pub(super) fn run(record: &Record, ports: &[u16], seed: u64, number: usize) -> Lives {
     let mut rng = Rng::new(seed).fork(&format!("lives {number}"));
     let (mut lives, mut keys): (Lives, Vec<Life>) = Default::default();
@@ -69,7 +69,8 @@ pub(super) fn run(record: &Record, ports: &[u16], seed: u64, number: usize) -> L
     lives
 }
 
-/// Writes a key that lives for so many milliseconds. An error: it may live or not, and nobody asks for it.
+/// Writes a key that expires after `millis` milliseconds. After an error the key may or may not exist, so it
+/// is not read.
 fn begin(record: &Record, connection: &mut Connection, name: String, millis: u64) -> RedisResult<Life> {
     let mut set = redis::cmd("SET");
     set.arg(&name).arg(&name).arg("PX").arg(millis);
@@ -83,7 +84,7 @@ fn begin(record: &Record, connection: &mut Connection, name: String, millis: u64
     })
 }
 
-/// Asks for a key, and judges the answer.
+/// Reads a key, and checks the answer.
 fn look(record: &Record, connection: &mut Connection, life: &mut Life, lives: &mut Lives) -> RedisResult<()> {
     let called = record.now();
     let found: Option<String> = redis::cmd("GET").arg(&life.name).query(connection)?;
@@ -95,7 +96,7 @@ fn look(record: &Record, connection: &mut Connection, life: &mut Life, lives: &m
 }
 
 impl Lives {
-    /// What is wrong with an answer that came between these times, if anything is.
+    /// Checks a read between `called` and `answered`. Returns a description if its result is wrong.
     fn judge(&mut self, life: &mut Life, is_there: bool, (called, answered): (u64, u64)) -> Option<String> {
         let name = &life.name;
         if !is_there {
@@ -114,7 +115,7 @@ impl Lives {
         (late > MARGIN).then(|| format!("{name} was there {late:.2?} after its time"))
     }
 
-    /// What two clients saw.
+    /// Combines the statistics of two clients.
     pub(super) fn and(self, other: Lives) -> Lives {
         Lives {
             seen: (self.seen.0 + other.seen.0, self.seen.1 + other.seen.1),

@@ -1,13 +1,16 @@
-//! The kill test: real processes behind proxies, clients of both protocols, splits at their keys, moves and merges, and faults by seed.
-//! Afterwards every key's history must be linearizable, every acknowledged write be there through every node, and the service must have
-//! been back soon after each healing; all replicas are in their places, and equal. A run in which too little happened is INVALID and fails.
+//! The kill test: real processes behind proxies, under faults that a seed selects.
+//!
+//! Clients of both protocols run throughout, while ranges are split at their keys, moved and merged.
+//! Afterwards every key's history must be linearizable, and every acknowledged write must be readable through
+//! every node. Service must have resumed soon after each fault was healed, and all replicas must be correctly
+//! placed and equal. A run in which too little happened is INVALID and fails.
 //!
 //! ```text
 //! cargo run -p flotilla-tests --bin kill-test -- --seconds 3600 --seed 7
 //! ```
 //!
-//! The seed decides what clients ask for and which faults come when; what they meet is up to the operating system, so a
-//! seed brings back the plan of a run, not the run.
+//! The seed decides the clients' requests and the schedule of faults, but the operating system decides how
+//! they interleave. So a seed reproduces the plan of a run, not the run itself.
 
 mod cutter;
 mod lives;
@@ -46,60 +49,63 @@ use std::time::{Duration, Instant};
 use watchdog::{Watchdog, log_ends};
 use workload::{Draws, Part};
 
-/// The meta group is on all of five nodes. Three may fall that leave it without a quorum and some ranges with one.
+/// The number of nodes. The meta group is on all five, so three failures can leave it without a quorum while
+/// some ranges still have one.
 const NODES: usize = 5;
-/// Ranges that the cluster begins with.
+/// The initial number of ranges.
 const RANGES: usize = 12;
-/// Patient clients: the first half speaks the native protocol, the others Redis. They go where they are served.
+/// The number of patient clients, which switch to a node that serves them. The first half uses the native
+/// protocol, and the others use Redis.
 const CLIENTS: u32 = 8;
-/// Besides them, impatient ones stay with each node: on two keys one only reads and one only writes. They see the time in
-/// which two nodes may both take themselves for a leader, while patient ones wait for the one that is cut off.
+/// The impatient clients that stay with each node: one reader and one writer for each of two keys. They
+/// observe the period in which two nodes may both believe that they lead, while patient clients are still
+/// waiting for the node that is cut off.
 const IMPATIENT: [Part; 4] = [Part::Watcher(0), Part::Hasty(0), Part::Watcher(1), Part::Hasty(1)];
 const IMPATIENCE: ClientSettings = ClientSettings {
     patience: Duration::from_millis(100),
     pause_us: 20_000,
     stays: true,
 };
-/// Clients that look at keys with a time to live.
+/// The number of clients that check keys with a time to live.
 const WATCHERS: usize = 2;
-/// Who writes the stock.
+/// The number of the client that writes the stock.
 const STOCKER: u32 = 99;
-/// What each node must have on its disk at the end: more than its cache may hold.
+/// The minimum number of bytes on each node's disk at the end, so that the data exceeds a small cache.
 const STORED_MIN: u64 = 4 << 20;
-/// Readers at the end have numbers from here.
+/// The first client number of the final readers.
 const READERS_FROM: u32 = 100;
 /// Mean pause of a patient client between operations, in microseconds.
 const PAUSE_US: u64 = 15_000;
-/// How long it waits for an answer.
+/// The request timeout of a patient client.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The service must be back this soon after a fault was healed and all processes run again.
 const SERVICE_BACK_MAX: Duration = Duration::from_secs(5);
-/// They must run this soon after they were started again: little data lies on their disks.
+/// The time within which restarted processes must be up. Their disks hold little data.
 const UP_MAX: Duration = Duration::from_secs(20);
-/// SIGTERM must have ended a node by then.
+/// The time within which a node must exit after SIGTERM.
 const STOP_MAX: Duration = Duration::from_secs(30);
-/// The longest any step of a run may take before the run counts as standing still. Only building may take longer.
+/// The longest time that a step may take before the run counts as hung. Only the build may take longer.
 const STEP_MAX: Duration = Duration::from_secs(240);
 const BUILD_MAX: Duration = Duration::from_secs(1800);
 
-/// How long, and what happens.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Names the draws.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Faults come for so long; starting, reading and judging take some more.
+    /// The duration of the fault phase. Starting, reading and checking take additional time.
     pub seconds: u64,
-    /// This kind of fault alone; None: all of them.
+    /// The only kind of fault to inject, or `None` for all kinds.
     pub only: Option<Kind>,
 }
 
 impl Plan {
-    /// Faults that come, each at least once.
+    /// Returns the kinds of fault to inject, each at least once.
     fn kinds(&self) -> Vec<Kind> {
         self.only.map_or_else(|| Kind::ALL.to_vec(), |kind| vec![kind])
     }
 
-    /// A fault holds between these times: short runs have short ones.
+    /// Returns the shortest and longest duration of a fault. Short runs have short faults.
     fn fault_lasts(&self) -> (Duration, Duration) {
         let high = match self.seconds {
             ..120 => 1_200,
@@ -109,38 +115,41 @@ impl Plan {
         (Duration::from_millis(300), Duration::from_millis(high))
     }
 
-    /// Operations that must be answered.
+    /// Returns the minimum number of answered operations for a valid run.
     fn answered_min(&self) -> u64 {
         self.seconds * 20
     }
 
-    /// Ranges that must be split.
+    /// Returns the minimum number of splits for a valid run.
     fn splits_min(&self) -> u64 {
         self.seconds.min(200) / 2
     }
 
-    /// Replicas that must be moved.
+    /// Returns the minimum number of replica moves for a valid run.
     fn moves_min(&self) -> u64 {
         self.seconds.min(200) / 6
     }
 
-    /// Ranges that must be merged.
+    /// Returns the minimum number of merges for a valid run.
     fn merges_min(&self) -> u64 {
         self.seconds.min(200) / 10
     }
 
-    /// Checkpoints that must be written: without them the nodes have nearly everything in memory.
+    /// Returns the minimum number of checkpoints for a valid run. Without them, the nodes keep nearly
+    /// everything in memory.
     fn checkpoints_min(&self) -> u64 {
         self.seconds / 5
     }
 
-    /// How often each kind of fault must have happened: a fault with its recovery takes twelve seconds at most, on average.
+    /// Returns how often each kind of fault must have happened. A fault and its recovery take at most twelve
+    /// seconds on average.
     fn times_min(&self) -> u64 {
         (self.seconds / (self.kinds().len() as u64 * 12)).max(1)
     }
 }
 
-/// Runs it. Always ends: with a report, or with the process itself if something stands still for minutes.
+/// Runs the kill test, and returns its report. If a step hangs for minutes, the watchdog exits the process
+/// instead.
 pub fn run(plan: Plan) -> Report {
     let begin = Instant::now();
     let record = Arc::new(Record::new());
@@ -203,7 +212,7 @@ pub fn run(plan: Plan) -> Report {
     report
 }
 
-/// The cluster, with everything that faults need between its nodes and around them.
+/// Starts the cluster, with the proxies and the preloaded library that faults need.
 fn start(plan: Plan) -> Nemesis {
     let preload = Preload::new();
     if let Err(why) = &preload {
@@ -221,7 +230,8 @@ fn start(plan: Plan) -> Nemesis {
     Nemesis::new(cluster, (links, gates), preload, plan)
 }
 
-/// Fault after fault, until the time is over and every kind came, or something broke for good.
+/// Injects one fault after another, until the time is up and every kind has occurred, or until the run has
+/// failed.
 fn torment(
     plan: &Plan,
     record: &Record,
@@ -248,8 +258,8 @@ fn torment(
     (faults, Vec::new())
 }
 
-/// Whether what clients saw so far has no order, judged over what is new. The last judgement is over everything; this one
-/// only ends a run that has found something.
+/// Checks the keys that were used since the last call, and describes any violation. This only stops a failed
+/// run early, because the final check covers everything.
 fn violated(record: &Record, judged_until: &mut u64) -> Option<String> {
     let since = std::mem::replace(judged_until, record.now());
     let recent = record.history_of_recent(since);
@@ -258,14 +268,14 @@ fn violated(record: &Record, judged_until: &mut u64) -> Option<String> {
     is_violated.then(|| format!("found {seconds:.1} s after the beginning, by the order of answers"))
 }
 
-/// Some calm, a fault, and the way back from it.
+/// Waits briefly, injects a fault, heals it, and waits for the recovery.
 fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Nemesis, kind: Kind) -> Fault {
     let (low, high) = plan.fault_lasts();
     let calm = nemesis.while_between(low, high / 3);
     std::thread::sleep(calm); // pace: clients work undisturbed between two faults
     let without_meta = kind == Kind::KillMeta;
     if without_meta {
-        // Who split something has ids for the time without the meta group.
+        // A node that has made a split has spare IDs for the time without the meta group.
         cuts.wait(record.now(), NODES, UP_MAX);
     }
     nemesis.store_work();
@@ -292,10 +302,10 @@ fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
     }
 }
 
-/// What runs beside the faults.
+/// The client threads that run during the faults.
 struct Clients {
     threads: Vec<JoinHandle<()>>,
-    /// Those that look at keys with a time to live.
+    /// The clients that check keys with a time to live.
     watchers: Vec<JoinHandle<Lives>>,
 }
 
@@ -364,7 +374,7 @@ fn endpoints(cluster: &Cluster) -> Vec<String> {
     cluster.nodes.iter().map(address).collect()
 }
 
-/// The native clients, on one thread; each prefers another node.
+/// Starts the native clients on one thread. Each prefers a different node.
 fn start_natives(
     record: &Arc<Record>,
     endpoints: Vec<String>,
@@ -384,7 +394,8 @@ fn start_natives(
                 let draws = Draws::new(seed, number, Part::Native);
                 let record = Arc::clone(&record);
                 tokio::spawn(async move {
-                    // Every other one has a connection for each node and asks leaders; the others let nodes forward.
+                    // Every second client connects to all nodes and sends to leaders directly. The others let
+                    // nodes forward.
                     let connections = if number % 2 == 0 { 1 } else { NODES };
                     native::run(&record, options, connections, draws, PAUSE_US).await;
                 })
@@ -396,7 +407,7 @@ fn start_natives(
     })
 }
 
-/// Every key through every node.
+/// Reads every key through every node. Returns a description of a failure.
 fn read_everything(record: &Record, cluster: &Cluster) -> Option<String> {
     let keys: BTreeSet<u64> = record.history().iter().map(|one| one.key).collect();
     let keys: Vec<u64> = keys.into_iter().collect();
@@ -408,7 +419,7 @@ fn read_everything(record: &Record, cluster: &Cluster) -> Option<String> {
     readers.filter_map(failed).next()
 }
 
-/// SIGTERM ends every node with code 0.
+/// Stops every node with SIGTERM. Returns a failure for each that does not exit with code 0.
 fn stop_cleanly(nemesis: &mut Nemesis) -> Vec<String> {
     let running = nemesis.cluster.nodes.iter_mut().filter(|node| node.is_running());
     let failed = |node: &mut Node| match node.stop_within(STOP_MAX) {
@@ -419,7 +430,7 @@ fn stop_cleanly(nemesis: &mut Nemesis) -> Vec<String> {
     running.filter_map(failed).collect()
 }
 
-/// After a failure logs, data and history stay.
+/// Keeps the logs, data and history if the run failed, and removes them otherwise.
 fn keep_or_remove(record: &Record, cluster: &mut Cluster, report: &Report) {
     if report.failure().is_none() {
         return cluster.dir.disable_cleanup(false);
@@ -438,7 +449,7 @@ fn keep_or_remove(record: &Record, cluster: &mut Cluster, report: &Report) {
     );
 }
 
-/// Reads a history that a failed run left.
+/// Parses a history that a failed run saved.
 pub fn read_history(text: &str) -> Vec<Operation> {
     let parse = |line: &str| serde_json::from_str(line).expect("a line of a history");
     text.lines().map(parse).collect()

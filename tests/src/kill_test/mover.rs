@@ -1,5 +1,6 @@
-//! Moves replicas and leaders and merges neighbours, all the time and through every node, whatever is done to the nodes meanwhile. What is
-//! refused with a reason is tried again elsewhere; a run counts what was done.
+//! Continuously moves replicas and leaders and merges neighbouring ranges, through every node and during all
+//! faults. A request that is refused with a reason is followed by another one elsewhere. The run counts the
+//! successful ones.
 
 use super::orders::{Range, Refusal, number, ranges, say};
 use super::record::Record;
@@ -13,35 +14,35 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Between two orders.
+/// The pause between two admin requests.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Orders between two looks at the ranges and operations there are.
+/// The number of requests between two refreshes of the lists of ranges and operations.
 const LOOK: u64 = 6;
-/// The meta group, whose leader moves, too.
+/// The ID of the meta group, whose leader is moved too.
 const META: u64 = 1;
 
-/// What became of orders.
+/// The outcomes of the admin requests.
 #[derive(Debug, Default)]
 pub(super) struct Moves(Mutex<Tally>);
 
 #[derive(Debug, Default)]
 struct Tally {
-    /// As they were seen last, by id.
+    /// The last observed state of each operation, by ID.
     operations: BTreeMap<u64, Operation>,
     refused: u64,
 }
 
-/// An operation of the cluster.
+/// A placement operation, as `ops ls` lists it.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) id: u64,
     pub(super) kind: String,
     pub(super) range: u64,
-    /// Where a replica comes, or leads.
+    /// The node that receives the replica or the leadership.
     pub(super) node: u64,
     /// `running`, `done`, `failed` or `cancelled`.
     pub(super) state: String,
-    /// What it does, or how it ended.
+    /// The operation's current step, or its result.
     pub(super) step: String,
 }
 
@@ -81,7 +82,7 @@ impl Operation {
 }
 
 impl Moves {
-    /// Asks a node for the operations that it can tell of, and remembers them; those that are under way.
+    /// Lists the operations through `node`, and records them. Returns those that are running.
     pub(super) fn look(&self, dir: &Path, node: &Node) -> Result<Vec<Operation>, Refusal> {
         let seen = say(dir, node, "ops ls")?;
         let seen: Vec<Operation> = seen.iter().map(Operation::of).collect();
@@ -93,7 +94,7 @@ impl Moves {
         Ok(seen.into_iter().filter(Operation::is_running).collect())
     }
 
-    /// Operations by kind and how they ended.
+    /// Returns the number of operations by kind and final state.
     pub(super) fn summary(&self) -> Moved {
         let tally = self.lock();
         let mut moved = Moved {
@@ -122,32 +123,32 @@ impl Moves {
     }
 }
 
-/// What a run has moved.
+/// A summary of a run's placement operations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Moved {
-    /// Operations by kind and state.
+    /// The number of operations by kind and state.
     ended: BTreeMap<(String, String), u64>,
-    /// Why some failed.
+    /// The number of failed operations by reason.
     pub(super) failures: BTreeMap<String, u64>,
-    /// Orders that were refused.
+    /// The number of requests that were refused.
     pub(super) refused: u64,
 }
 
 impl Moved {
-    /// Operations of a kind that came to this end.
+    /// Returns the number of operations of `kind` in `state`.
     pub(super) fn count(&self, kind: &str, state: &str) -> u64 {
         let key = (kind.to_owned(), state.to_owned());
         self.ended.get(&key).copied().unwrap_or_default()
     }
 
-    /// Operations of all kinds that came to this end.
+    /// Returns the number of operations of any kind in `state`.
     pub(super) fn all(&self, state: &str) -> u64 {
         let ended = self.ended.iter().filter(|((_, ending), _)| ending == state);
         ended.map(|(_, count)| count).sum()
     }
 }
 
-/// The thread that gives orders until the record stops.
+/// Starts the thread that sends admin requests until the run stops.
 pub(super) fn start(
     record: &Arc<Record>,
     moves: &Arc<Moves>,
@@ -156,7 +157,7 @@ pub(super) fn start(
 ) -> JoinHandle<()> {
     let (record, moves) = (Arc::clone(record), Arc::clone(moves));
     let dir = cluster.dir.path().to_owned();
-    // Where nodes are asked; none of these is ever started.
+    // These values only hold the nodes' addresses, and are never started.
     let doors = cluster.nodes.iter().map(|node| {
         let ports = [node.quic_port, node.http_port, node.resp_port];
         Node::alone(node.id, ports, &dir, &[])
@@ -166,7 +167,7 @@ pub(super) fn start(
         let mut rng = Rng::new(seed).fork("mover");
         let (mut known, mut running) = (Vec::new(), Vec::new());
         for turn in 0.. {
-            std::thread::sleep(PAUSE); // pace: the rate of orders
+            std::thread::sleep(PAUSE); // pace: the rate of admin requests
             if record.is_stopped() {
                 return;
             }
@@ -187,7 +188,7 @@ pub(super) fn start(
     })
 }
 
-/// The next order, from what was known a moment ago.
+/// Draws the next command, based on the last known ranges and operations.
 fn draw(rng: &mut Rng, known: &[Range], running: &[Operation]) -> Option<String> {
     if known.is_empty() {
         return None;

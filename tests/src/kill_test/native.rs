@@ -1,5 +1,6 @@
-//! A client of the native protocol. It trusts the client library's word on what a failure means: `Unknown` may have
-//! taken effect, everything else has not. That word is what the judgement then holds it to.
+//! A kill-test client of the native protocol. It records each failure as the client library classifies it:
+//! `Unknown` may have taken effect, and any other error has not. The history check then verifies that
+//! classification.
 
 use super::record::Record;
 use super::workload::{Draws, key_name, value_bytes, value_of};
@@ -7,7 +8,7 @@ use crate::history::{Answer, Ask, Expect, Operation, Outcome, Seen};
 use flotilla_client::{Client, ClientOptions, Condition, Error, Pool, Swapped};
 use std::time::Duration;
 
-/// Asks over so many connections until the run stops.
+/// Sends requests over `connections` connections until the run stops.
 pub(super) async fn run(
     record: &Record,
     options: ClientOptions,
@@ -33,13 +34,14 @@ pub(super) async fn run(
     }
 }
 
-/// Tries again until it works: faults may have begun already. None: the run is over.
+/// Connects with retries, because faults may already have begun. Returns `None` if the run stops first.
 async fn connect(record: &Record, options: ClientOptions, connections: usize) -> Option<Pool> {
     while !record.is_stopped() {
         if let Ok(pool) = Pool::connect(options.clone(), connections).await {
             return Some(pool);
         }
-        tokio::time::sleep(Duration::from_millis(100)).await; // pace: nobody dials in a loop
+        // pace: avoids a busy loop of connection attempts
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     None
 }

@@ -1,7 +1,9 @@
-//! The faults: what is done to a cluster, undone again, and whether it really happened. Which nodes are hit is drawn
-//! from the seed; how long a fault holds, too. What operators do is in `operator`, what machines do to
-//! processes in `machine`, what becomes of members in `members`. Faults of single links are in `links`, and tests of the
-//! product's safety checks in `safety_checks`.
+//! Injects faults into a cluster, heals them, and verifies that they really took effect. The seed decides
+//! which nodes a fault hits and how long it lasts.
+//!
+//! `operator` has the actions of operators, `machine` the faults of clocks and system calls, and `members`
+//! the changes of membership. Faults of single links are in `links`, and tests of the product's safety checks
+//! in `safety_checks`.
 
 mod links;
 mod machine;
@@ -24,7 +26,7 @@ use std::net::TcpStream;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-/// Cuts of one `Kind::Flicker`.
+/// The number of cuts in one `Kind::Flicker`.
 const FLICKERS: usize = 6;
 
 /// A kind of fault.
@@ -38,43 +40,44 @@ pub enum Kind {
     KillMost,
     /// kill -9 of all nodes at once.
     KillAll,
-    /// kill -9 of most nodes that have the meta group; some ranges go on without it.
+    /// kill -9 of a majority of the meta group's nodes. Some ranges keep serving without the meta group.
     KillMeta,
-    /// One node stands still (SIGSTOP).
+    /// One node is suspended (SIGSTOP).
     FreezeOne,
-    /// A majority stands still.
+    /// A majority is suspended.
     FreezeMost,
     /// One node is cut off from all others.
     Isolate,
     /// Two nodes are cut off from each other, and the others reach both.
     CutPair,
-    /// The others do not hear one node.
+    /// All packets that one node sends are lost.
     Mute,
-    /// One node does not hear the others.
+    /// All packets to one node are lost.
     Deafen,
-    /// Everything arrives late.
+    /// All packets are delayed.
     Delay,
-    /// Packets are lost, doubled and out of order.
+    /// Packets are lost, duplicated and reordered.
     Loss,
     /// kill -9 of one node while another is cut off.
     KillBesideCut,
-    /// One node stands still behind a cut, and goes on before the cut is mended: it has heard of nothing that was decided
-    /// meanwhile.
+    /// One node is suspended behind a cut, and resumes before the cut is healed. It knows nothing of what was
+    /// decided in the meantime.
     WakeAlone,
-    /// kill -9 of one node while everything is late: many requests are half done.
+    /// kill -9 of one node while all packets are delayed, so that many requests are half done.
     KillInDelay,
-    /// The same with two nodes cut apart: what is half done goes on at one of them, and the other cannot know.
+    /// Two nodes are cut apart while all packets are delayed. Half-done requests continue on one, and the
+    /// other cannot learn their outcome.
     CutInDelay,
-    /// Cuts that come and go: one node after the other is cut off, each for as long as it takes to elect another leader, so
-    /// that an old one lives on for a moment again and again.
+    /// One node after the other is cut off, each just long enough for a new leader to be elected. This
+    /// repeatedly leaves a deposed leader running for a moment.
     Flicker,
     /// A planned stop of one node (SIGTERM), and a start with other options.
     StopOne,
-    /// The same of all nodes, one after the other, each as soon as the last one is ready again.
+    /// A rolling restart with other options. Each node is stopped as soon as the previous one is ready again.
     Roll,
-    /// A node's data directory is put back as it was at the last planned stop, after the node went on.
+    /// A node's data directory is rolled back to its last planned stop, after the node has run on.
     OldDisk,
-    /// A node is started with an empty data directory, and told of no cluster.
+    /// A node is started with an empty data directory and no information about the cluster.
     EmptyDisk,
     /// The wall clock of one node, or of all, is set forward or back, and later set right.
     SetClocks,
@@ -82,13 +85,13 @@ pub enum Kind {
     FailSockets,
     /// Accepting connections and opening files fails every other time.
     FailOpens,
-    /// One node can open nothing more.
+    /// One node runs out of file descriptors.
     NoDescriptors,
     /// A node is drained, restarted, and undrained.
     Drain,
     /// kill -9 of one node while replicas move to it and from it.
     KillMoving,
-    /// The same of the node that leads the meta group.
+    /// kill -9 of the meta group's leader while replicas move to and from its node.
     KillMovingMeta,
     /// A node and its disk are lost for good, and another node joins in its place.
     LoseDisk,
@@ -98,7 +101,7 @@ pub enum Kind {
     SlowLinks,
     /// A forwarded write arrives after a later write of the same connection was acknowledged.
     LateForward,
-    /// All nodes are ordered to drain at the same time.
+    /// All nodes are asked to drain at the same time.
     DrainAll,
     /// kill -9 of all nodes, and one starts again with a clock that is far ahead.
     WrongClockAtStart,
@@ -187,7 +190,7 @@ impl Kind {
         }
     }
 
-    /// The kind that reports call so.
+    /// Returns the kind that has this name in reports.
     pub fn named(name: &str) -> Result<Kind, String> {
         let mut kinds = Kind::ALL.into_iter();
         let names = || Kind::ALL.map(Kind::name).join(", ");
@@ -196,7 +199,7 @@ impl Kind {
             .ok_or_else(|| format!("there are: {}", names()))
     }
 
-    /// Whether it needs a library between the node and the system.
+    /// Returns `true` if the fault needs the preloaded library.
     fn is_preloaded(self) -> bool {
         matches!(
             self,
@@ -204,7 +207,7 @@ impl Kind {
         )
     }
 
-    /// Whether packets or calls must have met it.
+    /// Returns `true` if the fault counts only when it has affected some packets or calls.
     fn is_met(self) -> bool {
         matches!(
             self,
@@ -226,7 +229,7 @@ impl Kind {
     }
 }
 
-/// What the faults are done to, and the draws.
+/// The fault injector, with its cluster and its random state.
 pub(super) struct Nemesis {
     pub(super) cluster: Cluster,
     network: Network,
@@ -236,16 +239,16 @@ pub(super) struct Nemesis {
     rng: Rng,
     plan: Plan,
     deck: Vec<Kind>,
-    /// How often each node was started.
+    /// The number of starts of each node.
     starts: Vec<u64>,
     work: WorkCounter,
-    /// A node that runs with an empty disk, and the flag about other nodes that it was not told.
+    /// A node that runs with an empty disk, and the flag about other nodes that was withheld from it.
     emptied: Option<(usize, (&'static str, String))>,
     /// A node that is drained.
     drained: Option<usize>,
-    /// A node that is taken out.
+    /// A lost node that is being replaced.
     lost: Option<Lost>,
-    /// The highest id that a node ever had.
+    /// The highest node ID so far.
     newest: usize,
     /// The keys of `Kind::LateForward`.
     ordered_keys: Vec<String>,
@@ -253,28 +256,28 @@ pub(super) struct Nemesis {
     dead: Vec<String>,
 }
 
-/// A fault that holds.
+/// An active fault.
 pub(super) struct Harm {
     pub(super) kind: Kind,
-    /// In an order drawn anew: the first is hit first.
+    /// The node indexes in a new random order. The fault hits them from the front.
     nodes: Vec<usize>,
-    /// So many of them do not run.
+    /// The number of leading `nodes` that are down.
     down: usize,
     frozen: usize,
     harmed_before: u64,
-    /// Signals did what they should.
+    /// Whether the signals had their intended effect.
     struck: bool,
 }
 
 impl Harm {
-    /// Places of nodes that do not run until the fault is healed.
+    /// Returns the indexes of the nodes that are down until the fault is healed.
     pub(super) fn down(&self) -> &[usize] {
         &self.nodes[..self.down]
     }
 }
 
 impl Nemesis {
-    /// Over a cluster whose nodes were started once.
+    /// Creates the injector for a cluster whose nodes have each been started once.
     pub(super) fn new(
         cluster: Cluster,
         (links, gates): (Links, Gates),
@@ -302,14 +305,14 @@ impl Nemesis {
         }
     }
 
-    /// Faults that come, each at least once: those of the plan that can be tried here.
+    /// Returns the kinds of fault in the plan that this machine supports. Each is injected at least once.
     pub(super) fn kinds(&self) -> Vec<Kind> {
         let mut kinds = self.plan.kinds();
         kinds.retain(|kind| self.preload.is_some() || !kind.is_preloaded());
         kinds
     }
 
-    /// Every kind once, in an order drawn anew, before any comes again.
+    /// Draws the next kind of fault. Every kind occurs once, in random order, before any is repeated.
     pub(super) fn next_kind(&mut self) -> Kind {
         if self.deck.is_empty() {
             self.deck = self.kinds();
@@ -318,13 +321,13 @@ impl Nemesis {
         self.deck.swap_remove(at)
     }
 
-    /// A time between these.
+    /// Returns a random duration between `low` and `high`.
     pub(super) fn while_between(&mut self, low: Duration, high: Duration) -> Duration {
         let millis = |time: Duration| u64::try_from(time.as_millis()).expect("short");
         Duration::from_millis(self.rng.between(millis(low), millis(high)))
     }
 
-    /// Begins a fault.
+    /// Injects a fault.
     pub(super) fn inject(&mut self, kind: Kind) -> Harm {
         let mut nodes: Vec<usize> = (0..self.cluster.nodes.len()).collect();
         for at in (1..nodes.len()).rev() {
@@ -392,7 +395,8 @@ impl Nemesis {
         harm
     }
 
-    /// Ends the fault: everything runs and every link is whole. Whether the fault had really been there.
+    /// Heals the fault, so that all nodes run and all links work. Returns `true` if the fault had really
+    /// taken effect.
     pub(super) fn heal(&mut self, harm: &Harm) -> bool {
         let nodes = &mut self.cluster.nodes;
         let frozen = &harm.nodes[..harm.frozen];
@@ -409,18 +413,18 @@ impl Nemesis {
         harm.struck && stood_still && (met || !harm.kind.is_met())
     }
 
-    /// Returns the work of all stores so far, except what a process did between the last call and its end.
+    /// Returns the work of all stores so far, except what a process did between the last call and its exit.
     pub(super) fn store_work(&mut self) -> StoreWork {
         self.work.update(&self.cluster.nodes)
     }
 
-    /// Bytes on the disk of the node that has least, without its log. Every node runs.
+    /// Returns the size of the smallest state file among the nodes, in bytes. All nodes must be running.
     pub(super) fn stored(&self) -> u64 {
         let bytes = |node: &Node| node.metric("flotilla_storage_file_bytes") as u64;
         self.cluster.nodes.iter().map(bytes).min().unwrap_or(0)
     }
 
-    /// Returns the failures since the last call, including nodes that ended by themselves.
+    /// Returns the failures since the last call, including nodes that exited by themselves.
     pub(super) fn deaths(&mut self) -> Vec<String> {
         let mut deaths = std::mem::take(&mut self.dead);
         let death = |node: &mut Node| {
@@ -431,7 +435,7 @@ impl Nemesis {
         deaths
     }
 
-    /// Starts a node with other options than before.
+    /// Starts a node with newly drawn options.
     fn start(&mut self, at: usize) {
         let node = &mut self.cluster.nodes[at];
         tune(node, self.plan.seed, self.starts[at]);
@@ -458,7 +462,7 @@ impl Nemesis {
         self.kill(harm, 1);
         self.start(harm.nodes[0]);
         let soon = self.while_between(Duration::from_millis(5), Duration::from_millis(400));
-        std::thread::sleep(soon); // pace: somewhere in its recovery
+        std::thread::sleep(soon); // pace: kill it at a random point of its recovery
         self.kill(harm, 1);
     }
 
@@ -472,7 +476,7 @@ impl Nemesis {
     fn wake_alone(&mut self, harm: &mut Harm) {
         self.cut(harm, 0, true, true);
         self.cluster.nodes[harm.nodes[0]].freeze();
-        // Long enough for the others to elect a leader, or not quite.
+        // The pause may or may not be long enough for the others to elect a leader.
         let meanwhile = self.while_between(Duration::from_millis(200), Duration::from_millis(1_500));
         std::thread::sleep(meanwhile); // pace: the fault holds
         let node = &self.cluster.nodes[harm.nodes[0]];
@@ -482,7 +486,7 @@ impl Nemesis {
         }
     }
 
-    /// Cuts what this node sends, what it would hear, or both.
+    /// Cuts a node's outgoing packets, its incoming packets, or both.
     fn cut(&self, harm: &Harm, which: usize, sends: bool, hears: bool) {
         let node = harm.nodes[which];
         for &other in harm.nodes.iter().filter(|other| **other != node) {
@@ -495,7 +499,7 @@ impl Nemesis {
         }
     }
 
-    /// The last cut stays.
+    /// Cuts off one node after the other. The last cut remains until the fault is healed.
     fn flicker(&mut self, harm: &Harm) {
         for turn in 0..FLICKERS {
             let calm = self.while_between(Duration::from_millis(200), Duration::from_millis(400));
@@ -523,7 +527,7 @@ impl Nemesis {
         });
     }
 
-    /// Until every client waits for something that is late.
+    /// Delays all packets, and waits until every client has a delayed request in flight.
     fn delay_a_while(&mut self) {
         self.delay();
         let meanwhile = self.while_between(Duration::from_millis(300), Duration::from_millis(800));

@@ -1,5 +1,5 @@
-//! Orders on the command line, as operators give them. A refusal that names its reason is an answer that they must expect while faults come;
-//! any other failure is one that nobody should ever see.
+//! Runs admin commands through the CLI, as operators do. During faults, a refusal that gives its reason is
+//! expected. Any other failure is a bug.
 
 use crate::cluster::{Node, ask};
 use serde_json::Value;
@@ -9,9 +9,11 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Instant, UNIX_EPOCH};
 
-/// Exit codes that say what is in the way (docs/operations.md): nothing such, a condition, the cluster's health, no connection, the time.
+/// The exit codes that name the obstacle (docs/reference/exit-codes.md): not found, a failed condition,
+/// cluster health, no connection, and timeout.
 const REASONS: [i32; 5] = [3, 4, 5, 6, 7];
-/// What code 1 may say: whoever should have done it could not be asked, or was about to stop.
+/// The acceptable messages for exit code 1, which mean that the responsible node was unreachable or about to
+/// stop.
 const PASSING: [&str; 5] = [
     "the meta group cannot be reached",
     "the meta group may or may not have heard of it",
@@ -20,15 +22,16 @@ const PASSING: [&str; 5] = [
     " failed: ",
 ];
 
-/// Why an order was not carried out.
+/// The reason why an admin command was not carried out.
 #[derive(Clone, Debug)]
 pub(super) struct Refusal {
     pub(super) why: String,
-    /// Nobody should ever be told so.
+    /// Whether this is a failure that no user should ever see.
     pub(super) is_odd: bool,
 }
 
-/// What a node says to this line; the items of its list. Orders are written down beside the nodes' logs.
+/// Runs a command through `node`, and returns the items of its output. Commands other than listings are
+/// logged next to the nodes' logs.
 pub(super) fn say(dir: &Path, node: &Node, line: &str) -> Result<Vec<Value>, Refusal> {
     let begin = Instant::now();
     let said = ask_for_list(dir, node, line);
@@ -76,13 +79,13 @@ fn ask_for_list(dir: &Path, node: &Node, line: &str) -> Result<Vec<Value>, Refus
         .ok_or_else(|| refusal(format!("no list: {said}"), true))
 }
 
-/// A range, as a node knows it.
+/// A range as a node reports it.
 #[derive(Clone, Debug)]
 pub(super) struct Range {
     pub(super) id: u64,
-    /// Its first key.
+    /// The range's first key.
     pub(super) start: String,
-    /// The node that leads it, or 0.
+    /// The node that leads the range, or 0.
     pub(super) leader: u64,
     pub(super) voters: Vec<u64>,
     pub(super) learners: Vec<u64>,
@@ -94,13 +97,13 @@ impl Range {
         format!("{}!{name}", self.start)
     }
 
-    /// Nodes with a replica.
+    /// Returns the nodes that have a replica.
     pub(super) fn homes(&self) -> BTreeSet<u64> {
         self.voters.iter().chain(&self.learners).copied().collect()
     }
 }
 
-/// All ranges in the order of their keys.
+/// Returns all ranges in key order.
 pub(super) fn ranges(dir: &Path, node: &Node) -> Result<Vec<Range>, Refusal> {
     let range = |item: &Value| Range {
         id: number(item, "id"),
@@ -119,14 +122,14 @@ pub(super) fn ranges(dir: &Path, node: &Node) -> Result<Vec<Range>, Refusal> {
     }
 }
 
-/// Nodes with a replica of the meta group, the leader first.
+/// Returns the nodes with a replica of the meta group, the leader first.
 pub(super) fn meta_members(dir: &Path, node: &Node) -> Result<Vec<u64>, Refusal> {
     let mut members = say(dir, node, "meta members")?;
     members.sort_by_key(|member| member["leads"] != true);
     Ok(members.iter().map(|member| number(member, "node")).collect())
 }
 
-/// A number in an item, 0 if it has none of this name.
+/// Returns the numeric field `name` of an item, or 0 if there is none.
 pub(super) fn number(item: &Value, name: &str) -> u64 {
     item[name].as_u64().unwrap_or_default()
 }

@@ -1,26 +1,28 @@
-//! When is the service back? When every process answers, and then every range takes a write through every node. The two
-//! are measured apart: how long a process takes to start is the machine's and the disk's affair, too.
+//! Measures the recovery after a fault: first until every process responds, and then until every range
+//! accepts a write through every node. The two are measured separately, because startup time also depends on
+//! the machine and the disk.
 
 use super::record::Record;
 use super::redis::connect;
 use crate::cluster::{Node, get};
 use std::time::{Duration, Instant};
 
-/// How long one attempt may take.
+/// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_millis(1000);
-/// Nobody waits longer for either part: the run has failed.
+/// The timeout for each of the two stages, after which the run has failed.
 pub(super) const GIVEN_UP: Duration = Duration::from_secs(60);
-/// Between attempts.
+/// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How a cluster came back, without the time in which this process was held up itself.
+/// The recovery times of a cluster, not counting the time in which the test process itself was stalled.
 #[derive(Clone, Debug)]
 pub(super) struct Comeback {
-    /// From healing until every process was alive; None: one never was.
+    /// The time from the healing until every process was up, or `None` if one never was.
     pub(super) up: Option<Duration>,
-    /// From then until every range took a write through every node; None: that never happened.
+    /// The further time until every range accepted a write through every node, or `None` if that never
+    /// happened.
     pub(super) served: Option<Duration>,
-    /// For each node that did not serve at once: until when, and what it said last.
+    /// The delay and the last error of each node that did not serve at once.
     pub(super) obstacles: Vec<String>,
 }
 
@@ -53,7 +55,7 @@ pub(super) fn comeback(record: &Record, nodes: &[Node], ranges: usize) -> Comeba
 }
 
 impl Comeback {
-    /// Tries until it works; whether it did before everybody gave up.
+    /// Repeats `attempt` until it succeeds. Returns `false` on a timeout.
     fn wait(&mut self, clock: &Clock<'_>, node: &Node, attempt: impl Fn() -> Result<(), String>) -> bool {
         let mut last = None;
         let worked = loop {
@@ -72,7 +74,7 @@ impl Comeback {
     }
 }
 
-/// Time that passed while this process ran.
+/// A stopwatch that counts only the time in which this process was running.
 struct Clock<'a> {
     record: &'a Record,
     begin: Instant,
@@ -94,7 +96,7 @@ impl Clock<'_> {
     }
 }
 
-/// Whether every range takes a write through this port.
+/// Checks that every range accepts a write through `port`.
 pub(super) fn takes_writes(port: u16, ranges: usize) -> Result<(), String> {
     let mut connection = connect(port, ATTEMPT).map_err(|error| format!("connecting: {error}"))?;
     let mut pipeline = redis::pipe();

@@ -1,4 +1,5 @@
-//! What clients, faults and checks share: one clock, the history as it grows, and what should never have happened.
+//! The state that clients, faults and checks share: one clock, the growing history, and a list of unexpected
+//! answers.
 
 use super::workload::weight;
 use crate::history::{Ask, Operation, Outcome};
@@ -9,16 +10,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// A gap in this clock's own pulse longer than this is no fault of the cluster: nobody here ran.
+/// A longer gap between two pulses means that the test process was stalled, which is not the cluster's fault.
 const PULSE_LATE: Duration = Duration::from_millis(500);
-/// How often the pulse beats.
+/// The interval of the pulse that detects stalls of the test process.
 const PULSE: Duration = Duration::from_millis(20);
 
-/// See the module.
+/// The shared clock, history and failure list of a run.
 #[derive(Debug)]
 pub(super) struct Record {
     begin: Instant,
-    /// Clients end when it is set.
+    /// The flag that makes the clients stop.
     stop: AtomicBool,
     history: Mutex<History>,
     odd: Mutex<Vec<String>>,
@@ -27,11 +28,11 @@ pub(super) struct Record {
     held_up: AtomicU64,
 }
 
-/// What clients asked and were told.
+/// The clients' requests and their outcomes.
 #[derive(Debug, Default)]
 struct History {
     ended: Vec<Operation>,
-    /// What clients wait for now.
+    /// The operations in flight.
     open: Vec<Operation>,
 }
 
@@ -48,7 +49,7 @@ impl Record {
         }
     }
 
-    /// Nanoseconds since the run began, never 0.
+    /// Returns the nanoseconds since the start of the run. The result is never 0.
     pub(super) fn now(&self) -> u64 {
         u64::try_from(self.begin.elapsed().as_nanos()).expect("a run shorter than centuries") + 1
     }
@@ -61,7 +62,8 @@ impl Record {
         self.stop.load(Ordering::Relaxed)
     }
 
-    /// A client is about to ask: from now on the question may take effect. What `add` will be told, without the outcome.
+    /// Records a request that is about to be sent, and may take effect from now on. Returns the operation to
+    /// pass to `add` with its outcome.
     pub(super) fn begin(&self, client: u32, key: u64, ask: Ask) -> Operation {
         let operation = Operation {
             client,
@@ -74,7 +76,7 @@ impl Record {
         operation
     }
 
-    /// An operation has ended, or nobody will ever know.
+    /// Records an operation that has completed, or whose outcome will stay unknown.
     pub(super) fn add(&self, operation: Operation) {
         self.issued.fetch_add(weight(&operation), Ordering::Relaxed);
         if matches!(operation.outcome, Outcome::Answered(..)) {
@@ -91,7 +93,7 @@ impl Record {
         }
     }
 
-    /// An answer that no client should ever get.
+    /// Records an answer that no client should ever get.
     pub(super) fn odd(&self, what: String) {
         let at = Duration::from_nanos(self.now());
         let said = format!("at {:.1} s: {what}", at.as_secs_f64());
@@ -102,12 +104,12 @@ impl Record {
         self.odd.lock().expect("no client panics").clone()
     }
 
-    /// Operations answered.
+    /// Returns the number of answered operations.
     pub(super) fn answered(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// How much was done, from which the workload knows when to move on to other keys.
+    /// Returns the total weight of the operations so far, which the workload uses to move on to new keys.
     pub(super) fn issued(&self) -> u64 {
         self.issued.load(Ordering::Relaxed)
     }
@@ -116,7 +118,8 @@ impl Record {
         self.lock().ended.clone()
     }
 
-    /// The whole history, up to now, of keys that were asked for since then. What is under way may take effect yet.
+    /// Returns the whole history of the keys that were used after `since`. It includes operations in flight,
+    /// because they may still take effect.
     pub(super) fn history_of_recent(&self, since: u64) -> Vec<Operation> {
         let history = self.lock();
         let open = history.open.iter().filter(|one| says_something(one));
@@ -131,12 +134,13 @@ impl Record {
         self.history.lock().expect("no client panics")
     }
 
-    /// Time in which this process did not run, or hardly: no cluster is to blame for it.
+    /// Returns the total time in which the test process was stalled, which must not count against the
+    /// cluster.
     pub(super) fn held_up(&self) -> Duration {
         Duration::from_nanos(self.held_up.load(Ordering::Relaxed))
     }
 
-    /// Feels its own pulse until stopped.
+    /// Measures stalls of the test process until the run stops.
     pub(super) fn feel_pulse(&self) {
         while !self.is_stopped() {
             let before = Instant::now();
@@ -149,7 +153,7 @@ impl Record {
         }
     }
 
-    /// One JSON object a line.
+    /// Writes the history to `path`, as one JSON object per line.
     pub(super) fn write(&self, path: &Path) -> io::Result<()> {
         let mut out = BufWriter::new(std::fs::File::create(path)?);
         for operation in &self.lock().ended {
@@ -160,7 +164,7 @@ impl Record {
     }
 }
 
-/// A read of unknown outcome does not.
+/// Returns `true` if the operation matters to the check. Only a read of unknown outcome does not.
 fn says_something(operation: &Operation) -> bool {
     !(operation.is_unknown() && operation.ask == Ask::Get)
 }

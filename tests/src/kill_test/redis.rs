@@ -1,5 +1,6 @@
-//! A Redis client over one connection; when it breaks, the next one leads to the next node, or to the same. Only an error that says
-//! "nothing was changed" counts as that; a broken connection leaves its command open for ever.
+//! A kill-test Redis client with one connection. If the connection breaks, the client reconnects to the next
+//! node or to the same one. Only an error that says "nothing was changed" counts as a refusal. A broken
+//! connection leaves its command's outcome unknown.
 
 use super::record::Record;
 use super::workload::{Draws, key_name, parts, stock, value_bytes, value_of};
@@ -7,12 +8,12 @@ use crate::history::{Answer, Ask, NOT_A_VALUE, Operation, Outcome, Seen};
 use redis::{Cmd, Connection, RedisError, RedisResult, Value, from_redis_value_ref};
 use std::time::Duration;
 
-/// How long a connection may take to come about.
+/// The timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long an answer may take where much is asked at once, and no fault holds.
+/// The response timeout for large batches while no fault is active.
 const LONG: Duration = Duration::from_secs(10);
 
-/// Connects to a node's Redis port; answers may take `timeout`.
+/// Connects to a node's Redis port, with `timeout` for reads and writes.
 pub(super) fn connect(port: u16, timeout: Duration) -> RedisResult<Connection> {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/"))?;
     let connection = client.get_connection_with_timeout(CONNECT_TIMEOUT.min(timeout))?;
@@ -21,18 +22,18 @@ pub(super) fn connect(port: u16, timeout: Duration) -> RedisResult<Connection> {
     Ok(connection)
 }
 
-/// How a client behaves.
+/// The settings of a Redis client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientSettings {
-    /// How long it waits for an answer.
+    /// The response timeout.
     pub(super) patience: Duration,
-    /// Its mean pause between operations, in microseconds.
+    /// The mean pause between operations, in microseconds.
     pub(super) pause_us: u64,
-    /// It connects to the same node again and again.
+    /// Whether the client always reconnects to the same node.
     pub(super) stays: bool,
 }
 
-/// Asks until the run stops.
+/// Sends requests until the run stops.
 pub(super) fn run(record: &Record, ports: &[u16], mut draws: Draws, manner: ClientSettings) {
     let mut node = draws.client as usize;
     let mut connection = None;
@@ -54,7 +55,7 @@ pub(super) fn run(record: &Record, ports: &[u16], mut draws: Draws, manner: Clie
     }
 }
 
-/// Writes the stock, which lies there while others work.
+/// Writes the stock: cold data that stays in the store throughout the run.
 pub(super) fn write_stock(record: &Record, port: u16, client: u32) -> RedisResult<()> {
     let mut connection = connect(port, LONG)?;
     for asked in stock().chunks(8) {
@@ -67,7 +68,8 @@ pub(super) fn write_stock(record: &Record, port: u16, client: u32) -> RedisResul
     Ok(())
 }
 
-/// Sends what was begun, all at once, and waits for the answers. Whether the connection is good for more.
+/// Sends the operations in `begun` as one pipeline, and records their answers. Returns `true` if the
+/// connection is still usable.
 fn converse(record: &Record, connection: &mut Connection, begun: &[Operation]) -> bool {
     let mut packed = Vec::new();
     begun
@@ -148,7 +150,8 @@ fn seen(key: u64, bytes: &[u8]) -> Seen {
     Seen { value, version: None }
 }
 
-/// Keys that are only written together are all alike; otherwise somebody saw half a write.
+/// Combines the values of keys that are only ever written together. If they differ, the read saw half a
+/// write, and the result is `NOT_A_VALUE`.
 fn seen_together(key: u64, found: &[Option<Vec<u8>>]) -> Option<Seen> {
     let all_alike = found.windows(2).all(|pair| pair[0] == pair[1]);
     let torn = Seen {
@@ -162,10 +165,10 @@ fn seen_together(key: u64, found: &[Option<Vec<u8>>]) -> Option<Seen> {
     }
 }
 
-/// A busy machine may elect a leader at the end, too: then the last reads are repeated.
+/// The number of attempts for the final reads, because a busy machine may cause an election even at the end.
 const LAST_ATTEMPTS: usize = 3;
 
-/// Reads these keys through one node; an error if any of them was not answered.
+/// Reads `keys` through one node. Fails if any read is not answered.
 pub(super) fn read_all(record: &Record, port: u16, client: u32, keys: &[u64]) -> RedisResult<()> {
     let mut connection = connect(port, LONG)?;
     for keys in keys.chunks(64) {

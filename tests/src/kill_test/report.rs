@@ -1,4 +1,5 @@
-//! What a run has come to: one table, and whether it passed, failed, or proved too little to pass (INVALID).
+//! The result of a kill test: one table, and whether the run passed, failed, or did too little to count
+//! (INVALID).
 
 use super::lives::Lives;
 use super::mover::Moved;
@@ -11,27 +12,27 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// A fault that was.
+/// The record of one injected fault.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub(super) kind: Kind,
-    /// When it began and was healed, on the record's clock.
+    /// The time at which the fault began, on the record's clock.
     pub(super) began: u64,
     pub(super) healed: u64,
     pub(super) back: Comeback,
-    /// It was really there.
+    /// Whether the fault really took effect.
     pub(super) happened: bool,
-    /// Operations answered between its beginning and its healing.
+    /// The number of operations answered while the fault was active.
     pub(super) answered: u64,
-    /// Ranges that were split from beginning to end while it held.
+    /// The number of splits that started and completed while the fault was active.
     pub(super) splits: u64,
 }
 
-/// What a run has come to.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Report {
     pub(super) plan: Plan,
-    /// Faults that came.
+    /// The kinds of fault that were injected.
     pub(super) kinds: Vec<Kind>,
     pub(super) took: Duration,
     pub(super) faults: Vec<Fault>,
@@ -39,24 +40,24 @@ pub struct Report {
     pub(super) judgement: Judgement,
     pub(super) judged_in: Duration,
     pub(super) acknowledged_writes: usize,
-    /// Ranges that were split, and how long that took: the median and the longest.
+    /// The number of splits, and their median and longest duration.
     pub(super) splits: (usize, Duration, Duration),
-    /// What operators moved and merged.
+    /// The summary of moves and merges.
     pub(super) moved: Moved,
-    /// How long it took at the end until all replicas were in their places.
+    /// The time that it took at the end until all replicas were correctly placed.
     pub(super) settled: Option<Duration>,
     /// The background work that the stores did while they ran.
     pub(super) work: StoreWork,
-    /// Bytes on the disk of the node that has least, without its log.
+    /// The size of the smallest state file among the nodes, in bytes.
     pub(super) stored: u64,
-    /// What was seen of keys with a time to live.
+    /// The statistics of keys with a time to live.
     pub(super) lives: Lives,
-    /// Everything that must not be.
+    /// The descriptions of all failures.
     pub(super) failures: Vec<String>,
 }
 
 impl Report {
-    /// Why the run failed, or why it proves too little; None: it passed.
+    /// Returns the reason why the run failed or is invalid, or `None` if it passed.
     pub fn failure(&self) -> Option<String> {
         let mut all = self.failures.clone();
         match &self.judgement.verdict {
@@ -75,7 +76,7 @@ impl Report {
         (!all.is_empty()).then(|| all.join("\n"))
     }
 
-    /// What the run promised and did not do.
+    /// Describes a minimum of activity that the run did not reach.
     fn shortfall(&self) -> Option<String> {
         let seconds = self.plan.seconds;
         let answered = self.history.iter().filter(|one| one.answered().is_some()).count() as u64;
@@ -134,7 +135,7 @@ impl Report {
         (during < answered / 50).then(|| format!("{during} operations answered during faults: too few"))
     }
 
-    /// How many of each kind of question were answered.
+    /// Returns the number of answered requests of each kind.
     fn asked(&self) -> BTreeMap<&'static str, u64> {
         let mut asked: BTreeMap<&str, u64> = KINDS.iter().map(|kind| (*kind, 0)).collect();
         for one in self.history.iter().filter(|one| one.answered().is_some()) {
@@ -143,7 +144,7 @@ impl Report {
         asked
     }
 
-    /// The longest time a patient client waited from answer to answer, around a fault.
+    /// Returns the longest time that a patient client waited between two answers around a fault.
     fn gap(&self, fault: &Fault) -> Duration {
         let Comeback { up, served, .. } = &fault.back;
         let back = up.unwrap_or_default() + served.unwrap_or_default();
@@ -186,7 +187,7 @@ fn kind_of(ask: Ask) -> &'static str {
     }
 }
 
-/// What took too long, and what those who waited were told meanwhile.
+/// Describes a recovery that took too long, with the errors that were seen in the meantime.
 fn late(fault: &Fault) -> Option<String> {
     let what = match (fault.back.up, fault.back.served) {
         (None, _) => "a process never came up".to_owned(),
@@ -202,7 +203,7 @@ fn late(fault: &Fault) -> Option<String> {
     Some(format!("`{name}`, healed at {at:.1} s: {what} ({obstacles})"))
 }
 
-/// Median and maximum, in seconds.
+/// A set of durations, displayed as their median and maximum in seconds.
 struct Spread(Vec<Duration>);
 
 impl fmt::Display for Spread {

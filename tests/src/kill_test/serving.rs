@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Every range must have accepted a write through every node by then. It is longer than a link needs to time out.
+/// The time within which every range must accept a write through every node. It is longer than a link needs
+/// to time out.
 const SERVED_MAX: Duration = Duration::from_secs(15);
-/// How long one response may take.
+/// The timeout of one response.
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -1,6 +1,8 @@
-//! Is everything in its place once nobody disturbs the cluster any more? Every range takes writes soon after the last fault. Later all
-//! operations have ended, every range has all its replicas on nodes that are there, and all replicas have the same state. No range is frozen,
-//! and no node holds a replica that was removed.
+//! Checks that the cluster settles after the last fault.
+//!
+//! Every range must soon accept writes. Later, all operations must have finished, every range must have all
+//! its replicas on existing nodes, and all replicas must have the same state. No range may be frozen, and no
+//! node may hold a removed replica.
 
 use super::mover::Moves;
 use super::orders::{self, Range};
@@ -12,18 +14,20 @@ use flotilla_client::{AuditVerdict, Client, ClientOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// Every range must take a write so soon after the last fault was healed and all processes ran.
+/// The time within which every range must accept a write, once the last fault is healed and all processes
+/// run.
 const WRITES_MAX: Duration = Duration::from_secs(10);
-/// For all else that must come to be.
+/// The timeout for all other conditions.
 const SETTLED_MAX: Duration = Duration::from_secs(60);
-/// One attempt to write to all ranges.
+/// The timeout of one attempt to write to all ranges.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// Between two looks.
+/// The pause between two checks.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Replicas of each range.
+/// The expected number of replicas of each range.
 const REPLICAS: usize = 3;
 
-/// Writes to every range that there is; an error if some range takes no write too long after this time of the record's.
+/// Writes to every range. Returns an error if some range accepts no write within `WRITES_MAX` after `healed`,
+/// which is on the record's clock.
 pub(super) fn take_writes(record: &Record, cluster: &Cluster, healed: u64) -> Option<String> {
     let held_up = record.held_up();
     loop {
@@ -41,13 +45,13 @@ pub(super) fn take_writes(record: &Record, cluster: &Cluster, healed: u64) -> Op
     }
 }
 
-/// A write to the first key of each range that leaves it as it is: clients use these keys.
+/// Sends each range a write that leaves its first key unchanged, because clients use these keys.
 fn write_everywhere(cluster: &Cluster) -> Result<(), String> {
     let node = &cluster.nodes[0];
     let ranges = orders::ranges(cluster.dir.path(), node).map_err(|refusal| refusal.why)?;
     let mut connection = connect(node.resp_port, ATTEMPT).map_err(|error| error.to_string())?;
     for Range { id, start, .. } in ranges {
-        // The first range begins before every key.
+        // The first range has an empty start key.
         let key = if start.is_empty() { "0" } else { &start };
         let written = redis::cmd("PERSIST").arg(key).query::<i64>(&mut connection);
         written.map_err(|error| format!("range {id}: {error}"))?;
@@ -55,7 +59,8 @@ fn write_everywhere(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// Waits until all is in its place, and how long that took; the error: what is not.
+/// Waits until the cluster has settled. Returns the time that this took, or the condition that is still not
+/// met.
 pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, String> {
     let (begin, since) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default());
     loop {
@@ -116,7 +121,7 @@ fn holds_only_members(cluster: &Cluster, ranges: &[Range]) -> Result<(), String>
     Ok(())
 }
 
-/// Whether audits that ended after this time, since 1970, found all replicas equal.
+/// Checks that audits that finished after `since`, a Unix time, found all replicas equal.
 fn are_equal(cluster: &Cluster, ranges: &[Range], since: Duration) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let audits = runtime.expect("a runtime").block_on(async {

@@ -1,5 +1,5 @@
-//! The bound on everything else: a step of a run that does not end in its time ends the run, as a failure that shows
-//! what every process was doing. Waits have bounds of their own where a failure can be told apart; this is for the rest.
+//! A timeout for every step of a run. If a step takes too long, the run fails with a report of what every
+//! process was doing. Waits whose failure can be diagnosed more precisely have their own timeouts.
 
 use super::record::Record;
 use crate::cluster::threads;
@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// How often it looks.
+/// The interval at which the watchdog checks the current step.
 const TICK: Duration = Duration::from_millis(100);
-/// Lines shown of each node's log.
+/// The number of lines shown of each node's log.
 const LOG_LINES: usize = 15;
 
 /// Watches one run until dropped.
@@ -23,11 +23,11 @@ struct Watched {
     record: Arc<Record>,
 }
 
-/// What the run is at.
+/// The current step of the run.
 struct Step {
     name: &'static str,
     left: Duration,
-    /// Where node logs are and the history goes, once there is a cluster.
+    /// The folder that holds the node logs and receives the history, once the cluster exists.
     folder: Option<PathBuf>,
     over: bool,
 }
@@ -46,13 +46,13 @@ impl Watchdog {
         Watchdog(watched)
     }
 
-    /// The next step begins, and may take so long.
+    /// Starts the next step, with the timeout `at_most`.
     pub(super) fn enter(&self, name: &'static str, at_most: Duration) {
         let mut step = self.0.lock();
         (step.name, step.left) = (name, at_most);
     }
 
-    /// Evidence is found, and left, in this folder.
+    /// Sets the folder in which the watchdog finds the logs and saves the history.
     pub(super) fn look_into(&self, folder: &Path) {
         self.0.lock().folder = Some(folder.to_owned());
     }
@@ -72,12 +72,12 @@ impl Watched {
     fn watch(&self) {
         loop {
             let before = Instant::now();
-            std::thread::sleep(TICK); // pace: how often it looks
+            std::thread::sleep(TICK); // pace: the interval of the watchdog's checks
             let mut step = self.lock();
             if step.over {
                 return;
             }
-            // A tick in which nobody ran, however long, is no sign that the run stands still.
+            // Cap each tick, because a stall of the whole machine does not mean that the run hangs.
             step.left = step.left.saturating_sub(before.elapsed().min(TICK * 3));
             if step.left.is_zero() {
                 self.give_up(&step);
@@ -85,7 +85,8 @@ impl Watched {
         }
     }
 
-    /// The end: no verdict on the cluster is possible, so the run has failed.
+    /// Reports the hang, kills the child processes and exits. The run has failed, because no verdict is
+    /// possible.
     fn give_up(&self, step: &Step) -> ! {
         let mut text = format!("FAILED: the run stands still at \"{}\"\n", step.name);
         let own = std::process::id();
@@ -100,19 +101,20 @@ impl Watched {
             writeln!(text, "logs, data, history: {} ({kept:?})", folder.display())
                 .expect("writing to a string");
         }
-        // Not by `eprint!`: a test's output is held back until the test ends, and this one never will.
+        // Avoid `eprint!`, because a test's output is captured until the test finishes, and this one never
+        // will.
         let _ = std::io::stderr().write_all(text.as_bytes());
         for child in children
             .iter()
             .filter_map(|child| Pid::from_raw(i32::try_from(*child).ok()?))
         {
-            let _ = kill_process(child, Signal::KILL); // it may just have ended
+            let _ = kill_process(child, Signal::KILL); // the child may just have exited
         }
         std::process::exit(1)
     }
 }
 
-/// The last lines of every log in a cluster's folder.
+/// Returns the last lines of every log in a cluster's folder.
 pub(super) fn log_ends(folder: &Path) -> String {
     let mut text = String::new();
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();

@@ -1,5 +1,7 @@
-//! What clients ask for, drawn from a seed. A few keys at a time, so that clients meet on them; after some hundred
-//! operations the next ones, so that no history grows long; all of them are read again at the end.
+//! The clients' requests, drawn from a seed.
+//!
+//! Only a few keys are in use at a time, so that clients contend for them. After a few hundred operations the
+//! next generation of keys takes over, so that no history grows long. All keys are read again at the end.
 
 use super::record::Record;
 use crate::history::{Answer, Ask, Expect, NOT_A_VALUE, Operation, Outcome, Seen};
@@ -7,37 +9,40 @@ use crate::sim::Rng;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Keys in use at a time.
+/// The number of keys in use at a time.
 const KEYS: u64 = 7;
-/// Operations until the next ones come.
+/// The number of operations per key before the next generation starts.
 const OPERATIONS_PER_KEY: u64 = 200;
 
-/// Of these, the first so many are registers.
+/// The number of keys in each generation that are registers. They come first.
 const REGISTERS: u64 = 3;
-/// Of a thousand operations, so many read a register of earlier, or one of the stock: most of these lie on the disk alone.
+/// The share of operations, in permille, that read an earlier register or one of the stock. Most of those are
+/// only on disk.
 const LOOKS_BACK: u64 = 50;
-/// The stock: registers of 32 KiB each that are written once, before faults come. More than a small cache holds. Keys of
-/// these generations.
+/// The key generations of the stock: registers of 32 KiB each that are written once, before the faults.
+/// Together they exceed a small cache.
 const STOCK: Range<u64> = 1_000_000_000..1_000_000_000 + STOCK_LENGTH;
 const STOCK_LENGTH: u64 = 100;
-/// So many of a thousand times, several operations are sent together.
+/// The share of requests, in permille, that are pipelines of several operations.
 const PIPELINES: u64 = 100;
-/// An unknown outcome stays open for ever and may cost the judgement dearly: keys that have some are retired sooner.
+/// The weight of an operation with an unknown outcome. It stays open forever and can make the check
+/// expensive, so keys with such operations are retired sooner.
 const UNKNOWN_WEIGHT: u64 = 40;
-/// Not so where all values are unique and nothing is conditional.
+/// The lower weight of an unknown outcome on a register, whose values are unique and whose writes are
+/// unconditional.
 const UNKNOWN_WEIGHT_OF_REGISTERS: u64 = 4;
 
-/// How a key is used.
+/// The kinds of operation that a key receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Class {
     /// Unique puts and gets.
     Register,
-    /// Also conditions and removals.
+    /// Puts and gets, as well as conditional writes and deletes.
     Conditional,
-    /// Increments and gets: whatever happens twice, or never, shows in every later answer.
+    /// Increments and gets. A duplicated or lost increment shows in every later answer.
     Counter,
-    /// A register that consists of several keys with one tag, written and read together. The last class: not in the native
-    /// protocol.
+    /// A register that consists of several keys with one tag, which are written and read together. It is the
+    /// last class, because the native protocol lacks it.
     Tagged,
 }
 
@@ -50,7 +55,7 @@ fn class_of(key: u64) -> Class {
     }
 }
 
-/// How much of a key's life this operation takes.
+/// Returns how much this operation counts towards retiring its key.
 pub(super) fn weight(operation: &Operation) -> u64 {
     match (operation.is_unknown(), class_of(operation.key)) {
         (false, _) => 1,
@@ -59,26 +64,27 @@ pub(super) fn weight(operation: &Operation) -> u64 {
     }
 }
 
-/// Now clients ask for keys of this generation.
+/// Returns the generation of keys that is in use now.
 fn generation(record: &Record) -> u64 {
     record.issued() / (KEYS * OPERATIONS_PER_KEY)
 }
 
-/// One of the keys that clients ask for now.
+/// Returns one of the keys that are in use now.
 pub(super) fn key_in_use(record: &Record, rng: &mut Rng) -> u64 {
     generation(record) * KEYS + rng.below(KEYS)
 }
 
-/// What is asked to write the stock.
+/// Returns the requests that write the stock.
 pub(super) fn stock() -> Vec<(u64, Ask)> {
     let keys = STOCK.flat_map(|generation| (0..REGISTERS).map(move |place| generation * KEYS + place));
-    // The longest of all values (`value_bytes`).
+    // These numbers give the longest values (see `value_bytes`).
     keys.zip(1..)
         .map(|(key, number)| (key, Ask::Put(number * 256 + 252)))
         .collect()
 }
 
-/// The bytes of a key, or the tag that several share. The leading digits spread keys over all ranges, but for tags.
+/// Returns the name of a key, or the tag that its parts share. The leading digits spread untagged keys over
+/// all ranges.
 pub(super) fn key_name(key: u64) -> String {
     let name = format!("{:02x}:key-{key}", Rng::new(key).below(256));
     match class_of(key) {
@@ -87,19 +93,19 @@ pub(super) fn key_name(key: u64) -> String {
     }
 }
 
-/// The keys that this one consists of, if it is more than one.
+/// Returns the names of a tagged key's parts, or `None` for any other key.
 pub(super) fn parts(key: u64) -> Option<[String; 3]> {
     let tag = key_name(key);
     (class_of(key) == Class::Tagged).then(|| ["a", "b", "c"].map(|part| format!("{tag}{part}")))
 }
 
-/// The bytes of a value. Counters are plain numbers, others carry a tail that shows whether they are whole.
+/// Encodes a value. Counters are plain numbers, and other values have a tail that reveals corruption.
 pub(super) fn value_bytes(key: u64, value: i64) -> Vec<u8> {
     match class_of(key) {
         Class::Counter => value.to_string().into_bytes(),
         Class::Register | Class::Conditional | Class::Tagged => {
             let tail = usize::try_from(value.rem_euclid(256)).expect("below 256");
-            // One in four takes up to 32 KiB: more than caches and memtables hold is written and read.
+            // One value in four has up to 32 KiB, so that the data exceeds the caches and memtables.
             let tail = if value % 4 == 0 { tail * 128 } else { tail };
             // The tail is random text, because the store would compress a repeated letter to almost nothing.
             let (mut bytes, mut rng) = (format!("{value}:").into_bytes(), Rng::new(value.cast_unsigned()));
@@ -113,19 +119,19 @@ pub(super) fn value_bytes(key: u64, value: i64) -> Vec<u8> {
     }
 }
 
-/// The value that these bytes are, `NOT_A_VALUE` if they are not what `value_bytes` made.
+/// Decodes a value. Returns `NOT_A_VALUE` if `value_bytes` did not produce these bytes.
 pub(super) fn value_of(key: u64, bytes: &[u8]) -> i64 {
     let number = || std::str::from_utf8(bytes).ok()?.split(':').next()?.parse().ok();
     let whole = |value: &i64| value_bytes(key, *value) == bytes;
     number().filter(whole).unwrap_or(NOT_A_VALUE)
 }
 
-/// What a client asks for.
+/// The set of operations that a client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
-    /// What the native protocol has: versions and compare-and-set.
+    /// The operations of the native protocol, including versions and compare-and-set.
     Native,
-    /// What Redis has: SET NX and XX, INCR.
+    /// The operations of Redis, including SET NX, SET XX and INCR.
     Redis,
     /// Gets of one of the registers only.
     Watcher(u64),
@@ -140,7 +146,7 @@ pub(super) struct Draws {
     rng: Rng,
     part: Part,
     written: i64,
-    /// What this client saw last, for compare-and-set.
+    /// The value and version that this client last saw for each key, for compare-and-set.
     seen: BTreeMap<u64, Seen>,
 }
 
@@ -155,7 +161,7 @@ impl Draws {
         }
     }
 
-    /// The next operation: key and question.
+    /// Draws the key and the request of the next operation.
     pub(super) fn draw(&mut self, record: &Record) -> (u64, Ask) {
         let place = match self.part {
             Part::Watcher(place) | Part::Hasty(place) => place,
@@ -194,7 +200,7 @@ impl Draws {
         (key, ask)
     }
 
-    /// The next operations, to be sent together: often one alone.
+    /// Draws the next operations to send together. Usually there is only one.
     pub(super) fn draw_pipeline(&mut self, record: &Record) -> Vec<(u64, Ask)> {
         let length = if self.part == Part::Redis && self.rng.chance(PIPELINES) {
             self.rng.between(2, 6)
@@ -204,7 +210,7 @@ impl Draws {
         (0..length).map(|_| self.draw(record)).collect()
     }
 
-    /// Remembers what the next compare-and-set may expect.
+    /// Remembers the result of a read, for the condition of the next compare-and-set.
     pub(super) fn learn(&mut self, operation: &Operation) {
         if let Outcome::Answered(_, Answer::Found(Some(seen))) = operation.outcome {
             self.seen.insert(operation.key, seen);
@@ -214,7 +220,7 @@ impl Draws {
         }
     }
 
-    /// Until the next operation, in microseconds: `mean` on average.
+    /// Draws the pause before the next operation, in microseconds, with an average of `mean`.
     pub(super) fn pause_us(&mut self, mean: u64) -> u64 {
         self.rng.around(mean)
     }
@@ -223,7 +229,7 @@ impl Draws {
         self.rng.pick(&choices)(self)
     }
 
-    /// A value that nobody ever writes again.
+    /// Returns a value that no client will ever write again.
     fn unique(&mut self) -> i64 {
         self.written += 1;
         i64::from(self.client) * 1_000_000_000 + self.written

@@ -1,8 +1,8 @@
-//! What a proxy is asked to do to packets, and what it says it has done. No packets here.
+//! The faults that a proxy can apply to packets, and its counters.
 
 use std::time::Duration;
 
-/// The way a packet travels through a proxy.
+/// The direction in which a packet travels through a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From a client to the upstream.
@@ -12,14 +12,15 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Both, in the order of their names here.
+    /// Both directions, in declaration order.
     pub const BOTH: [Direction; 2] = [Direction::Up, Direction::Down];
 }
 
-/// What happens to the packets of one direction. The default is nothing: each is passed on at once, in order.
+/// The faults for the packets of one direction. By default there are none, and each packet is forwarded at
+/// once and in order.
 ///
-/// A probability is a number from 0 to 1 and is drawn for each packet. The order of the faults: cut, loss,
-/// duplicate, then for each copy bandwidth, delay and jitter, reorder.
+/// A probability is a number from 0 to 1, and is drawn for each packet. The faults apply in this order: cut,
+/// loss and duplication, and then for each copy bandwidth, delay with jitter, and reordering.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Faults {
     /// Probability that a packet disappears.
@@ -28,19 +29,19 @@ pub struct Faults {
     pub duplicate: f64,
     /// Probability that a packet is held back until 1 to 8 later ones of its flow have gone, or 20 ms passed.
     pub reorder: f64,
-    /// How much later each packet arrives.
+    /// The delay of each packet.
     pub delay: Duration,
-    /// At most this much is added to the delay of each packet, evenly drawn. Packets still do not overtake each
-    /// other, so a burst arrives as late as its latest packet.
+    /// The maximum extra delay of each packet, drawn uniformly. Packets still do not overtake each other, so
+    /// a burst arrives as late as its latest packet.
     pub jitter: Duration,
-    /// The rate of the wire, in bytes of UDP payload. Beyond 200 ms of backlog packets are dropped.
+    /// The bandwidth, in bytes of UDP payload per second. Packets beyond 200 ms of backlog are dropped.
     pub bytes_per_second: Option<u64>,
-    /// Nothing passes; what was on its way when this is set is gone, too.
+    /// Whether all packets are dropped, including those in flight when this is set.
     pub cut: bool,
 }
 
 impl Faults {
-    /// A wire that is cut, and nothing else.
+    /// Returns faults that only cut the link.
     pub fn cut() -> Faults {
         Faults {
             cut: true,
@@ -48,7 +49,7 @@ impl Faults {
         }
     }
 
-    /// Every packet later by `delay`.
+    /// Returns faults that only delay every packet by `delay`.
     pub fn delay(delay: Duration) -> Faults {
         Faults {
             delay,
@@ -56,7 +57,7 @@ impl Faults {
         }
     }
 
-    /// Loss with this probability.
+    /// Returns faults that only lose packets with `probability`.
     pub fn loss(probability: f64) -> Faults {
         Faults {
             loss: probability,
@@ -64,7 +65,7 @@ impl Faults {
         }
     }
 
-    /// Fails the test that asks for what cannot be.
+    /// Panics if a probability or the bandwidth is invalid.
     pub(super) fn check(&self) {
         for probability in [self.loss, self.duplicate, self.reorder] {
             assert!((0.0..=1.0).contains(&probability), "{self:?}");
@@ -73,10 +74,10 @@ impl Faults {
     }
 }
 
-/// What a proxy did to the packets of one direction since it began.
+/// The packet counters of one direction since the proxy started.
 ///
-/// Nothing is unaccounted for: `received + duplicated` is the sum of `forwarded`, `lost`, `cut`, `overflowed`,
-/// `unsent` and `waiting`.
+/// Every packet is accounted for: `received + duplicated` is the sum of `forwarded`, `lost`, `cut`,
+/// `overflowed`, `unsent` and `waiting`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Packets that came in.
@@ -89,30 +90,30 @@ pub struct Tally {
     pub forwarded_bytes: u64,
     /// Packets dropped by `loss`.
     pub lost: u64,
-    /// Packets dropped by `cut`, those on their way included.
+    /// Packets dropped by `cut`, including those that were in flight.
     pub cut: u64,
     /// Packets sent twice.
     pub duplicated: u64,
     /// Packets that at least one later packet of their flow overtook.
     pub reordered: u64,
-    /// Packets that `delay`, `jitter` or the wire's rate made later.
+    /// Packets delayed by `delay`, `jitter` or the bandwidth limit.
     pub delayed: u64,
-    /// Packets dropped because the wire's backlog or the proxy's memory was full.
+    /// Packets dropped because the link's backlog or the proxy's memory was full.
     pub overflowed: u64,
-    /// Packets that the operating system did not take (nobody listens there, or its buffer was full).
+    /// Packets that the operating system rejected, because there was no listener or its buffer was full.
     pub unsent: u64,
     /// Packets inside the proxy now.
     pub waiting: u64,
 }
 
 impl Tally {
-    /// True if every packet is accounted for.
+    /// Returns `true` if every packet is accounted for.
     pub fn adds_up(&self) -> bool {
         let out = self.forwarded + self.lost + self.cut + self.overflowed + self.unsent + self.waiting;
         self.received + self.duplicated == out
     }
 
-    /// What was done since `earlier`, a tally of the same direction. `waiting` stays what it is now.
+    /// Returns the counts since `earlier`, a tally of the same direction. `waiting` keeps its current value.
     pub fn since(&self, earlier: &Tally) -> Tally {
         Tally {
             received: self.received - earlier.received,
@@ -131,19 +132,19 @@ impl Tally {
     }
 }
 
-/// What a proxy did since it began.
+/// The counters of a proxy since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// To the upstream.
+    /// The counters for packets to the upstream.
     pub up: Tally,
-    /// Back to clients.
+    /// The counters for packets back to the clients.
     pub down: Tally,
-    /// Client addresses seen; one that was forgotten and came back counts again.
+    /// The number of client addresses seen. An address that was evicted and came back counts again.
     pub flows: u64,
 }
 
 impl Counts {
-    /// The tally of one direction.
+    /// Returns the tally of one direction.
     pub fn of(&self, direction: Direction) -> &Tally {
         match direction {
             Direction::Up => &self.up,

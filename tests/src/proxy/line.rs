@@ -1,5 +1,6 @@
-//! One direction of a proxy without its sockets: packets go in with the time, packets come out when they are due.
-//! Every draw comes from the seed: the n-th packet meets the same luck in every run; when it comes is the sockets'.
+//! One direction of a proxy, without its sockets. Packets go in with their arrival time, and come out when
+//! they are due. All random choices come from the seed, so the nth packet has the same fate in every run.
+//! Only its timing depends on the sockets.
 
 use super::faults::{Faults, Tally};
 use crate::sim::Rng;
@@ -7,13 +8,13 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// A packet held back goes on after this time, even if nothing overtook it.
+/// The time after which a held packet is released, even if nothing has overtaken it.
 pub(super) const HELD_MAX: Duration = Duration::from_millis(20);
-/// Most packets that overtake one that is held back.
+/// The maximum number of packets that overtake a held one.
 const OVERTAKERS_MAX: u64 = 8;
-/// A limited wire drops what would wait behind more than this.
+/// The longest backlog of a link with limited bandwidth. Packets that would wait longer are dropped.
 const BACKLOG_MAX: Duration = Duration::from_millis(200);
-/// Bytes that may be on their way in one direction.
+/// The maximum number of bytes in flight in one direction.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// A datagram and the client address of its flow.
@@ -36,11 +37,11 @@ pub(super) struct Line {
     faults: Faults,
     rng: Rng,
     tally: Tally,
-    /// In the order of their times.
+    /// The packets in flight, in the order of their delivery times.
     waiting: VecDeque<(Instant, Packet)>,
     held: Vec<Held>,
     waiting_bytes: usize,
-    /// When the wire has sent all that it took, if its rate is limited.
+    /// The time at which a link with limited bandwidth will have sent its backlog.
     wire_free: Option<Instant>,
 }
 
@@ -57,7 +58,7 @@ impl Line {
         }
     }
 
-    /// Holds for packets from now on; a cut also takes those on their way.
+    /// Sets the faults for later packets. A cut also drops the packets in flight.
     pub(super) fn set(&mut self, faults: Faults) {
         faults.check();
         if faults.cut {
@@ -76,7 +77,7 @@ impl Line {
         }
     }
 
-    /// A packet came in.
+    /// Accepts an incoming packet, and applies the faults to it.
     pub(super) fn take(&mut self, now: Instant, packet: Packet) {
         self.tally.received += 1;
         self.tally.received_bytes += packet.bytes.len() as u64;
@@ -95,7 +96,7 @@ impl Line {
         self.pass(now, packet);
     }
 
-    /// The next packet that must leave by `now`. Whoever takes it says with `sent` what became of it.
+    /// Returns the next packet that is due by `now`. The caller must report its result with `sent`.
     pub(super) fn due(&mut self, now: Instant) -> Option<Packet> {
         self.release_held(now);
         if self.waiting.front()?.0 > now {
@@ -106,7 +107,7 @@ impl Line {
         Some(packet)
     }
 
-    /// The packet that `due` gave out was passed to the operating system, or not.
+    /// Counts a packet from `due`. `taken` says whether the operating system accepted it.
     pub(super) fn sent(&mut self, bytes: usize, taken: bool) {
         if taken {
             self.tally.forwarded += 1;
@@ -116,7 +117,7 @@ impl Line {
         }
     }
 
-    /// When `due` has something to say next.
+    /// Returns the next time at which `due` may return a packet.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let waiting = self.waiting.front().map(|(at, _)| *at);
         let held = self.held.iter().map(|held| held.until).min();
@@ -128,7 +129,7 @@ impl Line {
     }
 
     fn happens(&mut self, probability: f64) -> bool {
-        const STEPS: u64 = 1 << 53; // as fine as an f64 is below 1
+        const STEPS: u64 = 1 << 53; // the precision of an f64 below 1
         (self.rng.below(STEPS) as f64) < probability * STEPS as f64
     }
 
@@ -153,7 +154,8 @@ impl Line {
         self.overtake(flow, at);
     }
 
-    /// When a packet of this size arrives, never before the one before it; None if there is no room for it.
+    /// Returns the delivery time for a packet of this size, which is never before that of the previous one.
+    /// Returns `None` if the link has no room for it.
     fn arrival(&mut self, now: Instant, bytes: usize) -> Option<Instant> {
         if self.waiting_bytes + bytes > WAITING_BYTES_MAX {
             return None;
@@ -178,7 +180,8 @@ impl Line {
         Some(end)
     }
 
-    /// A packet of this flow goes past those held back; who has been passed often enough follows it.
+    /// Counts a packet of `flow` as overtaking the held ones, and releases those that have been overtaken
+    /// often enough.
     fn overtake(&mut self, flow: SocketAddr, at: Instant) {
         for held in self.held.iter_mut().filter(|held| held.packet.flow == flow) {
             held.overtakers -= 1;

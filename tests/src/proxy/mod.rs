@@ -1,9 +1,10 @@
-//! A userspace UDP proxy that stands between two QUIC endpoints and does to their packets what networks do: loss,
-//! delay, jitter, reordering, duplication, a limited rate, a cut, a cut one way. It never looks into a packet.
+//! A userspace UDP proxy that injects network faults between two QUIC endpoints: loss, delay, jitter,
+//! reordering, duplication, limited bandwidth, and cuts in one or both directions. It never inspects a
+//! packet.
 //!
-//! Faults are set per direction and at run time. A proxy counts what it did, so that a test can demand that the
-//! faults it was promised did happen. Every client address gets a socket of its own towards the upstream, as behind a
-//! NAT. One thread serves a proxy; dropping the proxy ends it and closes its sockets.
+//! Faults are set per direction and at run time. A proxy counts what it did, so that a test can verify that
+//! its faults really happened. Every client address gets its own socket towards the upstream, as behind a
+//! NAT. One thread serves each proxy. Dropping the proxy stops the thread and closes the sockets.
 //!
 //! ```no_run
 //! use flotilla_tests::proxy::{Direction, Faults, Proxy};
@@ -15,7 +16,7 @@
 //!
 //! let bad = Faults { loss: 0.05, reorder: 0.1, delay: Duration::from_millis(5), ..Faults::default() };
 //! proxy.set_both(bad);                            // a bad link
-//! proxy.set(Direction::Down, Faults::cut());      // the upstream hears us, we do not hear it
+//! proxy.set(Direction::Down, Faults::cut());      // the upstream's replies are lost
 //! proxy.heal();
 //!
 //! let counts = proxy.counts();
@@ -37,7 +38,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-/// A running proxy before one upstream address.
+/// A running proxy in front of one upstream address.
 pub struct Proxy {
     address: SocketAddr,
     upstream: SocketAddr,
@@ -47,8 +48,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy without faults on a free loopback port. Nobody needs to listen at `upstream` yet. The seed
-    /// decides every draw: the n-th packet of a direction meets the same luck in every run.
+    /// Starts a proxy without faults on a free loopback port. `upstream` need not have a listener yet. The
+    /// seed decides all random choices, so the nth packet of a direction has the same fate in every run.
     pub fn start(upstream: SocketAddr, seed: u64) -> Proxy {
         let lines = Lines::new(seed);
         // A socket that is connected to itself becomes readable when it is written to.
@@ -69,22 +70,22 @@ impl Proxy {
         }
     }
 
-    /// Where clients send to.
+    /// Returns the address to which clients send.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where their packets go.
+    /// Returns the address to which the clients' packets are forwarded.
     pub fn upstream(&self) -> SocketAddr {
         self.upstream
     }
 
-    /// From now on the packets of one direction meet these faults, and no others.
+    /// Replaces the faults of one direction.
     pub fn set(&self, direction: Direction, faults: Faults) {
         lock(&self.lines).set(direction, faults);
     }
 
-    /// The same faults both ways.
+    /// Replaces the faults of both directions.
     pub fn set_both(&self, faults: Faults) {
         let mut lines = lock(&self.lines);
         for direction in Direction::BOTH {
@@ -92,17 +93,17 @@ impl Proxy {
         }
     }
 
-    /// Nothing passes either way.
+    /// Drops all packets in both directions from now on.
     pub fn cut(&self) {
         self.set_both(Faults::cut());
     }
 
-    /// No faults any more. Packets that are on their way still arrive when they were due.
+    /// Removes all faults. Packets in flight still arrive at their scheduled times.
     pub fn heal(&self) {
         self.set_both(Faults::default());
     }
 
-    /// What was done until now.
+    /// Returns the current counters.
     pub fn counts(&self) -> Counts {
         lock(&self.lines).counts()
     }

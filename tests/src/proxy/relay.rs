@@ -1,4 +1,4 @@
-//! The sockets of a proxy and the one thread that serves them. What happens to a packet is `line.rs`'.
+//! The sockets of a proxy, and the thread that serves them. `line.rs` decides what happens to each packet.
 
 use super::faults::{Counts, Direction, Faults};
 use super::line::{Line, Packet};
@@ -12,16 +12,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-/// Client addresses served at once; the one that was silent longest makes room.
+/// The maximum number of client addresses. Beyond it, the one that has been idle longest is evicted.
 const FLOWS_MAX: usize = 256;
-/// Packets taken from one socket before the others have their turn.
+/// The maximum number of packets read from one socket before the others get their turn.
 const BURST: usize = 64;
-/// The longest datagram there is.
+/// The maximum size of a datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_536;
-/// Kernel buffers asked for, each way: a burst must not be lost without being counted.
+/// The requested size of each kernel buffer. It is large so that a burst is not lost without being counted.
 const SOCKET_BYTES: usize = 4 << 20;
 
-/// What the proxy's owner and its thread share.
+/// The state that the proxy's owner and its thread share.
 pub(super) struct Lines {
     up: Line,
     down: Line,
@@ -63,7 +63,7 @@ impl Lines {
     }
 }
 
-/// One client address and the socket that stands for it towards the upstream.
+/// The socket that represents one client address towards the upstream.
 struct Flow {
     socket: UdpSocket,
     used: Instant,
@@ -79,7 +79,7 @@ pub(super) struct Relay {
     buffer: Vec<u8>,
 }
 
-/// Which sockets have something to read.
+/// The sockets that are readable.
 struct Ready {
     stop: bool,
     listener: bool,
@@ -107,7 +107,7 @@ impl Relay {
         self.listener.local_addr()
     }
 
-    /// Serves until told to stop; then all sockets are closed.
+    /// Relays packets until the proxy is dropped, and then closes all sockets.
     pub(super) fn run(mut self) {
         loop {
             let ready = self.wait();
@@ -124,7 +124,7 @@ impl Relay {
         }
     }
 
-    /// Waits for a packet, the next delivery, or the end.
+    /// Waits for a packet, the next delivery time, or the signal to stop.
     fn wait(&self) -> Ready {
         let timeout = lock(&self.lines).deadline().map(|at| {
             let left = at.saturating_duration_since(Instant::now());
@@ -137,7 +137,7 @@ impl Relay {
         let sockets = self.flows.values().map(|flow| &flow.socket);
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
         if poll(&mut fds, timeout.as_ref()).is_err() {
-            fds.iter_mut().for_each(PollFd::clear_revents); // interrupted: look again
+            fds.iter_mut().for_each(PollFd::clear_revents); // interrupted, so poll again
         }
         let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
         let flows = self.flows.keys().zip(&ready[2..]);
@@ -154,7 +154,7 @@ impl Relay {
     fn read_listener(&mut self) {
         for _ in 0..BURST {
             let Ok((length, client)) = self.listener.recv_from(&mut self.buffer) else {
-                return; // empty; or the news that a client is gone, which the next turn reads past
+                return; // empty, or an error from a closed client that the next read skips
             };
             if self.open_flow(client).is_ok() {
                 self.take(Direction::Up, client, length);
@@ -165,10 +165,10 @@ impl Relay {
     fn read_flow(&mut self, client: SocketAddr) {
         for _ in 0..BURST {
             let Some(flow) = self.flows.get(&client) else {
-                return; // made room for another one meanwhile
+                return; // the flow was evicted in the meantime
             };
             let Ok(length) = flow.socket.recv(&mut self.buffer) else {
-                return; // empty; or the news that the upstream is gone, which the next turn reads past
+                return; // empty, or an error from a closed upstream that the next read skips
             };
             self.take(Direction::Down, client, length);
         }
@@ -220,7 +220,7 @@ impl Relay {
     }
 }
 
-/// The lines; they stay whole even if a test's thread died while it held them.
+/// Locks the lines. They stay consistent even if a test's thread panicked while it held the lock.
 pub(super) fn lock(lines: &Mutex<Lines>) -> MutexGuard<'_, Lines> {
     lines.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
@@ -231,7 +231,7 @@ fn loopback_socket(like: SocketAddr) -> io::Result<UdpSocket> {
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::LOCALHOST, 0))?,
     };
     socket.set_nonblocking(true)?;
-    // The kernel gives what its limit allows; less is no error.
+    // The kernel caps the sizes at its limit without returning an error.
     sockopt::set_socket_recv_buffer_size(&socket, SOCKET_BYTES)?;
     sockopt::set_socket_send_buffer_size(&socket, SOCKET_BYTES)?;
     Ok(socket)

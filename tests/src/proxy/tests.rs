@@ -1,5 +1,5 @@
-//! Each fault is shown to happen, as often as asked for and no more: on one direction with virtual time, and through
-//! real sockets to an echo.
+//! Tests that each fault happens as often as configured, both on one direction with virtual time and through
+//! real sockets to an echo server.
 
 use super::faults::{Direction, Faults, Tally};
 use super::line::{HELD_MAX, Line, Packet};
@@ -27,7 +27,8 @@ fn number(packet: &Packet) -> u64 {
     u64::from_be_bytes(*packet.bytes.first_chunk().unwrap())
 }
 
-/// Sends one packet per millisecond through a line; numbers and times (from the begin) of what comes out.
+/// Sends one packet per millisecond through a line. Returns the number and relative time of each packet that
+/// comes out, and the tally.
 fn through(faults: Faults, packets: u64) -> (Vec<(u64, Duration)>, Tally) {
     let begin = Instant::now();
     let mut line = Line::new(Rng::new(7));
@@ -187,7 +188,7 @@ fn delay_and_jitter_are_kept_and_keep_the_order() {
 
 #[test]
 fn a_limited_wire_keeps_its_rate_and_drops_what_waits_too_long() {
-    // One packet of 1,000 bytes per millisecond is offered, half of it fits.
+    // One packet of 1,000 bytes is offered per millisecond, and half of them fit.
     let faults = Faults {
         bytes_per_second: Some(500_000),
         ..Faults::default()
@@ -263,8 +264,8 @@ fn client(to: SocketAddr) -> UdpSocket {
     socket
 }
 
-/// Sends `count` packets, a few at a time, and waits until the proxy has seen each and all are through. What the proxy
-/// did since it began, and the answers to these packets.
+/// Sends `count` packets, a few at a time, and waits until all have passed the proxy. Returns the proxy's
+/// total counts, and the replies to these packets.
 fn exchange(proxy: &Proxy, client: &UdpSocket, count: u64) -> (Counts, Vec<u64>) {
     let mut before = proxy.counts();
     let mut found = Vec::new();
@@ -385,7 +386,7 @@ fn an_upstream_that_comes_later_or_again_is_reached() {
     wait_until("it is taken", || proxy.counts().up.received == 1);
     let socket = UdpSocket::bind(upstream).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    // The first packet may meet the news that nobody listened before.
+    // The first packet may fail with a pending error from the time when there was no listener.
     client.send(&[2; 8]).unwrap();
     client.send(&[2; 8]).unwrap();
     let mut buffer = [0; 8];

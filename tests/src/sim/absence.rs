@@ -19,7 +19,7 @@ const SHARE: u64 = 400;
 pub(super) enum Absence {
     #[default]
     Undecided,
-    /// It begins when a group can do without one of its nodes.
+    /// The absence begins as soon as a group can tolerate the loss of one of its nodes.
     Planned,
     Running {
         node: NodeId,

@@ -39,9 +39,9 @@ impl SlowLink {
 /// The state of the slow lanes, and what each leader has sent.
 #[derive(Debug, Default)]
 pub(super) struct Bandwidth {
-    /// When the slow lane of each sender has sent everything that it holds.
+    /// The time at which the slow lane of each sender will have sent its backlog.
     busy_until: BTreeMap<NodeId, Nanos>,
-    /// By group, the leader's term, and follower.
+    /// The entries sent, by group, leader's term and follower.
     sent: BTreeMap<(GroupId, Term, ReplicaId), SentEntries>,
 }
 
@@ -64,7 +64,7 @@ impl World {
         Some((link, NodeId(link.choice % self.options.nodes + 1)))
     }
 
-    /// Tells the workers of `from` how much room its slow lane has now.
+    /// Reports the free capacity of the slow lane of `from` to that node's workers.
     pub(super) fn publish_room(&mut self, from: NodeId) {
         let busy_until = self.bandwidth.busy_until.get(&from).copied().unwrap_or(0);
         let room = self.slow_link().map(|(link, slow)| {

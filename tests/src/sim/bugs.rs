@@ -1,16 +1,18 @@
-//! Faults that no cluster survives, seeded on purpose: adapters between the production code and the simulated world
-//! that break a promise. Each proves that a checker can fire. Never on in an ordinary run.
+//! Seeded bugs, which prove that the checkers can fail.
+//!
+//! Each bug breaks a guarantee in a way that no cluster tolerates. Most are adapters between the production
+//! code and the simulated world. They are never enabled in an ordinary run.
 
 use super::options::DiskKind;
 use std::fmt;
 use store_redb::testing::RunBug;
 
-/// A broken part.
+/// A bug that can be seeded into a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// The disk reports a write as durable before it is.
     DiskReportsEarly,
-    /// The same, but only for a follower's entries, not for votes.
+    /// The disk reports a follower's entries as durable before they are. Votes are reported correctly.
     DiskReportsEntriesEarly,
     /// The disk reports a checkpoint as durable before it is.
     DiskReportsCheckpointsEarly,
@@ -22,7 +24,7 @@ pub enum Bug {
     FileForgetsVotes,
     /// A store loses some rows of the applied state.
     FileLosesRows,
-    /// A read takes a row that is not in memory for absent.
+    /// A read treats a row that is not in memory as absent.
     ColdRowsSeemAbsent,
     /// A read overtakes a committed write of its own key that waits for a load.
     ReadOvertakesWriteOfItsKey,
@@ -32,7 +34,7 @@ pub enum Bug {
     ConversionSkipsRows,
     /// The state machine of one node skips some commands.
     MachineSkipsEntry,
-    /// A checkpoint claims to reflect an older entry than it does: a restart applies twice.
+    /// A checkpoint claims to reflect an older entry than it does, so a restart applies entries twice.
     CheckpointRunsAhead,
     /// Majorities are counted over both halves of a joint membership together.
     UnionTallied,
@@ -40,55 +42,55 @@ pub enum Bug {
     LearnersCounted,
     /// A membership stays in force when its entry is replaced.
     MembershipSurvivesConflict,
-    /// A snapshot does not bring its membership.
+    /// Installing a snapshot does not install its membership.
     MembershipSurvivesInstall,
     /// A leader begins a change of the membership while another one is not committed.
     SecondChangeInFlight,
     /// A joint membership is never left.
     JointNeverLeft,
-    /// A snapshot of what is committed already takes the place of the log.
+    /// A snapshot of entries that are already committed replaces the log.
     OldSnapshotInstalled,
-    /// Replicas at rest do not heed that a node was lost: they never wake.
+    /// Quiescent replicas ignore the loss of a node, so they never wake up.
     SleepsThroughLoss,
     /// A leader sends entries again when their acknowledgement is late.
     TimeoutResendsEntries,
-    /// A node ends a replica as soon as the entry that removes it is appended.
+    /// A node destroys a replica as soon as the entry that removes it is appended.
     NodeBuriesEarly,
-    /// Replicas that are added have the ids of those that were removed before.
+    /// New replicas reuse the IDs of removed ones.
     IdsUsedAgain,
     /// An install keeps the rows that were there, and adds the others.
     InstallMergesRows,
     /// The disk reports an install as durable before it is.
     DiskReportsInstallsEarly,
-    /// Two splits give their children the same id.
+    /// Two splits give their children the same ID.
     SplitReusesIds,
     /// One node splits one key later than the others.
     SplitMovesBorder,
-    /// A child begins one key behind its parent's end.
+    /// A child range starts one key after its parent's end.
     SplitLosesKey,
     /// A split does not raise its range's generation.
     SplitKeepsGeneration,
-    /// A range that was split still claims what its child has.
+    /// A range still claims its child's keys after a split.
     SplitKeepsKeys,
     /// One node does not understand splits.
     SplitIsIgnored,
-    /// One node gives the replicas of a child other ids.
+    /// One node gives the replicas of a child different IDs.
     ChildHasOtherIds,
-    /// A child is born without the last write of some key.
+    /// A child range is created without the last write of some key.
     ChildIsOlder,
-    /// The same on one node.
+    /// On one node only, a child range is created without the last write of some key.
     ChildIsOlderSomewhere,
-    /// A node makes a replica of a child on one worker while another one has it.
+    /// A node creates a child's replica on one worker while another worker already hosts it.
     ChildIsMadeTwice,
-    /// A restart opens a child before its parent's replay has made its state.
+    /// A restart opens a child before the replay of its parent has created the child's state.
     ChildWaitsForNobody,
-    /// What is said to a child goes to the worker that its number names.
+    /// Messages for a child go to the default worker for its group ID, not to the worker that hosts it.
     HostForgetsHomes,
-    /// Clients are not told where keys went.
+    /// Clients do not receive the new locations of keys after a split.
     GatewayForgetsSplits,
-    /// A frozen range goes on serving reads.
+    /// A frozen range keeps serving reads.
     FrozenRangeAnswers,
-    /// A range that has its neighbour's keys says that it will never take them.
+    /// A range that has absorbed its neighbour's keys reports that it will never absorb them.
     MergeIsDenied,
     /// A range's leader is not notified when a freeze is applied.
     FreezeWakesNobody,
@@ -102,27 +104,28 @@ pub enum Bug {
     ReportsAreForgotten,
     /// A node that starts uses its wall clock without comparing it with those of the others.
     ClockIsTrustedAtStart,
-    /// The meta group gives the same ids again.
+    /// The meta group allocates the same IDs twice.
     MetaForgetsGrants,
-    /// The meta group applies orders without checking their conditions.
+    /// The meta group applies admin requests without checking their conditions.
     MetaIgnoresConditions,
-    /// A leader takes an operation for outdated once its range has changed, be it by the operation itself.
+    /// A leader treats an operation as outdated once its range has changed, even if the operation made the
+    /// change.
     LeaderDropsOperations,
     /// The scheduler waits for a silent node for ever.
     NobodyCountsAsDead,
-    /// The scheduler does not see in which zones nodes are.
+    /// The scheduler ignores the zones of nodes.
     SchedulerIgnoresLabels,
     /// A leader that is to remove a dead voter removes another one.
     LiveVoterGoesForDead,
-    /// A survey of health takes every replica for caught up.
+    /// A health survey treats every replica as caught up.
     SurveyIgnoresLag,
-    /// A survey of health takes all running nodes for linked.
+    /// A health survey treats all running nodes as connected.
     SurveyIgnoresCuts,
-    /// A node whose link is lost says that nothing had left it.
+    /// A node that loses a link reports that its requests were never sent.
     LinkDeniesSending,
     /// Nodes forward writes without a fence.
     ForwardsAreUnfenced,
-    /// Nodes do not mind that another one's disk knows less than it did.
+    /// Nodes accept a peer whose disk was rolled back.
     GateTakesOldDisks,
     /// The network turns refused votes into granted ones.
     NetworkForgesVotes,
@@ -132,20 +135,20 @@ pub enum Bug {
     NetworkRaisesCommits,
     /// The network never carries some entries to the replicas of one node.
     NetworkStarvesNode,
-    /// The network alters commands on their way.
+    /// The network alters commands in transit.
     NetworkAltersCommands,
-    /// A node answers reads from its own state, asking no one.
+    /// A node answers reads from its own state without confirming that it is current.
     GatewayReadsLocally,
     /// A gateway lets reads be older than their clients allow.
     GatewayStretchesBounds,
-    /// A gateway says `Refused` where the outcome is unknown, as after a timeout.
+    /// A gateway reports `Refused` when the outcome is unknown, as after a timeout.
     GatewayRefusesUnknowns,
     /// A gateway never delivers some answers.
     GatewayLosesAnswers,
 }
 
 impl Bug {
-    /// All of them.
+    /// All seeded bugs.
     pub const ALL: [Bug; 67] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
@@ -216,7 +219,7 @@ impl Bug {
         Bug::GatewayLosesAnswers,
     ];
 
-    /// The kind of disk that is broken so, if it is the disk.
+    /// Returns the kind of disk that this bug needs, if it needs a specific one.
     pub(super) fn disk(self) -> Option<DiskKind> {
         match self {
             Bug::DiskReportsEarly
@@ -263,7 +266,7 @@ impl Bug {
         }
     }
 
-    /// It shows only where ranges split.
+    /// Returns `true` if the bug shows only in runs where ranges split.
     pub(super) fn needs_splits(self) -> bool {
         matches!(
             self,
@@ -287,12 +290,12 @@ impl Bug {
         )
     }
 
-    /// It shows only where ranges merge.
+    /// Returns `true` if the bug shows only in runs where ranges merge.
     pub(super) fn needs_merges(self) -> bool {
         matches!(self, Bug::FrozenRangeAnswers | Bug::MergeIsDenied)
     }
 
-    /// It shows only where the cluster places its replicas itself.
+    /// Returns `true` if the bug shows only in runs with automatic placement.
     pub(super) fn needs_placement(self) -> bool {
         matches!(
             self,
@@ -304,7 +307,8 @@ impl Bug {
         )
     }
 
-    /// False: a fault that all replicas share is no disagreement, so only one node has it.
+    /// Returns `true` if all nodes have the bug. Some bugs are seeded on one node only, because replicas that
+    /// share them would still agree.
     pub(super) fn is_everywhere(self) -> bool {
         !matches!(
             self,
@@ -316,7 +320,7 @@ impl Bug {
         )
     }
 
-    /// The line of raft-core that is broken, if it is one.
+    /// Returns the corresponding bug inside raft-core, if there is one.
     pub(super) fn of_core(self) -> Option<raft_core::testing::Bug> {
         match self {
             Bug::UnionTallied => Some(raft_core::testing::Bug::UnionTallied),
@@ -331,7 +335,7 @@ impl Bug {
         }
     }
 
-    /// Returns the line of store-redb that is broken, if it is one.
+    /// Returns the corresponding bug inside store-redb, if there is one.
     pub(super) fn of_store(self) -> Option<RunBug> {
         match self {
             Bug::MergeDropsTombstones => Some(RunBug::DropsTombstones),
@@ -340,7 +344,7 @@ impl Bug {
         }
     }
 
-    /// The bug with this name, as printed.
+    /// Returns the bug with this name, or an error that lists the valid names.
     pub fn parse(name: &str) -> Result<Bug, String> {
         let found = Bug::ALL.into_iter().find(|bug| bug.to_string() == name);
         found.ok_or_else(|| {

@@ -1,5 +1,5 @@
-//! The clients: each makes one request after the other, of unique writes and of reads, to whom it takes for the leader.
-//! What they know is what real clients know; whether it was right, the checkers say.
+//! The simulated clients. Each sends one request at a time, a unique write or a read, to the node that it
+//! believes to be the leader. They know only what real clients know, and the checkers judge their results.
 
 use super::check::{Call, Kind};
 use super::clock::{Nanos, US};
@@ -15,15 +15,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How often a client doubles its pause while it is refused again and again.
+/// The maximum number of times that a client doubles its pause after consecutive refusals.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// Where workers put their answers.
+/// The queue into which workers put their answers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answered(Arc<Mutex<Vec<(u64, Outcome)>>>);
 
 impl Answered {
-    /// What was answered since the last look.
+    /// Returns the answers since the last call.
     pub(super) fn take(&self) -> Vec<(u64, Outcome)> {
         std::mem::take(&mut *self.0.lock().expect("one thread runs the world"))
     }
@@ -38,22 +38,22 @@ impl AnswerSink for Answered {
     }
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) client: usize,
     pub(super) call: Call,
     pub(super) node: NodeId,
-    /// The node finds whom it is for.
+    /// Whether the receiving node routes the request to its range.
     pub(super) is_routed: bool,
     pub(super) bytes: Bytes,
-    /// Of a read.
+    /// The read policy, if the request is a read.
     pub(super) policy: ReadPolicy,
     pub(super) called: Nanos,
 }
 
 impl Request {
-    /// True when every node may answer it.
+    /// Returns `true` if any node may answer the request.
     fn is_for_anyone(&self) -> bool {
         self.is_routed
             || self.call.kind == Kind::Read && matches!(self.policy, ReadPolicy::Here | ReadPolicy::Within(_))
@@ -65,22 +65,22 @@ impl Request {
 pub(super) struct Clients {
     rng: Rng,
     load: Load,
-    /// How slow a clock may run, in parts per million.
+    /// The maximum drift of a slow clock, in parts per million.
     drift_ppm: u64,
-    /// Whom they can reach.
+    /// The nodes that clients can reach.
     pub(super) nodes: Vec<NodeId>,
     keys: Vec<u8>,
     language: Language,
     next: u64,
-    /// What each client knows of the ranges.
+    /// Each client's cached routes.
     routes: Vec<Routes>,
-    /// Whom each client takes for each group's leader.
+    /// The node that each client believes to lead each group.
     leaders: BTreeMap<(usize, GroupId), NodeId>,
-    /// How often each client was refused since somebody knew an answer.
+    /// The number of refusals that each client has had since its last answer or leader hint.
     refusals: BTreeMap<usize, u32>,
     /// Requests whose clients wait.
     pub(super) waiting: BTreeMap<u64, Request>,
-    /// Nobody calls any more.
+    /// Whether the clients have stopped sending requests.
     pub(super) is_quiet: bool,
 }
 
@@ -105,13 +105,13 @@ impl Clients {
         }
     }
 
-    /// The next free number for a request.
+    /// Returns the next unused request number.
     pub(super) fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
 
-    /// A client's next request.
+    /// Returns a client's next request.
     pub(super) fn call(&mut self, client: usize, now: Nanos) -> Request {
         let number = self.number();
         let key = self.rng.pick(&self.keys);
@@ -161,7 +161,7 @@ impl Clients {
         request
     }
 
-    /// How long it takes until the slowest clock has counted so much.
+    /// Returns the true time that the slowest clock needs to advance by `local`.
     fn true_length(&self, local: Duration) -> Nanos {
         let local = u64::try_from(local.as_nanos()).expect("a short time");
         (local * 1_000_000).div_ceil(1_000_000 - self.drift_ppm) + US
@@ -180,7 +180,7 @@ impl Clients {
         }
     }
 
-    /// An answer arrived: the request, unless its client gave up before.
+    /// Handles an answer. Returns the request, unless its client has already given up.
     pub(super) fn finish(&mut self, number: u64, outcome: &Outcome) -> Option<Request> {
         let request = self.waiting.remove(&number)?;
         let route = (request.client, request.call.group);
@@ -207,29 +207,30 @@ impl Clients {
         Some(request)
     }
 
-    /// A client is told where keys are now, as far as the node knows that it asked.
+    /// Updates a client's routes with the ranges that a node returned.
     pub(super) fn learn(&mut self, client: usize, ranges: &[RangeDescriptor]) {
         if let Some(learned) = self.routes[client].learned(ranges) {
             self.routes[client] = learned;
         }
     }
 
-    /// A client gave up: the request, if it still waited.
+    /// Abandons a request. Returns it if its client was still waiting.
     pub(super) fn give_up(&mut self, number: u64) -> Option<Request> {
         let request = self.waiting.remove(&number)?;
         self.leaders.remove(&(request.client, request.call.group));
         Some(request)
     }
 
-    /// How long a client pauses before its next request: the longer, the more often it was refused in a row. Else two
-    /// thirds of all requests would ask for what has no leader, and most of a run's time would go there.
+    /// Returns the pause before a client's next request, which grows with consecutive refusals. Without this
+    /// backoff, two thirds of all requests would go to groups without a leader and use up most of a run's
+    /// time.
     pub(super) fn pause(&mut self, client: usize) -> Nanos {
         let refusals = self.refusals.get(&client).copied().unwrap_or_default();
         let doublings = refusals.saturating_sub(1).min(DOUBLINGS_MAX);
         self.rng.between(100 * US, self.load.think) << doublings
     }
 
-    /// How long a client waits.
+    /// Returns the clients' request timeout.
     pub(super) fn patience(&self) -> Nanos {
         self.load.timeout
     }
@@ -241,7 +242,7 @@ impl Clients {
         is_held_up.then(|| self.rng.between(0, 2 * self.load.timeout))
     }
 
-    /// How long a request or an answer travels.
+    /// Returns a random travel time for a request or an answer.
     pub(super) fn travel(&mut self) -> Nanos {
         self.rng.between(20 * US, 300 * US)
     }

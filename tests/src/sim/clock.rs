@@ -1,5 +1,8 @@
-//! Simulated time: one true clock for the world, and per node a monotonic clock that runs a little fast or slow and may stand
-//! still, and a wall clock of its own that may step. Nodes see only theirs; checkers and clients see the true one.
+//! Simulated time.
+//!
+//! The world has one true clock. Each node has a monotonic clock that runs slightly fast or slow and may
+//! halt, and a wall clock that may step. Nodes see only their own clocks. Checkers and clients see the true
+//! one.
 
 use raft_core::{Instant, Stamp};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,14 +19,15 @@ pub(super) const MS: Nanos = 1_000_000;
 /// One second.
 pub(super) const SECOND: Nanos = 1_000_000_000;
 
-/// True time, for what asks the machine for it elsewhere.
+/// The true time, shared with code that would read the system clock in production.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Time(Arc<AtomicU64>);
 
-/// What a wall clock that is right shows when a run begins, in milliseconds: it may be set back by more than an hour.
+/// The reading of a correct wall clock at the start of a run, in milliseconds. It is large enough to be set
+/// back by more than an hour.
 const FIRST_STAMP: u64 = 1_000_000_000;
 
-/// Only differences count.
+/// An arbitrary origin for instants. Only differences between them matter.
 static BEGINNING: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::now);
 
 impl Time {
@@ -35,7 +39,7 @@ impl Time {
         *BEGINNING + Duration::from_nanos(self.0.load(Ordering::Relaxed))
     }
 
-    /// The time of a clock that goes so many times as fast.
+    /// Returns the time on a clock that runs `times` times as fast.
     pub(super) fn hastened(&self, times: u32) -> std::time::Instant {
         *BEGINNING + (self.instant() - *BEGINNING) * times
     }
@@ -44,22 +48,22 @@ impl Time {
 /// A node's clocks. The monotonic one has a rate that differs from the true one by a bounded share.
 #[derive(Clone, Debug)]
 pub(super) struct NodeClock {
-    /// What it showed when the run began.
+    /// The monotonic clock's reading at the start of the run.
     offset: u64,
-    /// Parts per million by which it runs fast (or slow, when negative).
+    /// The monotonic clock's drift in parts per million. A negative value means that it runs slow.
     drift_ppm: i64,
-    /// How far its wall clock is ahead, in milliseconds.
+    /// The offset of the wall clock from the true time, in milliseconds.
     wall_ahead_ms: i64,
-    /// When the monotonic clock stood still last, from and until, by true time.
+    /// The start and end of the monotonic clock's last halt, in true time.
     halt: (Nanos, Nanos),
-    /// For how long it stood still before.
+    /// The total length of the earlier halts.
     lost: Nanos,
-    /// What it showed last: turns see strictly growing time.
+    /// The last reading, kept so that turns see strictly increasing time.
     last: u64,
 }
 
 impl NodeClock {
-    /// A clock that starts at `offset` and runs fast by `drift_ppm`.
+    /// Creates a clock that starts at `offset` and runs fast by `drift_ppm`.
     pub(super) fn new(offset: Nanos, drift_ppm: i64, wall_ahead_ms: i64) -> NodeClock {
         NodeClock {
             offset,
@@ -71,23 +75,23 @@ impl NodeClock {
         }
     }
 
-    /// What the clock shows at `now`; never twice the same.
+    /// Returns the monotonic clock's reading at `now`. It never returns the same value twice.
     pub(super) fn read(&mut self, now: Nanos) -> Instant {
         self.last = self.shows(now).max(self.last + 1);
         Instant(self.last)
     }
 
-    /// What the wall clock shows.
+    /// Returns the wall clock's reading at `now`.
     pub(super) fn stamp(&self, now: Nanos) -> Stamp {
         Stamp((FIRST_STAMP + now / MS).saturating_add_signed(self.wall_ahead_ms))
     }
 
-    /// Somebody sets the wall clock: it is ahead by this much from now on.
+    /// Sets the wall clock to be `ahead_ms` ahead of the true time.
     pub(super) fn set_wall(&mut self, ahead_ms: i64) {
         self.wall_ahead_ms = ahead_ms;
     }
 
-    /// The monotonic clock stands still.
+    /// Halts the monotonic clock from `now` to `until`, unless it is already halted.
     pub(super) fn halt(&mut self, now: Nanos, until: Nanos) {
         if now >= self.halt.1 {
             self.lost += self.halt.1 - self.halt.0;
@@ -95,7 +99,7 @@ impl NodeClock {
         }
     }
 
-    /// The true time at which the clock shows `local`: the first at or after it.
+    /// Returns the earliest true time at which the clock shows at least `local`.
     pub(super) fn when(&self, local: Instant) -> Nanos {
         let elapsed = i128::from(local.0.saturating_sub(self.offset));
         let scale = 1_000_000 + i128::from(self.drift_ppm);
@@ -129,7 +133,7 @@ fn a_deadline_is_never_met_early() {
         }
         assert!(clock.read(5) < clock.read(5));
         clock.halt(SECOND, 3 * SECOND);
-        clock.halt(2 * SECOND, 9 * SECOND); // it stands still already
+        clock.halt(2 * SECOND, 9 * SECOND); // the clock is already halted
         assert_eq!(clock.shows(SECOND), clock.shows(3 * SECOND));
         clock.halt(4 * SECOND, 5 * SECOND);
         for local in [3 * SECOND, 77 * SECOND] {

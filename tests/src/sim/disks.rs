@@ -1,4 +1,5 @@
-//! The world's part that sets disks to work: what workers ask for begins, takes its time, and is told.
+//! Drives the simulated disks: starts the work that workers request, lets time pass, and delivers the
+//! completions.
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, US};
@@ -11,11 +12,11 @@ use multiraft::{Completion, Control, Event, GroupWrite, Membership, NodeId, Payl
 use std::sync::atomic::Ordering;
 use store_redb::RunStats;
 
-/// Whose disk is slower than the others', in runs that have such a node.
+/// The node whose disk is slower than the others, in runs that have such a node.
 const SLOW_NODE: NodeId = NodeId(1);
 
 impl World {
-    /// Shows what the worker asked of its disk, and sets the disk to work.
+    /// Passes the worker's new storage requests to the checkers, and starts the disk's work.
     pub(super) fn watch_disk(&mut self, place: Place) {
         let ledger = self.node(place.node).ledgers[place.worker].clone();
         let news = ledger.lock().take_news();
@@ -46,7 +47,7 @@ impl World {
         self.set_to_work(place);
     }
 
-    /// Ends a replica that has just appended a membership without it.
+    /// Destroys a replica that has just appended a membership that excludes it (`Bug::NodeBuriesEarly`).
     fn bury_early(&mut self, place: Place, write: &GroupWrite) {
         let replica = write.replica;
         let mut memberships = write.entries.iter().filter_map(|entry| match &entry.payload {
@@ -68,7 +69,7 @@ impl World {
         }
     }
 
-    /// Begins what waits for the disk; hands out what the disk told without being at work.
+    /// Starts the work that waits for the disk, and delivers the completions that are already available.
     pub(super) fn set_to_work(&mut self, place: Place) {
         for work in self.node(place.node).medium.begin(place.worker) {
             let at = self.now + self.length(place.node, work);
@@ -77,7 +78,7 @@ impl World {
         self.hand_out(place.node);
     }
 
-    /// How long a work takes.
+    /// Returns a random duration for a disk operation.
     fn length(&mut self, node: NodeId, work: Work) -> Nanos {
         match work {
             Work::Sync => self.length_of_sync(node),
@@ -105,7 +106,7 @@ impl World {
         length
     }
 
-    /// A work's time is over.
+    /// Completes a disk operation whose time has elapsed.
     pub(super) fn worked(&mut self, place: Place, work: Work) {
         let again = |place| Happening::Worked(place, work);
         if self.is_absent(place, again) || self.hangs(place, again) {
@@ -114,7 +115,8 @@ impl World {
         self.past.acting = Some(place.node);
         if work == Work::Sync && self.rng.chance(self.options.disk.failures) {
             self.totals.sync_failures += 1;
-            return self.crash_one(place.node); // whatever the disk has of it: the process does not go on
+            // the process exits, however much of the write reached the disk
+            return self.crash_one(place.node);
         }
         let before = (work == Work::Tidy).then(|| self.node(place.node).medium.run_stats());
         if !self.node(place.node).medium.end(place.worker, work) {
@@ -144,14 +146,15 @@ impl World {
         }
     }
 
-    /// Workers hear what their disk has to tell.
+    /// Delivers the disk's completions to the workers.
     fn hand_out(&mut self, node: NodeId) {
         while let Some((worker, completion)) = self.node(node).medium.tell() {
             self.complete(node, worker, completion);
         }
     }
 
-    /// What a completion sink does: what waited for the disk leaves, the rest is for the worker.
+    /// Acts as a completion sink: sends the frames that waited for the disk, and queues the completion for
+    /// the worker.
     fn complete(&mut self, node: NodeId, worker: usize, mut completion: Completion) {
         if let Completion::Durable { then_send, .. } = &mut completion {
             let waited = std::mem::take(then_send);
@@ -164,7 +167,7 @@ impl World {
     }
 }
 
-/// A node's disk, as the run's options say.
+/// Creates a node's disk according to the run's options.
 pub(super) fn medium(
     id: NodeId,
     options: &Options,

@@ -1,4 +1,4 @@
-//! The fault plan: what breaks next, where and for how long. It decides; the world carries it out.
+//! The fault plan, which decides what breaks next, where and for how long. The world carries the faults out.
 
 use super::clock::{MS, Nanos};
 use super::options::{Every, Options};
@@ -8,37 +8,37 @@ use multiraft::NodeId;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// Processes end at once; what was not synced is lost.
+    /// Processes exit abruptly, and unsynced writes are lost.
     Crash,
     /// Links stop passing frames.
     Partition,
-    /// A process stands still.
+    /// A process is suspended.
     Pause,
-    /// Not a fault, an order: leadership goes elsewhere.
+    /// Leadership is transferred. This is a request rather than a fault.
     Transfer,
-    /// An order, too: members come and go.
+    /// A group's membership is changed.
     Change,
-    /// Another one: a range becomes several.
+    /// A range is split.
     Split,
-    /// And one more: a range becomes a part of its left neighbour.
+    /// A range is merged into its left neighbour.
     Merge,
-    /// An operator wants something of a cluster that places its replicas itself.
+    /// An operator sends an admin request to a cluster with automatic placement.
     Operate,
     /// A lane takes no more entries.
     FullLane,
-    /// A disk stands still.
+    /// A disk stops responding.
     Hang,
-    /// Orders that may come at any time.
+    /// A worker receives a control request that is valid at any time.
     Order,
     /// A node starts on an old copy of its disk.
     TurnBack,
     /// A wall clock is set.
     Step,
-    /// A monotonic clock stands still.
+    /// A monotonic clock stops for a while.
     Halt,
 }
 
-/// All kinds.
+/// All kinds of fault.
 pub(super) const ALL: [Fault; 14] = [
     Fault::Crash,
     Fault::Partition,
@@ -56,10 +56,10 @@ pub(super) const ALL: [Fault; 14] = [
     Fault::Operate,
 ];
 
-/// How long a process is down that nobody crashed on purpose.
+/// The average downtime of a process whose crash the plan did not schedule.
 const DOWN: Nanos = 30 * MS;
 
-/// Draws the plan as it goes.
+/// The fault plan, which is drawn at random as the run proceeds.
 #[derive(Debug)]
 pub(super) struct Plan {
     rng: Rng,
@@ -93,34 +93,34 @@ impl Plan {
         }
     }
 
-    /// How long until the next fault of this kind; None: never.
+    /// Returns the time until the next fault of this kind, or `None` if the kind is disabled.
     pub(super) fn gap(&mut self, fault: Fault) -> Option<Nanos> {
         self.every(fault).map(|every| self.rng.around(every.gap))
     }
 
-    /// How long it lasts.
+    /// Returns a random duration for a fault of this kind.
     pub(super) fn length(&mut self, fault: Fault) -> Nanos {
         self.every(fault)
             .map_or(DOWN, |every| self.rng.around(every.length))
     }
 
-    /// True when a disk that hangs does so until all faults are over.
+    /// Decides whether a disk's hang lasts until the faults end.
     pub(super) fn is_lasting(&mut self) -> bool {
         self.rng.chance(self.options.hazards.lasting_hangs)
     }
 
-    /// True when no message of the run overtakes another one, or comes again.
+    /// Returns `true` if messages are never reordered, duplicated or replayed in this run.
     pub(super) fn is_orderly(&self) -> bool {
         let network = &self.options.network;
         !network.reorder && network.late + network.duplicates + network.replays == 0
     }
 
-    /// Some node.
+    /// Returns a random node.
     pub(super) fn node(&mut self) -> NodeId {
         NodeId(self.rng.between(1, self.options.nodes))
     }
 
-    /// Which nodes crash together.
+    /// Returns the nodes that crash together: one or all.
     pub(super) fn victims(&mut self) -> Vec<NodeId> {
         if self.rng.chance(self.options.blackouts) {
             (1..=self.options.nodes).map(NodeId).collect()
@@ -129,12 +129,13 @@ impl Plan {
         }
     }
 
-    /// True when some of what was not synced survives this crash.
+    /// Decides whether some unsynced writes survive this crash.
     pub(super) fn has_survivors(&mut self) -> bool {
         self.rng.chance(self.options.disk.survivors)
     }
 
-    /// Which directions are cut: one node from the rest, two camps, or single links; both ways or one.
+    /// Returns the directed links to cut. A partition isolates one node, separates two groups of nodes or
+    /// cuts single links, in one direction or both.
     pub(super) fn cuts(&mut self) -> Vec<(NodeId, NodeId)> {
         let camps = match self.rng.below(3) {
             0 => 1 << self.rng.below(self.options.nodes),
@@ -159,17 +160,17 @@ impl Plan {
         cuts
     }
 
-    /// True when the links of this partition fail one after the other.
+    /// Decides whether the links of this partition fail one after the other.
     pub(super) fn is_swizzle(&mut self) -> bool {
         self.rng.chance(self.options.swizzles)
     }
 
-    /// Chance, for whatever is drawn elsewhere.
+    /// Returns the plan's random number generator, for choices that are made elsewhere.
     pub(super) fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }
 
-    /// A draw for whatever the world must choose among the living.
+    /// Returns a random index below `len`.
     pub(super) fn index(&mut self, len: usize) -> usize {
         self.rng.index(len)
     }

@@ -1,5 +1,5 @@
-//! What a seed lets befall single nodes besides crashes and pauses: how often lanes fill up, disks hang, orders come out of
-//! the blue, and which other options a restart may bring.
+//! The faults of single nodes other than crashes and pauses. The seed decides how often lanes fill up, disks
+//! hang and control requests arrive, and whether a restart may change a node's options.
 
 use super::bandwidth::SlowLink;
 use super::bugs::Bug;
@@ -8,7 +8,7 @@ use super::options::{Every, Options, draw_raft};
 use super::rng::Rng;
 use std::fmt;
 
-/// How often, and for how long. Each is off in some runs, so that none hides another.
+/// The frequency and duration of each hazard. Each is disabled in some runs, so that none hides another.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hazards {
     /// The lane of entries from one node to another is full.
@@ -17,25 +17,26 @@ pub(super) struct Hazards {
     pub(super) slow_link: Option<SlowLink>,
     /// A disk neither writes nor reads.
     pub(super) hangs: Option<Every>,
-    /// In permille of hangs: the disk comes back only when all faults are over.
+    /// The share of hangs, in permille, that last until the faults end.
     pub(super) lasting_hangs: u64,
-    /// Orders that hosts and operators may give at any time.
+    /// Control requests that hosts and operators may send at any time.
     pub(super) orders: Option<Every>,
     /// A wall clock is set, to the right time or wrong by up to an hour.
     pub(super) steps: Option<Every>,
     /// All nodes restart at once, and a minority has a wrong wall clock (`wrong_clocks.rs`).
     pub(super) wrong_clocks: bool,
-    /// A monotonic clock stands still. Never where something rests on the rate of clocks: leases, and reads that may be old.
+    /// A monotonic clock stops. This is disabled in runs that depend on clock rates, through leases or
+    /// bounded-staleness reads.
     pub(super) halts: Option<Every>,
-    /// Disks go back in time: every other time a copy is made, every other time it is used.
+    /// Disks are rolled back. The events alternate between copying a disk and restarting on the copy.
     pub(super) old_disks: Option<Every>,
-    /// Nobody remembers how much others' disks knew.
+    /// Whether nodes forget how many records their peers' disks held, and so accept a rolled-back disk.
     pub(super) forgets: bool,
-    /// A restart brings these options, or the first ones again.
+    /// Alternative options. Each restart uses either these or the original ones.
     pub(super) revised: Option<Box<Revised>>,
 }
 
-/// Other options of a node.
+/// The options that a restart may change.
 #[derive(Clone, Debug)]
 pub(super) struct Revised {
     workers: u64,
@@ -64,11 +65,12 @@ impl Hazards {
         }
     }
 
-    /// What shows a seeded bug happens. Where nothing is promised, none shows.
+    /// Enables the hazards that expose `bug`, and disables those that would hide it by suspending the
+    /// guarantees.
     pub(super) fn provoke(&mut self, bug: Option<Bug>) {
         self.forgets &= bug.is_none();
         if bug.is_some_and(|bug| bug != Bug::TimeoutResendsEntries) {
-            self.slow_link = None; // it only slows the search down
+            self.slow_link = None; // a slow link only delays finding the bug
         }
         self.wrong_clocks &= bug.is_none();
         if bug == Some(Bug::ClockIsTrustedAtStart) {
@@ -80,7 +82,7 @@ impl Hazards {
         }
     }
 
-    /// Nothing befalls anybody any more; who restarts may still have other options.
+    /// Disables all hazards. A node that restarts may still get different options.
     pub(super) fn end(&mut self) {
         *self = Hazards {
             revised: self.revised.take(),
@@ -122,7 +124,7 @@ impl fmt::Display for Hazards {
 }
 
 impl Options {
-    /// In some runs a restart may bring other options.
+    /// Decides whether restarts may change options in this run, and draws those options.
     pub(super) fn draw_revision(&mut self, rng: &Rng) {
         let mut rng = rng.fork("revised");
         if !rng.chance(400) {
@@ -130,16 +132,18 @@ impl Options {
         }
         let mut raft = draw_raft(&mut rng);
         if raft.leases || self.raft.leases {
-            // As a node does, which writes it down.
+            // Use the longer lease promise, as a real node does by persisting it.
             let longest = Some(raft.election_timeout_min.max(self.raft.election_timeout_min));
             (raft.pledge_max, self.raft.pledge_max) = (longest, longest);
         }
-        // Nodes with different options are together for a while: none may take the others' heartbeats for silence.
+        // Nodes with different options run together for a while, so heartbeats must suit the shortest
+        // election timeout.
         let shortest = raft.election_timeout_min.min(self.raft.election_timeout_min);
         for options in [&mut raft, &mut self.raft] {
             options.heartbeat_interval = options.heartbeat_interval.min(shortest / 2);
         }
-        raft.append_bytes_max = raft.append_bytes_max.min(self.raft.append_bytes_max); // the disks have room for those
+        // the disks are sized for the original limit
+        raft.append_bytes_max = raft.append_bytes_max.min(self.raft.append_bytes_max);
         self.hazards.revised = Some(Box::new(Revised {
             workers: rng.pick(&[1, 2, 3]),
             restless: rng.pick(&[0, 0, 1, self.nodes]),
@@ -151,21 +155,21 @@ impl Options {
         }));
     }
 
-    /// True when nothing in the run rests on the rate of the clocks.
+    /// Returns `true` if nothing in the run depends on the rate of the clocks.
     fn bears_halts(&self) -> bool {
         let revised = self.hazards.revised.as_ref();
         let has_leases = self.raft.leases || revised.is_some_and(|revised| revised.raft.leases);
         !has_leases && self.load.bounded == 0
     }
 
-    /// Leaves out what this run could not bear.
+    /// Disables the hazards that this run cannot tolerate.
     pub(super) fn settle_hazards(&mut self) {
         if !self.bears_halts() {
             self.hazards.halts = None;
         }
     }
 
-    /// What a process that starts now is told: the same as the others, or something else.
+    /// Returns the options for a process that starts now: the original ones or the revised ones.
     pub(super) fn of_start(&self, rng: &mut Rng) -> Options {
         let mut options = self.clone();
         if let Some(revised) = &self.hazards.revised
@@ -187,20 +191,20 @@ impl Options {
         options
     }
 
-    /// A model of a disk has its rows by worker.
+    /// Keeps the number of workers fixed across restarts, because a modelled disk stores its rows by worker.
     pub(super) fn keep_workers(&mut self) {
         if let Some(revised) = &mut self.hazards.revised {
             revised.workers = self.workers;
         }
     }
 
-    /// The most workers that any start may bring.
+    /// Returns the largest number of workers that any start may use.
     pub(super) fn workers_max(&self) -> u64 {
         let revised = self.hazards.revised.as_ref();
         revised.map_or(self.workers, |revised| revised.workers.max(self.workers))
     }
 
-    /// The longest election timeout of all.
+    /// Returns the longest election timeout that any start may use.
     pub(super) fn election_max(&self) -> Nanos {
         let own = self.raft.election_timeout_max;
         let revised = self.hazards.revised.as_ref();

@@ -6,26 +6,26 @@ use bytes::Bytes;
 use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::{GroupId, NodeId};
 
-/// The first group with keys: the product's meta group has none.
+/// The ID of the first group with keys. The meta group has none.
 const FIRST: u64 = 2;
 
-/// A key as the state machines know it. They are in the order of their numbers.
+/// Returns the bytes of key number `key`. Keys sort in the order of their numbers.
 pub(super) fn name(key: u8) -> Bytes {
     Bytes::from(format!("key {key:03}"))
 }
 
-/// The number of a key.
+/// Returns the number of the key with this name.
 pub(super) fn number(name: &[u8]) -> Option<u8> {
     let digits = name.strip_prefix(b"key ")?;
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// The keys in use.
+/// Returns the keys in use.
 pub(super) fn all(options: &Options) -> impl Iterator<Item = u8> + use<> {
     0..u8::try_from(options.groups * options.load.keys).expect("few keys")
 }
 
-/// The groups that a cluster begins with.
+/// Returns the cluster's initial groups.
 pub(super) fn groups(options: &Options) -> impl Iterator<Item = GroupId> + use<> {
     let first = if options.has_meta() {
         GroupId::META.0
@@ -35,7 +35,7 @@ pub(super) fn groups(options: &Options) -> impl Iterator<Item = GroupId> + use<>
     (first..FIRST + options.groups).map(GroupId)
 }
 
-/// The range of a group that the cluster begins with. Each has as many keys as the others, but the meta group none.
+/// Returns the range of an initial group. All have equally many keys, except the meta group, which has none.
 pub(super) fn founded(options: &Options, group: GroupId) -> RangeDescriptor {
     let border = |at: u64| match at {
         0 => Bytes::new(),

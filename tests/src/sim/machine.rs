@@ -1,7 +1,8 @@
-//! The replicated state of the simulation: per key an append-only list of the ids of the writes that reached it. Workers
-//! have the product's state machine (`product`) or, where a model of a disk lies under them, a quick one: lists kept as their
-//! length and a hash of their prefix, plus a checksum over everything applied. It splits nothing.
-//! What either applied is reported entry by entry, so that the checkers see every step of every replica.
+//! The replicated state of the simulation: for each key, an append-only list of the IDs of its writes.
+//!
+//! Workers run the product's state machine (`product`), or a fast one if their disk is a model. The fast one
+//! stores each list as its length and a hash, keeps a checksum over everything applied, and does not split
+//! ranges. Both report each entry that they apply, so that the checkers see every step of every replica.
 
 use super::bugs::Bug;
 use super::options::DiskKind;
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// One write: which one, to which key. Padding gives it a size.
+/// One write, given as its unique ID and its key. Padding is added when it is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Command {
     pub(super) write: u64,
@@ -41,11 +42,11 @@ impl Command {
     }
 }
 
-/// One read: of which key, at which group clock at least (0: any).
+/// One read of a key.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Query {
     pub(super) key: u8,
-    /// How far past the applied stamps the group clock must be, in milliseconds before the grant's stamp.
+    /// Whether the read requires a group clock that is ahead of the applied timestamps.
     pub(super) ahead: bool,
 }
 
@@ -55,7 +56,7 @@ impl Query {
     }
 }
 
-/// A key's list: how long, and a hash of what is in it, in order.
+/// A key's list, stored as its length and an order-dependent hash of its contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct List {
     pub(super) len: u64,
@@ -81,11 +82,11 @@ impl List {
     }
 }
 
-/// What an answer shows of a key's list.
+/// A key's list as an answer reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) len: u64,
-    /// None: it says only how long the list is.
+    /// The list's hash, or `None` if the answer gives only the length.
     pub(super) hash: Option<u64>,
 }
 
@@ -98,25 +99,25 @@ impl From<List> for Seen {
     }
 }
 
-/// What a client makes of an answer.
+/// An answer as a client interprets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Heard {
     Seen(Seen),
-    /// Another range has the key: nothing was done.
+    /// The request had no effect, because another range owns the key.
     Elsewhere,
 }
 
-/// How one speaks to a state machine.
+/// The encoding of requests and answers for a state machine.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Language {
-    /// The quick one's.
+    /// The encoding of the fast state machine.
     Lists,
-    /// The product's.
+    /// The encoding of the product's state machine.
     Commands,
 }
 
 impl Language {
-    /// What workers on such disks understand.
+    /// Returns the encoding that workers on this kind of disk use.
     pub(super) fn of(disk: DiskKind) -> Language {
         match disk {
             DiskKind::Model => Language::Lists,
@@ -124,7 +125,7 @@ impl Language {
         }
     }
 
-    /// A write, made longer by so many bytes.
+    /// Encodes a write with `pad` bytes of padding.
     pub(super) fn write(self, command: Command, pad: usize) -> Bytes {
         match self {
             Language::Lists => command.encode(pad),
@@ -139,7 +140,7 @@ impl Language {
         }
     }
 
-    /// What a client makes of an answer.
+    /// Decodes an answer as a client does.
     pub(super) fn hear(self, answer: &Bytes) -> Heard {
         match self {
             Language::Lists => Heard::Seen(List::decode(answer).into()),
@@ -148,26 +149,26 @@ impl Language {
     }
 }
 
-/// What a group's state says of itself.
+/// The metadata of a group's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Head {
-    /// The last entry that it reflects.
+    /// The last entry that the state reflects.
     pub(super) applied: EntryId,
     pub(super) clock: Stamp,
-    /// Over everything applied.
+    /// A checksum over everything applied.
     pub(super) checksum: u64,
 }
 
-/// Where a worker's groups have their rows: in memory, or in a store. What was never written is empty.
+/// The storage for the rows of a worker's groups. Rows that were never written read as empty.
 pub(super) trait Rows: Send {
     fn head(&self, group: GroupId) -> Head;
     fn list(&self, group: GroupId, key: u8) -> List;
     fn write_list(&mut self, group: GroupId, key: u8, list: List);
-    /// Comes after the lists that it stands for.
+    /// Writes the group's metadata. Called after the lists that it covers are written.
     fn write_head(&mut self, group: GroupId, head: Head);
-    /// What is written from now on belongs to the next checkpoint.
+    /// Freezes the rows for `cut`. Later writes belong to the next checkpoint.
     fn freeze(&mut self, cut: CutId);
-    /// A snapshot has taken the place of the group's rows.
+    /// Switches to the rows of a snapshot that was installed for the group.
     fn install(&mut self, group: GroupId);
     fn forget(&mut self, group: GroupId);
 }
@@ -186,54 +187,54 @@ pub(super) struct Applied {
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) group: GroupId,
-    /// The last entry that it reflects.
+    /// The last entry that the state reflects.
     pub(super) applied: EntryId,
-    /// Over all of it.
+    /// A checksum over the whole state.
     pub(super) checksum: u64,
     pub(super) range: Arc<RangeDescriptor>,
-    /// It serves nothing: a neighbour is about to have its keys.
+    /// Whether the range has stopped serving because a neighbour is about to absorb it.
     pub(super) is_frozen: bool,
 }
 
-/// What an entry of a merge did to a range.
+/// The effect of a merge entry on a range.
 #[derive(Clone, Debug)]
 pub(super) enum Merging {
-    /// It serves nothing any more: this neighbour is to have its keys.
+    /// The range stopped serving, so that this neighbour can absorb its keys.
     Frozen(GroupId),
-    /// It goes on.
+    /// The range resumed serving.
     Thawed,
-    /// It has the keys of its right neighbour, and is this now.
+    /// The range absorbed its right neighbour, and has this new descriptor.
     Absorbed(Arc<RangeDescriptor>),
 }
 
 /// A step of one replica's state.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// By an entry.
+    /// An entry was applied.
     Applied(Applied),
-    /// By this entry a range became these.
+    /// This entry split a range into these ranges.
     Split(EntryId, Vec<RangeDescriptor>),
-    /// By this entry a merge of the group took a step.
+    /// This entry advanced a merge of the group.
     Merged(GroupId, EntryId, Merging),
     /// The meta group knows that this group was merged away.
     Over(GroupId),
-    /// The meta group applied an order that did this harm.
+    /// The meta group applied an admin request that did this harm.
     HarmfulOrder(String),
     /// A read was answered before entries that were committed ahead of it.
     Overtaken,
-    /// The state after the entries before.
+    /// The state that the preceding entries produced.
     Reached(State),
-    /// It begins to exist with this state, or a restart found it.
+    /// The replica was created with this state, or a restart recovered it.
     Opened(State),
-    /// A snapshot has taken its place.
+    /// A snapshot replaced the replica's state with this one.
     Installed(State),
-    /// Its replica ended.
+    /// The group's replica was destroyed.
     Forgotten(GroupId),
 }
 
 /// A state machine whose steps can be seen.
 pub(super) trait Played: StateMachine + Send {
-    /// Since the last look.
+    /// Returns the steps since the last call.
     fn take_news(&mut self) -> Vec<Step>;
 
     /// Returns the node's clock and those of its groups, if this is the product's state machine.
@@ -242,7 +243,7 @@ pub(super) trait Played: StateMachine + Send {
     }
 }
 
-/// What the worker owns; the simulation holds the other end.
+/// A state machine that its worker shares with the simulation.
 #[derive(Clone)]
 pub(super) struct Machine(Arc<Mutex<Box<dyn Played>>>);
 
@@ -362,7 +363,7 @@ impl StateMachine for Machine {
     }
 }
 
-/// The quick state machine.
+/// The fast state machine.
 pub(super) struct Lists {
     rows: Box<dyn Rows>,
     ranges: BTreeMap<GroupId, Arc<RangeDescriptor>>,
@@ -371,7 +372,7 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// A machine that goes on with these rows.
+    /// Creates a state machine that continues from `rows`.
     pub(super) fn new(rows: Box<dyn Rows>, bug: Option<Bug>) -> Lists {
         Lists {
             rows,

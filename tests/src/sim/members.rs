@@ -1,5 +1,5 @@
-//! The world's part that changes memberships: what each group's is, as far as anyone applied it; orders that change
-//! it at random. Nodes make the replicas that are added, and end those that are removed, by themselves.
+//! Tracks the latest applied membership of each group, and requests random membership changes. The nodes
+//! themselves create the added replicas and destroy the removed ones.
 
 use super::absence::Absence;
 use super::faults::Fault;
@@ -14,16 +14,16 @@ use multiraft::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// Who is in which group, and who was.
+/// The memberships of all groups, and the requests in flight that concern them.
 #[derive(Debug)]
 pub(super) struct Members {
-    /// The last that anybody applied, and its index.
+    /// The latest membership that any replica of each group applied, and its index.
     latest: BTreeMap<GroupId, (Index, Membership)>,
-    /// The highest id that a replica of each group was to be added with.
+    /// The highest ID that was assigned to a new replica of each group.
     newest: BTreeMap<GroupId, u64>,
     /// Groups that were merged away, and whether the meta group knows.
     over: BTreeMap<GroupId, bool>,
-    /// Orders that somebody may still answer.
+    /// The control requests that may still be answered, by number.
     orders: BTreeMap<u64, (NodeId, Fault)>,
     pub(super) absence: Absence,
     /// A node that has not applied a split, and the child from which it is to be removed.
@@ -46,40 +46,40 @@ impl Members {
         }
     }
 
-    /// All groups, as far as anyone applied, without those that were merged away.
+    /// Returns all groups, except those that were merged away.
     pub(super) fn groups(&self) -> Vec<GroupId> {
         let groups = self.latest.keys().copied();
         groups.filter(|group| !self.over.contains_key(group)).collect()
     }
 
-    /// All groups that ever were.
+    /// Returns all groups that have ever existed.
     pub(super) fn all_groups(&self) -> Vec<GroupId> {
         self.latest.keys().copied().collect()
     }
 
-    /// Groups that were merged away.
+    /// Returns the groups that were merged away.
     pub(super) fn over(&self) -> Vec<GroupId> {
         self.over.keys().copied().collect()
     }
 
-    /// A group was merged away. Its replicas are needed until the meta group knows.
+    /// Records that a group was merged away. Its replicas are needed until the meta group knows of the merge.
     pub(super) fn end(&mut self, group: GroupId, is_known: bool) {
         *self.over.entry(group).or_default() |= is_known;
     }
 
-    /// Groups whose replicas have something to do.
+    /// Returns the groups whose replicas are still needed.
     fn needed(&self) -> impl Iterator<Item = GroupId> {
         let groups = self.latest.keys().copied();
         groups.filter(|group| self.over.get(group) != Some(&true))
     }
 
-    /// A group was split off another one: these are its members. Who of them votes, its birth says.
+    /// Records the members of a group that a split announced. Its voters are known only when it is created.
     pub(super) fn on_announced(&mut self, group: GroupId, membership: Membership) {
         let begun = SplitChild::BASE.index;
         self.latest.entry(group).or_insert((begun, membership));
     }
 
-    /// It comes to life: this is its first membership.
+    /// Records the initial membership of a newly created group.
     pub(super) fn on_born(&mut self, group: GroupId, membership: Membership) {
         let begun = SplitChild::BASE.index;
         if self.latest.get(&group).is_none_or(|latest| latest.0 == begun) {
@@ -87,7 +87,7 @@ impl Members {
         }
     }
 
-    /// True: nobody had applied this membership yet.
+    /// Records an applied membership. Returns `true` if no replica had applied it before.
     pub(super) fn on_applied(&mut self, applied: &Applied) -> bool {
         let Some(membership) = &applied.membership else {
             return false;
@@ -100,38 +100,38 @@ impl Members {
         is_new
     }
 
-    /// The last membership that anybody applied, and its index.
+    /// Returns the latest membership that any replica applied, and its index.
     pub(super) fn latest(&self, group: GroupId) -> &(Index, Membership) {
         &self.latest[&group]
     }
 
-    /// An order goes to a node; no client waits for it.
+    /// Records a control request that was sent to a node. No client waits for it.
     fn on_ordered(&mut self, number: u64, node: NodeId, order: Fault) {
         self.orders.insert(number, (node, order));
     }
 
-    /// True while the node may still begin a change that it was asked for, as after a pause.
+    /// Returns `true` while the node may still start a requested change, for example after a pause.
     pub(super) fn may_change(&self, node: NodeId) -> bool {
         self.orders.values().any(|order| *order == (node, Fault::Change))
     }
 }
 
-/// A change of a group's members that lacks ids for those who come.
+/// A membership change that still needs IDs for its new replicas.
 pub(super) struct MembershipGoal {
     group: GroupId,
-    /// Newcomers have the ids of `unnamed`.
+    /// The changes, in which new replicas have placeholder IDs from `unnamed`.
     changes: Vec<MemberChange>,
     /// The index of the membership that it changes.
     since: Index,
 }
 
-/// Until a newcomer has an id.
+/// Returns the placeholder ID for a new replica on `node`.
 pub(super) fn unnamed(node: NodeId) -> ReplicaId {
     ReplicaId(u64::MAX - node.0)
 }
 
 impl World {
-    /// Orders some group's leader to change its membership in some way; now and then somebody who does not lead.
+    /// Requests a random membership change from some group's leader, or occasionally from a random node.
     pub(super) fn change(&mut self) {
         if self.replace_splitting_voters() || self.remove_straggler() || self.advance_absence() {
             return;
@@ -176,8 +176,9 @@ impl World {
         self.order_change(node, group, changes);
     }
 
-    /// A change of members has the ids that it lacked. Of two for the same membership, one comes too late; and none begins
-    /// after the faults, when it is settled who is needed.
+    /// Submits a membership change once its IDs have arrived. The change is dropped if another one changed
+    /// the membership first. It is also dropped after the faults end, because the set of needed nodes is
+    /// fixed then.
     pub(super) fn fulfil(&mut self, node: NodeId, wish: MembershipGoal, mut ids: Range<u64>) {
         let MembershipGoal {
             group,
@@ -198,7 +199,7 @@ impl World {
         self.order_change(node, group, changes);
     }
 
-    /// The number of the order.
+    /// Sends a membership change to `node`. Returns the number of the request.
     pub(super) fn order_change(&mut self, node: NodeId, group: GroupId, changes: Vec<MemberChange>) -> u64 {
         let number = self.order(node, Fault::Change);
         let worker = self.node(node).home(group);
@@ -216,7 +217,7 @@ impl World {
         number
     }
 
-    /// A number for an order that a node is given.
+    /// Registers a control request for `node`, and returns its number.
     pub(super) fn order(&mut self, node: NodeId, order: Fault) -> u64 {
         let number = self.clients.number();
         self.checkers.on_arrived(node, number, self.now);
@@ -224,7 +225,7 @@ impl World {
         number
     }
 
-    /// An order was taken or refused. The late answer of a request that its client gave up comes here too.
+    /// Counts the outcome of a control request. Late answers to abandoned client requests also arrive here.
     pub(super) fn note_order(&mut self, number: u64, outcome: &Outcome) {
         let order = self.members.orders.remove(&number).map(|(_, order)| order);
         match (order, outcome) {
@@ -238,7 +239,7 @@ impl World {
         self.reply(number, outcome);
     }
 
-    /// One to three changes that make sense together.
+    /// Draws up to three changes that are valid together.
     fn draw_changes(&mut self, group: GroupId, membership: &Membership) -> Vec<MemberChange> {
         let mut changes = Vec::new();
         let few = if self.plan.rng().chance(50) { 1 } else { 2 };
@@ -250,7 +251,7 @@ impl World {
             let next = membership.changed(&changes);
             let shrinks =
                 |next: &Membership| next.voters.len() < few && next.voters.len() < membership.voters.len();
-            // A few go out that are refused.
+            // A few invalid changes are sent on purpose, to be refused.
             if next.is_ok_and(|next| shrinks(&next)) || membership.changed(&changes).is_err() && few > 1 {
                 changes.pop();
             }
@@ -262,7 +263,7 @@ impl World {
         let pick = |rng: &mut Rng, ids: &BTreeSet<ReplicaId>| {
             (!ids.is_empty()).then(|| *ids.iter().nth(rng.index(ids.len())).expect("within"))
         };
-        // Nobody leaves the meta group: who was away would not find it again.
+        // No replica leaves the meta group, because a node that was down would not find the group again.
         let kinds = if group == GroupId::META { 5 } else { 8 };
         match self.plan.rng().below(kinds) {
             0..=2 => self.draw_newcomer(group, membership),
@@ -273,7 +274,7 @@ impl World {
         }
     }
 
-    /// A replica that may be added, as far as this membership says.
+    /// Draws a change that adds a replica. Returns `None` if the drawn node is already a member.
     fn draw_newcomer(&mut self, group: GroupId, membership: &Membership) -> Option<MemberChange> {
         let node = self.plan.node();
         let is_member = membership.nodes.values().any(|home| *home == node);
@@ -284,14 +285,14 @@ impl World {
         })
     }
 
-    /// The nodes whose replicas are members, as far as anyone applied, without those that are gone.
+    /// Returns the nodes of the group's latest membership, except those that are permanently gone.
     pub(super) fn homes(&self, group: GroupId) -> Vec<NodeId> {
         let members = &self.members.latest(group).1.nodes;
         let homes = members.values().copied();
         homes.filter(|home| !self.placing.gone.contains(home)).collect()
     }
 
-    /// A replica with a state that is no member, as far as anyone applied, and its node.
+    /// Returns an initialized replica that is not in the latest membership, and its node.
     pub(super) fn leftover(&self, group: GroupId) -> Option<(ReplicaId, NodeId)> {
         let members = &self.members.latest(group).1.nodes;
         let lives = self.nodes.iter().filter_map(|node| {
@@ -304,13 +305,13 @@ impl World {
         strangers.next()
     }
 
-    /// True when these nodes hold a quorum of every membership that may be in force.
+    /// Returns `true` if `nodes` hold a quorum of every membership that may be in force.
     pub(super) fn is_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.is_so_of_all(|group, membership| self.holds(nodes, group, membership))
     }
 
-    /// True when it is so of every membership that may be in force in any group: the last that was applied, and every later one in
-    /// some log.
+    /// Returns `true` if `is_so` holds for every membership that may be in force in any group: the last
+    /// applied one, and every later one in some log.
     pub(super) fn is_so_of_all(&self, is_so: impl Fn(GroupId, &Membership) -> bool) -> bool {
         self.members.needed().all(|group| {
             let (index, latest) = self.members.latest(group);
@@ -319,7 +320,7 @@ impl World {
                 let logs = [books.durable.get(&group), books.accepted.get(&group)];
                 let logs = logs.into_iter().flatten();
                 let later = logs.flat_map(|log| log.memberships_after(*index)).cloned();
-                later.collect::<Vec<_>>() // whoever asks next locks the disk again
+                later.collect::<Vec<_>>() // collect first, because the predicate locks the ledger again
             });
             let logs_agree = later.into_iter().all(|membership| is_so(group, &membership));
             is_so(group, latest) && logs_agree
@@ -338,7 +339,7 @@ impl World {
         majority(&membership.voters) && majority(&membership.outgoing)
     }
 
-    /// A link fails, or comes back.
+    /// Cuts or restores one link, while faults last.
     pub(super) fn swizzle(&mut self, from: NodeId, to: NodeId, is_cut: bool) {
         if self.is_faulty() {
             match is_cut {
@@ -348,7 +349,7 @@ impl World {
         }
     }
 
-    /// Schedules that links fail one after the other, and come back in another order.
+    /// Schedules the links to fail one after the other, and to come back in a different order.
     pub(super) fn plan_swizzle(&mut self, cuts: Vec<(NodeId, NodeId)>, length: u64) {
         for (from, to) in cuts {
             let begin = self.now + self.plan.rng().below(length);

@@ -1,6 +1,8 @@
-//! The world's part that merges ranges: a node that leads a range merges it into its left neighbour, with the product's own functions
-//! over its own routing; whoever leads a frozen range that nobody merges gives it up; and each node ends its replicas of ranges that were
-//! merged away.
+//! Drives range merges.
+//!
+//! A range's leader merges it into its left neighbour, using the product's functions and the node's own
+//! routing. The leader of a frozen range thaws it if no merge is running. Each node destroys its replicas of
+//! ranges that were merged away.
 
 use super::faults::Fault;
 use super::machine::Merging;
@@ -9,20 +11,22 @@ use super::world::World;
 use flotilla::range_ops::merge::Merge;
 use multiraft::{Control, EntryId, Event, GroupId, NodeId, ReplicaId};
 
-/// In permille of merges: other ranges lie between the two, as if somebody had not heard of a split.
+/// The share of merges, in permille, whose ranges need not be adjacent, as if the requester had missed a
+/// split.
 const STRAY: u64 = 50;
-/// In permille of merges: only the freeze arrives, late, from a leader that has given the merge up.
+/// The share of merges, in permille, in which only the freeze arrives, late, from a leader that has abandoned
+/// the merge.
 const LATE: u64 = 100;
 
 impl World {
-    /// Has the leader of some range merge it into its left neighbour.
+    /// Makes the leader of some range merge it into its left neighbour.
     pub(super) fn merge(&mut self) {
         let groups = self.members.groups().into_iter();
         let groups: Vec<GroupId> = groups.filter(|group| *group != GroupId::META).collect();
         let right = self.plan.rng().pick(&groups);
         let is_late = self.rng.fork("late freeze").chance(LATE);
         if self.is_placed && !is_late {
-            return self.order_merge(right); // as an operation
+            return self.order_merge(right); // as a placement operation
         }
         let start = self.checkers.range(right).start.clone();
         let mut others = groups.iter().copied().filter(|group| *group != right);
@@ -72,7 +76,7 @@ impl World {
         self.wake(node, worker);
     }
 
-    /// A node applied a step of a merge, perhaps before all others.
+    /// Records that a node applied a step of a merge, possibly as the first one.
     pub(super) fn learn_merge(&mut self, node: NodeId, (group, id): (GroupId, EntryId), merging: &Merging) {
         self.transcript
             .note(self.now, "merging", &[node.0, group.0, id.index.0], || {
@@ -86,7 +90,7 @@ impl World {
         self.totals.merges_undone = self.checkers.thawed();
     }
 
-    /// A node was told that this range was merged away: its replica ends.
+    /// Destroys the node's replica of a range, after the node has learned that the range was merged away.
     pub(super) fn end_replica(&mut self, node: NodeId, group: GroupId) {
         let worker = self.nodes[at(node)].home(group);
         let lowest = ReplicaId(u64::MAX);
@@ -95,7 +99,7 @@ impl World {
         self.wake(node, worker);
     }
 
-    /// A range that was merged away, and a node that still has a replica of it.
+    /// Returns a range that was merged away, and a node that still has a replica of it.
     pub(super) fn remnant(&self) -> Option<(GroupId, NodeId)> {
         let mut over = self.members.over().into_iter();
         over.find_map(|group| {

@@ -1,6 +1,8 @@
-//! A node's dealings with the meta group, as in the product: it joins, gets ids, reports the ranges that it leads, and
-//! hears of the others. What it does there are the product's own functions, over the node's own routing; only when it goes
-//! is the world's. Merges of the ranges that it leads go the same way.
+//! A simulated node's client of the meta group.
+//!
+//! As in the product, the node joins, obtains IDs, reports the ranges that it leads, and learns of the
+//! others. It uses the product's functions and its own routing. The world decides only when each round of
+//! requests (a visit) starts. Merges of the ranges that the node leads are driven in the same way.
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, Time};
@@ -28,10 +30,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context as Polling, Poll, Wake, Waker};
 use std::time::Duration;
 
-/// How long one request to the meta group may take.
+/// The timeout of one request to the meta group.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a process knows, and needs there.
+/// The state that a process shares among its requests to the meta group.
 struct Desk {
     node: NodeId,
     client: MetaClient,
@@ -42,36 +44,36 @@ struct Desk {
     founding: Command,
     member: Member,
     has_joined: AtomicBool,
-    /// For its steward, if it has one.
+    /// The updates for the node's placement driver, if it has one.
     news: Option<News>,
-    /// The version of the map that it read last for him.
+    /// The version of the range map that was last read for the placement driver.
     map_version: AtomicU64,
     bug: Option<Bug>,
 }
 
 type Pending<T, E = Failed> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
-/// Who goes there for a node's process.
+/// Runs the requests of one process to the meta group.
 pub(super) struct MetaProxy {
     desk: Arc<Desk>,
-    /// Since when it is there.
+    /// The visit in progress, and its start time.
     visit: Option<(Nanos, Pending<()>)>,
-    /// Changes of members that wait for ids.
+    /// Membership changes that wait for IDs.
     wishes: Vec<(MembershipGoal, Pending<Range<u64>>)>,
-    /// What is under way for ranges that merge, by the right one.
+    /// The merges in progress, by their right-hand range.
     merges: BTreeMap<GroupId, Pending<(), String>>,
     /// The ranges that have changed. As in the product, only such a change makes the leader look for a freeze.
     changed: Arc<Due>,
     /// The ranges to look at again at the next visit, because a merge failed or was still running.
     unsettled: BTreeSet<GroupId>,
-    /// The question which of the ranges here were merged away.
+    /// The query in flight that asks which local ranges were merged away.
     doubts: Option<Pending<Vec<(GroupId, GroupId)>>>,
-    /// Where the cluster places its replicas itself.
+    /// The placement driver, in runs with automatic placement.
     pub(super) placement_driver: Option<PlacementDriver>,
     woken: Arc<Woken>,
 }
 
-/// An answer has come.
+/// A flag that is set when a pending future can make progress.
 #[derive(Default)]
 struct Woken(AtomicBool);
 
@@ -122,7 +124,8 @@ impl MetaProxy {
         });
         let (changed, woken) = (Arc::<Due>::default(), Arc::<Woken>::default());
         if desk.news.is_none() {
-            watch_for_freezes(&desk, changed.clone(), woken.clone()); // a steward has a listener of its own
+            // a placement driver has its own listener
+            watch_for_freezes(&desk, changed.clone(), woken.clone());
         }
         let placement_driver = |news| PlacementDriver::new(desk.merger.clone(), view, news, time, bug);
         MetaProxy {
@@ -138,17 +141,18 @@ impl MetaProxy {
         }
     }
 
-    /// There is something to go on with.
+    /// Marks the pending futures to be polled.
     pub(super) fn wake(&self) {
         self.woken.0.store(true, Ordering::Relaxed);
     }
 
-    /// So many ids in a row, of those that the node was given before.
+    /// Takes `count` consecutive IDs from those already allocated to the node.
     pub(super) fn take_ids(&self, count: u64) -> Option<Range<u64>> {
         self.desk.ids.take(count)
     }
 
-    /// Goes there, unless it is there; without a reason of its own only if `is_usual`.
+    /// Starts a visit, unless one is running. Without `is_usual`, it starts one only to join or to report a
+    /// change.
     fn go(&mut self, now: Nanos, is_usual: bool, follows: bool) {
         let has_joined = self.desk.has_joined.load(Ordering::Relaxed);
         if self.visit.is_none() && (is_usual || !has_joined || !self.desk.due.is_empty()) {
@@ -157,7 +161,7 @@ impl MetaProxy {
         }
     }
 
-    /// Merges a range that is led here.
+    /// Starts to merge a range that this node leads.
     pub(super) fn merge(&mut self, right: GroupId, into: GroupId) {
         let merger = self.desk.merger.clone();
         if let Some(range) = self.desk.view.of(right) {
@@ -168,7 +172,7 @@ impl MetaProxy {
         }
     }
 
-    /// One thing at a time for each range.
+    /// Starts a merge task for `right`, unless one is already running for that range.
     fn begin(&mut self, right: GroupId, what: impl Future<Output = Result<(), String>> + Send + 'static) {
         self.merges.entry(right).or_insert_with(|| Box::pin(what));
         self.wake();
@@ -202,7 +206,7 @@ impl MetaProxy {
         }
     }
 
-    /// Goes on with merges: how those ended that did.
+    /// Polls the merges. Returns the results of those that finished.
     fn go_on_merging(&mut self, polling: &mut Polling<'_>) -> Vec<(GroupId, Result<(), String>)> {
         self.resume_merges();
         let mut ended = Vec::new();
@@ -219,7 +223,7 @@ impl MetaProxy {
         ended
     }
 
-    /// Ranges here that were merged away, once the node has an answer.
+    /// Returns the local ranges that were merged away, once the meta group has answered.
     fn hear_of_merges(&mut self, polling: &mut Polling<'_>) -> Vec<GroupId> {
         let told = self.doubts.as_mut().map(|doubts| doubts.as_mut().poll(polling));
         let Some(Poll::Ready(over)) = told else {
@@ -230,7 +234,7 @@ impl MetaProxy {
         over.map(|(group, _)| group).collect()
     }
 
-    /// This change needs ids that were never used, as many as it has newcomers.
+    /// Requests an unused ID for each of the `newcomers` of a membership change.
     pub(super) fn want(&mut self, wish: MembershipGoal, newcomers: u64) {
         let desk = Arc::clone(&self.desk);
         let granted = async move { desk.client.grant(desk.node, newcomers).await };
@@ -240,7 +244,7 @@ impl MetaProxy {
 }
 
 impl Desk {
-    /// What the product does every second and when something changed, in one.
+    /// Does in one round what the product does every second and after each change.
     async fn visit(self: Arc<Desk>, follows: bool) -> Result<(), Failed> {
         let (client, node) = (&self.client, self.node);
         if client.node_list(0).await?.version == 0 {
@@ -248,7 +252,7 @@ impl Desk {
         }
         if !self.has_joined.load(Ordering::Relaxed) {
             match client.join(node.0.into(), self.member.clone()).await {
-                // Who has left runs only as long as a range needs him.
+                // A node that has left runs only as long as a range needs it.
                 Ok(()) | Err(Failed::Refused(Refused::Left { .. })) => {
                     self.has_joined.store(true, Ordering::Relaxed)
                 }
@@ -276,7 +280,7 @@ impl Desk {
         self.due.report(client, node, |group| self.describe(group)).await
     }
 
-    /// Hears what is to move, and where ranges are that have moved.
+    /// Fetches the running placement operations, and the locations of ranges that have moved.
     async fn follow(&self) -> Result<(), Failed> {
         let mut placement = self.client.placement().await?;
         if self.bug == Some(Bug::LeaderDropsOperations) {
@@ -304,7 +308,8 @@ impl Desk {
     }
 }
 
-/// Notes a frozen range in `changed`, and wakes the envoy, whenever the view notifies its listeners of that range.
+/// Notes a frozen range in `changed`, and sets `woken`, whenever the view notifies its listeners of that
+/// range.
 fn watch_for_freezes(desk: &Arc<Desk>, changed: Arc<Due>, woken: Arc<Woken>) {
     let (listening, frozen) = (Arc::downgrade(desk), Mutex::new(BTreeSet::new()));
     desk.view.tell(move |group, _| {
@@ -335,7 +340,7 @@ fn founding(options: &Options) -> Command {
 }
 
 impl World {
-    /// It is time for a node to ask the meta group what is new.
+    /// Runs a node's periodic visit to the meta group, and schedules the next one.
     pub(super) fn visit(&mut self, node: NodeId, life: u64) {
         if !self.is_life((node, life)) {
             return;
@@ -343,7 +348,8 @@ impl World {
         self.visit_later(node);
         let (now, merges) = (self.now, self.merges);
         let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
-        // The product reads a map that has changed now and then. Here that waits for the end, so that routes are as old as can be.
+        // The product rereads a changed map periodically. Here that waits for the end of the run, so that
+        // routes are as stale as possible.
         let is_waited_for = || merges && self.unmerged().is_some() || self.removed_replica().is_some();
         let follows = !is_busy && self.options.has_meta() && is_waited_for();
         if self.is_placed || self.members.absence.has_begun() && self.node(node).router.is_some() {
@@ -361,7 +367,8 @@ impl World {
         }
     }
 
-    /// Who was away while the meta group moved hears from its members where it is.
+    /// Gives `node` the meta group's location as its reachable peers know it, in case the group moved while
+    /// the node was down.
     fn gossip(&mut self, node: NodeId) {
         let others = self.nodes.iter().filter(|other| self.hears(node, other.id));
         let told = others.filter_map(|other| other.router.as_ref()?.view.of(GroupId::META));
@@ -374,7 +381,7 @@ impl World {
         self.schedule.push(at, Happening::Visit { node, life });
     }
 
-    /// Goes on with what was answered. False: nothing was.
+    /// Polls the node's pending futures. Returns `false` if none was woken.
     pub(super) fn go_on(&mut self, node: NodeId) -> bool {
         let Some(router) = &mut self.node(node).router else {
             return false;
@@ -396,7 +403,7 @@ impl World {
         for (wish, mut ids) in std::mem::take(&mut meta_client.wishes) {
             match ids.as_mut().poll(&mut polling) {
                 Poll::Ready(Ok(ids)) => granted.push((wish, ids)),
-                Poll::Ready(Err(_)) => {} // whoever wished for it will again
+                Poll::Ready(Err(_)) => {} // the change will be requested again
                 Poll::Pending => meta_client.wishes.push((wish, ids)),
             }
         }
@@ -432,7 +439,7 @@ impl World {
         true
     }
 
-    /// A range that the meta group's map does not have as it is.
+    /// Describes a range whose entry in the meta group's map is missing or out of date.
     pub(super) fn unmapped(&self) -> Option<String> {
         if !self.options.has_meta() {
             return None;
@@ -465,11 +472,11 @@ impl World {
         }
     }
 
-    /// What the meta group's leader has applied, if there is one.
+    /// Queries the applied state of the meta group's leader, if there is one.
     pub(super) fn ask_meta(&self, query: &Query) -> Option<Answer> {
         let node = &self.nodes[trouble::at(self.leader(GroupId::META)?)];
         let seat = &node.seats[node.home(GroupId::META)];
-        seat.worker.status(GroupId::META)?; // it may have ended since it led
+        seat.worker.status(GroupId::META)?; // the replica may have been destroyed since it led
         match seat
             .machine
             .clone()

@@ -1,15 +1,24 @@
-//! The deterministic simulator: production workers on simulated disks, clocks and links, in one thread, from one seed.
-//! A run has three phases: faults, under which no property may fail; then a random set of nodes that holds a quorum of
-//! every group heals, the others stay down or cut, and the set must serve; then everything heals, and the cluster must
-//! serve and agree. The workers of some seeds have the product's state machine over store-redb, on a disk in memory, and
-//! their ranges split, and requests find their way as in the product; those of the others have models of both, which are quicker.
-//! In some of the former the cluster places its replicas itself, while an operator gives orders and a node dies for good.
-//! What the simulator does not contain: threads and QUIC, which have tests of their own.
+//! The deterministic simulator: production workers on simulated disks, clocks and links, in one thread, from
+//! one seed.
+//!
+//! A run has three phases:
+//!
+//! 1. Faults are injected, and no property may fail.
+//! 2. A random set of nodes that holds a quorum of every group heals, and must serve requests. The other
+//!    nodes stay down or cut off.
+//! 3. Everything heals, and the cluster must serve requests and agree.
+//!
+//! With some seeds, the workers run the product's state machine over store-redb on an in-memory disk. Their
+//! ranges split, and requests are routed as in the product. In some of these runs the cluster also places its
+//! replicas automatically, while an operator sends admin requests and a node fails permanently. The other
+//! seeds use faster models of the state machine and the store.
+//!
+//! The simulator does not cover threads and QUIC, which have their own tests.
 //!
 //! ```text
 //! clients --requests--> (routing -->) inbox -> Worker::turn -> frames -> network -> inbox of another node
-//!                                     |-> batches -> disk (sync) -> what waited for it, completions -> inbox
-//!                                     |-> snapshots -> streams -> staging of another node -> its inbox
+//!                                    |-> batches -> disk (sync) -> waiting frames, completions -> inbox
+//!                                    |-> snapshots -> streams -> staging of another node -> its inbox
 //! checkers watch every arrow, every disk and every replica after every turn
 //! ```
 
@@ -61,28 +70,28 @@ pub use options::{DiskKind, Options};
 pub use report::{Report, Totals};
 pub(crate) use rng::Rng;
 
-/// What a caller may choose besides the seed.
+/// The settings of a run, other than its seed.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Write down every event.
+    /// Whether to record every event.
     pub transcript: bool,
-    /// Break something on purpose.
+    /// The bug to seed, if any.
     pub bug: Option<Bug>,
     /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck, and
     /// for `ReadOvertakesWriteOfItsKey`.
     pub faults_of: Option<Bug>,
-    /// Leave the faults out.
+    /// Whether to run without faults.
     pub calm: bool,
-    /// None: the seed decides.
+    /// The kind of disk. With `None`, the seed decides.
     pub disk: Option<DiskKind>,
-    /// No range splits, whatever the seed says.
+    /// Whether to disable splits and merges, regardless of the seed.
     pub unsplit: bool,
-    /// Whether the cluster places its replicas itself. None: the seed decides.
+    /// Whether the cluster places its replicas automatically. With `None`, the seed decides.
     pub placed: Option<bool>,
 }
 
 impl Settings {
-    /// The disks of a run whose seed says `drawn`.
+    /// Returns the kind of disk for the run. `drawn` is the seed's choice, which the settings can override.
     fn disk_kind(&self, drawn: DiskKind) -> DiskKind {
         let of_bug = self.bug.and_then(Bug::disk);
         let of_placement = (self.placed == Some(true)).then_some(DiskKind::NodeFile);
@@ -90,7 +99,7 @@ impl Settings {
     }
 }
 
-/// Runs one seed. Deterministic: same seed and settings, same report.
+/// Runs one seed. The same seed and settings always produce the same report.
 pub fn run(seed: u64, settings: &Settings) -> Report {
     let mut options = if settings.calm {
         Options::calm(seed)
@@ -98,7 +107,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
         Options::draw(seed)
     };
     if settings.unsplit || !settings.bug.is_none_or(Bug::needs_splits) {
-        options.splits = None; // a bug of something else is found sooner without
+        options.splits = None; // unrelated bugs are found sooner without splits
     }
     if settings.unsplit || !settings.bug.is_none_or(Bug::needs_merges) {
         options.merges = None;

@@ -1,5 +1,5 @@
-//! The simulated network: takes encoded frames, decides when (and how often, and whether) each arrives.
-//! Frames of one lane keep their order unless the run says otherwise, as after a reconnect.
+//! The simulated network, which decides whether, when and how often each encoded frame arrives. The frames of
+//! one lane keep their order, unless the run enables reordering, as after a reconnect.
 
 use super::bugs::Bug;
 use super::check::node_of;
@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Frames that may be replayed.
+/// The maximum number of old frames that are kept for replay.
 const PAST_MAX: usize = 200;
 
-/// A node's way out: collects what its workers and its disks' completions send.
+/// A node's network interface, which collects everything that its workers and its disk's completions send.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Port {
     departures: Arc<Mutex<Departures>>,
@@ -24,14 +24,14 @@ pub(super) struct Port {
     room: Arc<Mutex<Option<(NodeId, usize)>>>,
 }
 
-/// What was sent since the last look.
+/// The frames and streams sent since the last call of `Port::take`.
 #[derive(Debug, Default)]
 pub(super) struct Departures {
     pub(super) frames: Vec<Outgoing>,
     pub(super) streams: Vec<Departure>,
 }
 
-/// A stream that begins.
+/// A newly started stream.
 #[derive(Debug)]
 pub(super) struct Departure {
     pub(super) bulk: Bulk,
@@ -39,7 +39,7 @@ pub(super) struct Departure {
 }
 
 impl Port {
-    /// What was sent since the last look.
+    /// Returns everything that was sent since the last call.
     pub(super) fn take(&self) -> Departures {
         std::mem::take(&mut *self.lock())
     }
@@ -72,29 +72,29 @@ impl RaftNetwork for Port {
     }
 }
 
-/// A frame that was sent once: between whom, and what.
+/// A frame that was sent earlier: its sender, its receiver and its contents.
 pub(super) type Past = (NodeId, NodeId, Contents);
 
-/// What lies between the nodes.
+/// The state of the links between the nodes.
 #[derive(Debug)]
 pub(super) struct Network {
     rng: Rng,
-    /// How bad it is now.
+    /// The current fault rates and delays.
     pub(super) options: options::Network,
     /// Directions in which nothing passes.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// Pairs of nodes one of which takes the other for somebody else.
+    /// Pairs of nodes in which one rejects the other.
     refused: BTreeSet<(NodeId, NodeId)>,
-    /// Lanes of entries that take nothing before then.
+    /// The time until which each full lane of entries accepts nothing.
     full: BTreeMap<(NodeId, NodeId), Nanos>,
-    /// When the last frame of a lane arrives.
+    /// The arrival time of the last frame of each lane.
     last: BTreeMap<(NodeId, NodeId, Lane), Nanos>,
-    /// Frames of long ago, some of which come again.
+    /// Old frames, some of which are replayed.
     past: VecDeque<Past>,
 }
 
 impl Network {
-    /// A network with these faults.
+    /// Creates a network with the faults in `options`.
     pub(super) fn new(rng: Rng, options: options::Network) -> Network {
         Network {
             rng,
@@ -107,32 +107,32 @@ impl Network {
         }
     }
 
-    /// How long the next piece of a stream takes.
+    /// Returns a random delay for the next piece of a stream.
     pub(super) fn pace(&mut self) -> Nanos {
         self.rng.between(self.options.delay_min, self.options.delay_max)
     }
 
-    /// True when a node knows that its link to another one is down.
+    /// Decides whether a node notices that its link to another node is down.
     pub(super) fn is_noticed(&mut self) -> bool {
         self.rng.chance(500)
     }
 
-    /// How long it takes until it does.
+    /// Returns a random delay until a node notices that a link is down.
     pub(super) fn time_of_loss(&mut self) -> Nanos {
         self.rng.between(MS, 400 * MS)
     }
 
-    /// True when a stream breaks off here.
+    /// Decides whether a stream breaks off at this step.
     pub(super) fn breaks(&mut self) -> bool {
         self.rng.chance(self.options.broken_streams)
     }
 
-    /// Keeps a frame in mind; one of the past that comes again now, if any.
+    /// Possibly stores this frame for a later replay. Returns an old frame to replay, if any.
     pub(super) fn replay(&mut self, from: NodeId, to: NodeId, contents: &Contents) -> Option<(Nanos, Past)> {
         if self.options.replays == 0 {
             return None;
         }
-        // Not every frame: what is kept must become old.
+        // Store only some frames, so that the stored ones grow old.
         if self.rng.chance(100) {
             self.past.push_back((from, to, contents.clone()));
         }
@@ -146,7 +146,7 @@ impl Network {
         })
     }
 
-    /// When a frame sent now arrives: empty if never.
+    /// Returns the arrival times of a frame that is sent now. The list is empty if the frame is lost.
     pub(super) fn deliveries(&mut self, now: Nanos, from: NodeId, to: NodeId, lane: Lane) -> Vec<Nanos> {
         if self.is_cut(from, to) || self.rng.chance(self.options.loss) {
             return Vec::new();
@@ -160,7 +160,8 @@ impl Network {
         times.collect()
     }
 
-    /// An arrival; a duplicate comes from a lost connection's buffers and overtakes nobody's order.
+    /// Returns one arrival time. A duplicate comes from a lost connection's buffers, so it is outside the
+    /// lane's order.
     fn delivery(&mut self, now: Nanos, link: (NodeId, NodeId, Lane), is_copy: bool) -> Nanos {
         let mut delay = self.rng.between(self.options.delay_min, self.options.delay_max);
         let late = self.rng.chance(self.options.late);
@@ -175,12 +176,12 @@ impl Network {
         *last
     }
 
-    /// True while nothing passes from one to the other: what is on its way is lost too.
+    /// Returns `true` while nothing passes from `from` to `to`. Frames in flight are lost too.
     pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.cut.contains(&(from, to)) || self.is_refused(from, to)
     }
 
-    /// Whether there may be a link between the two.
+    /// Allows or forbids a link between two nodes.
     pub(super) fn admit(&mut self, one: NodeId, other: NodeId, is_welcome: bool) {
         let pair = (one.min(other), one.max(other));
         match is_welcome {
@@ -189,17 +190,17 @@ impl Network {
         };
     }
 
-    /// True while one of them refuses the other.
+    /// Returns `true` while one of the two nodes rejects the other.
     pub(super) fn is_refused(&self, one: NodeId, other: NodeId) -> bool {
         self.refused.contains(&(one.min(other), one.max(other)))
     }
 
-    /// The lane of entries takes nothing before then.
+    /// Makes the lane of entries reject frames until `until`.
     pub(super) fn fill(&mut self, from: NodeId, to: NodeId, until: Nanos) {
         self.full.insert((from, to), until);
     }
 
-    /// True while it takes nothing.
+    /// Returns `true` while the lane of entries from `from` to `to` is full.
     pub(super) fn is_full(&self, now: Nanos, from: NodeId, to: NodeId) -> bool {
         self.full.get(&(from, to)).is_some_and(|until| *until > now)
     }
@@ -209,18 +210,18 @@ impl Network {
         self.cut.insert((from, to));
     }
 
-    /// The link passes again.
+    /// Restores one direction of a link.
     pub(super) fn mend(&mut self, from: NodeId, to: NodeId) {
         self.cut.remove(&(from, to));
     }
 
-    /// Everything passes again.
+    /// Restores all links that were cut.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
     }
 }
 
-/// Breaks messages on their way, if that is this run's bug.
+/// Corrupts messages in transit, if the run's seeded bug is in the network.
 pub(super) fn tamper(bug: Option<Bug>, messages: &mut Vec<GroupMessage>) {
     if bug == Some(Bug::NetworkStarvesNode) {
         messages.retain(|message| !is_of_the_starved(message));
@@ -249,7 +250,7 @@ pub(super) fn tamper(bug: Option<Bug>, messages: &mut Vec<GroupMessage>) {
     }
 }
 
-/// One entry in 64, on its way to a replica of node 3.
+/// Returns `true` for an append to node 3 that carries one of the dropped entries, which are one in 64.
 fn is_of_the_starved(GroupMessage { envelope, .. }: &GroupMessage) -> bool {
     let is_lost = |entry: &Entry| entry.id.index.0 % 64 == 63;
     let Message::Append { entries, .. } = &envelope.message else {
@@ -258,7 +259,7 @@ fn is_of_the_starved(GroupMessage { envelope, .. }: &GroupMessage) -> bool {
     node_of(envelope.to) == NodeId(3) && entries.iter().any(is_lost)
 }
 
-/// One command in 64 becomes another.
+/// Alters the command of one entry in 64.
 fn alter(entries: &mut Entries) {
     let mut altered = entries.to_vec();
     for entry in altered.iter_mut().filter(|entry| entry.id.index.0 % 64 == 63) {
@@ -271,7 +272,7 @@ fn alter(entries: &mut Entries) {
     *entries = altered.into();
 }
 
-/// What the frame holds, as the production codec reads it.
+/// Decodes a frame with the production codec.
 pub(super) fn decode(outgoing: &Outgoing) -> Contents {
     let bytes = outgoing.frame.to_bytes();
     wire::decode(&bytes).expect("a frame that the codec wrote can be read")

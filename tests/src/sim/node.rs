@@ -1,4 +1,5 @@
-//! One simulated node: its clock, its disk, its way out, and, while it is up, a process of production workers.
+//! One simulated node: its clock, its disk, its network port and, while it is up, a process of production
+//! workers.
 
 use super::bugs::Bug;
 use super::check::replica_of;
@@ -27,36 +28,36 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) clock: NodeClock,
     time: Time,
-    /// What it is made of, is all the same to the node.
+    /// The node's disk. The node works the same with either kind.
     pub(super) medium: Box<dyn Medium>,
-    /// What is on it, by worker.
+    /// The ledgers of the disk's contents, by worker.
     pub(super) ledgers: Vec<Ledger>,
-    /// It takes nothing more.
+    /// Whether the disk reports that it is full.
     pub(super) is_full: Arc<AtomicBool>,
     pub(super) port: Port,
-    /// Which worker has which group, in its last process.
+    /// The assignment of groups to workers in the latest process.
     homes: Arc<Homes>,
-    /// Empty while it is down.
+    /// The workers. The list is empty while the node is down.
     pub(super) seats: Vec<Seat>,
-    /// While it is up, on a store: the way for requests.
+    /// The request router, while the node is up and uses a real store.
     pub(super) router: Option<Router>,
-    /// While it is up: the way in for snapshots.
+    /// The entry point for incoming snapshots, while the node is up.
     pub(super) snapshots: Option<Snapshots>,
-    /// While it is up, and its groups may rest: who else is there.
+    /// The failure detector, while the node is up and its groups may quiesce.
     pub(super) neighbours: Option<Arc<Neighbours>>,
-    /// How many ids its replicas of a group were given after the founder's.
+    /// The number of replica IDs that this node was given for each group, not counting the initial one.
     pub(super) ids: BTreeMap<GroupId, u64>,
-    /// Counts its processes.
+    /// The node's incarnation, which counts its starts.
     pub(super) life: u64,
-    /// Its process does nothing before then.
+    /// The time until which the process is paused.
     pub(super) paused_until: Nanos,
-    /// Its disk does nothing before then.
+    /// The time until which the disk hangs.
     pub(super) hung_until: Nanos,
-    /// Its process has other options than the run began with.
+    /// Whether the process has different options than the run began with.
     pub(super) is_revised: bool,
 }
 
-/// A worker and the way to it.
+/// A worker with its inbox and its state machine.
 #[derive(Debug)]
 pub(super) struct Seat {
     pub(super) worker: Worker<Log, Port, Machine>,
@@ -69,7 +70,7 @@ pub(super) struct Seat {
     pub(super) timer: Option<Nanos>,
 }
 
-/// What a turn reads: time stands still during it.
+/// The clock readings for one turn. Time does not advance during a turn.
 struct Reading {
     now: Instant,
     stamp: Stamp,
@@ -86,7 +87,7 @@ impl Clock for Reading {
 }
 
 impl Node {
-    /// A node with an empty disk, whose books these are.
+    /// Creates a node with an empty disk and its ledgers.
     pub(super) fn new(
         id: NodeId,
         (clock, time): (NodeClock, Time),
@@ -114,12 +115,12 @@ impl Node {
         }
     }
 
-    /// The worker that has the group, or would have it.
+    /// Returns the worker that hosts the group, or would host it.
     pub(super) fn home(&self, group: GroupId) -> usize {
         self.homes.of(group)
     }
 
-    /// Where its host takes what is said to a group.
+    /// Returns the worker to which the node delivers the group's messages.
     pub(super) fn way(&self, group: GroupId, bug: Option<Bug>) -> usize {
         match bug {
             Some(Bug::HostForgetsHomes) => worker_of(group, self.seats.len()),
@@ -127,7 +128,7 @@ impl Node {
         }
     }
 
-    /// The books in which the group is.
+    /// Returns the ledger of the worker that hosts the group.
     pub(super) fn ledger(&self, group: GroupId) -> &Ledger {
         &self.ledgers[self.home(group)]
     }
@@ -136,13 +137,13 @@ impl Node {
         !self.seats.is_empty()
     }
 
-    /// Its replica of a group, if one lives here, with a state or without.
+    /// Returns the node's replica of a group, initialized or not.
     pub(super) fn replica(&self, group: GroupId) -> Option<ReplicaId> {
         let books = self.ledger(group).lock();
         books.accepted.get(&group).map(|log| log.replica)
     }
 
-    /// An id above all that its replicas of the group ever had.
+    /// Returns an ID above those of all earlier replicas of the group on this node.
     pub(super) fn next_id(&mut self, group: GroupId, bug: Option<Bug>) -> ReplicaId {
         let given = self.ids.entry(group).or_default();
         if bug != Some(Bug::IdsUsedAgain) || *given == 0 {
@@ -151,12 +152,12 @@ impl Node {
         replica_of(group, self.id, *given)
     }
 
-    /// The way in for snapshots.
+    /// Returns the entry point for incoming snapshots.
     pub(super) fn snapshots(&self) -> &Snapshots {
         self.snapshots.as_ref().expect("the process is up")
     }
 
-    /// The place of a worker in the present life.
+    /// Returns the address of a worker in the current incarnation.
     pub(super) fn place(&self, worker: usize) -> Place {
         Place {
             node: self.id,
@@ -165,13 +166,13 @@ impl Node {
         }
     }
 
-    /// True while this life lasts.
+    /// Returns `true` if the process that `place` refers to is still running.
     pub(super) fn is_alive(&self, place: Place) -> bool {
         self.is_up() && self.life == place.life
     }
 
-    /// Starts a process on what the disk kept. Groups that a founder never had are born. Returns what was found, and what
-    /// was missing.
+    /// Starts a process on the data that the disk kept. A founding node creates the initial groups that it
+    /// never had. Returns the recovered groups, and a description of any missing data.
     pub(super) fn start(
         &mut self,
         now: Nanos,
@@ -191,7 +192,7 @@ impl Node {
             missing,
             view,
         } = self.medium.open(workers, options.disk.sizes);
-        self.ledgers[0].lock().records += 1; // that it started
+        self.ledgers[0].lock().records += 1; // a start counts as a record
         let found = parts.iter().flat_map(|part| part.restored.clone()).collect();
         self.homes = Arc::new(Homes::new(workers));
         for (number, part) in parts.into_iter().enumerate() {
@@ -248,7 +249,8 @@ impl Node {
         }
     }
 
-    /// The groups of a worker as they are founded here, if this node is a founder. Elsewhere their members make them.
+    /// Returns the initial replicas of a worker, if this node is a founder. Other nodes create replicas when
+    /// the group's members contact them.
     fn births(&self, options: &Options, worker: usize) -> Vec<Birth> {
         let is_founder = self.id.0 <= options.founders;
         let groups = keys::groups(options).filter(|group| is_founder && self.home(*group) == worker);
@@ -264,7 +266,7 @@ impl Node {
             .collect()
     }
 
-    /// Its disk as a power cut would leave it now.
+    /// Returns a copy of the disk as a power cut would leave it now.
     pub(super) fn copy(&self, rng: &mut Rng) -> Kept {
         let ledgers: Vec<Ledger> = self.ledgers.iter().map(Ledger::copy).collect();
         Kept {
@@ -273,7 +275,7 @@ impl Node {
         }
     }
 
-    /// It has this disk from now on; the one that it had.
+    /// Replaces the node's disk with `kept`, and returns the previous one.
     pub(super) fn exchange(&mut self, kept: Kept) -> Kept {
         Kept {
             medium: std::mem::replace(&mut self.medium, kept.medium),
@@ -281,14 +283,14 @@ impl Node {
         }
     }
 
-    /// The process is gone, and what it had not sent with it.
+    /// Stops the process, and discards the frames that it had not sent.
     pub(super) fn stop(&mut self) {
         self.seats.clear();
         (self.snapshots, self.neighbours, self.router) = (None, None, None);
         self.port.take();
     }
 
-    /// Takes a turn.
+    /// Runs one turn of a worker.
     pub(super) fn turn(&mut self, worker: usize, now: Nanos) -> Turn {
         let reading = Reading {
             now: self.clock.read(now),
@@ -298,7 +300,7 @@ impl Node {
         seat.awake = false;
         let turn = seat.worker.turn(&mut seat.inbox, &reading);
         for group in &turn.born {
-            self.homes.settle(*group, worker); // as a host does, before anything leaves
+            self.homes.settle(*group, worker); // as a host does, before anything is sent
         }
         turn
     }
@@ -317,7 +319,7 @@ fn worker_options(options: &Options, seed: u64, rests: bool) -> WorkerOptions {
     }
 }
 
-/// The members a group begins with.
+/// Returns a group's initial membership.
 pub(super) fn founders(options: &Options, group: GroupId) -> Membership {
     let nodes = (1..=options.founders).map(NodeId);
     Membership::of_voters(nodes.map(|node| (replica_of(group, node, 0), node)))

@@ -1,5 +1,5 @@
-//! The world's part that lets mishaps befall single nodes: lanes that are full, disks that hang, and orders that hosts and
-//! operators may give whenever they like.
+//! Injects faults into single nodes: full lanes, hanging disks, wrong clocks, and control requests that hosts
+//! and operators may send at any time.
 
 use super::clock::{MS, Nanos};
 use super::faults::Fault;
@@ -8,17 +8,17 @@ use super::world::World;
 use multiraft::{Control, Event, GroupId, Index, Lane, NodeId, Outgoing};
 use std::time::Duration;
 
-/// A hung disk is asked again this often.
+/// The interval at which work on a hung disk is retried.
 const ASK_EVERY: Nanos = 10 * MS;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Longest that a replica is told to let others campaign first.
+/// The longest time for which a replica is asked to let others campaign first.
 const DELAY_MAX_MS: u64 = 100;
 
 impl World {
-    /// A lane takes no more entries for a while. What was lost before it left, its node hears of: at once, for the lane may
-    /// have been full before.
+    /// Makes a lane reject entries for a while. The sender is notified of lost frames at once, because the
+    /// lane may have been full before.
     pub(super) fn fill_lane(&mut self) {
         let (from, to) = (self.plan.node(), self.plan.node());
         let until = self.now + self.plan.length(Fault::FullLane);
@@ -33,7 +33,7 @@ impl World {
         self.tell_of_losses(from, to);
     }
 
-    /// True when a frame does not leave, because its lane is full.
+    /// Returns `true` if a frame is dropped because its lane is full.
     pub(super) fn is_held_back(&mut self, from: NodeId, outgoing: &Outgoing) -> bool {
         let to = outgoing.to;
         let is_full =
@@ -44,7 +44,8 @@ impl World {
         is_full
     }
 
-    /// As the transport does when frames were lost before they left.
+    /// Reports `to` as unreachable to the workers of `from`, as the transport does when it drops frames
+    /// before sending them.
     fn tell_of_losses(&mut self, from: NodeId, to: NodeId) {
         for worker in 0..self.node(from).seats.len() {
             self.totals.full_lanes += 1;
@@ -53,7 +54,7 @@ impl World {
         }
     }
 
-    /// A disk neither writes nor reads for a while, or until all faults are over.
+    /// Makes a disk hang for a while, or until the faults end.
     pub(super) fn hang(&mut self) {
         let node = self.plan.node();
         let length = self.plan.length(Fault::Hang);
@@ -67,7 +68,7 @@ impl World {
         self.node(node).hung_until = until;
     }
 
-    /// Postpones what a hung disk would do. True when it hangs.
+    /// Postpones an operation if its disk hangs. Returns `true` if it was postponed.
     pub(super) fn hangs(&mut self, place: Place, what: impl FnOnce(Place) -> Happening) -> bool {
         let until = self.node(place.node).hung_until;
         let is_hung = until > self.now;
@@ -78,7 +79,7 @@ impl World {
         is_hung
     }
 
-    /// Somebody sets a wall clock: right, or wrong by seconds to an hour.
+    /// Sets a node's wall clock, either correctly or wrong by up to an hour.
     pub(super) fn step_clock(&mut self) {
         let node = self.plan.node();
         let rng = self.plan.rng();
@@ -92,7 +93,7 @@ impl World {
         self.node(node).clock.set_wall(ahead);
     }
 
-    /// A monotonic clock stands still for a while, as that of a machine that was suspended.
+    /// Halts a node's monotonic clock for a while, as on a suspended machine.
     pub(super) fn halt_clock(&mut self) {
         let node = self.plan.node();
         let until = self.now + self.plan.length(Fault::Halt);
@@ -104,7 +105,7 @@ impl World {
         self.node(node).clock.halt(now, until);
     }
 
-    /// Orders something that may be ordered at any time, of any node.
+    /// Sends a random node a control request that is valid at any time.
     pub(super) fn order_something(&mut self) {
         let node = self.plan.node();
         let group = self.plan.rng().pick(&self.members.groups());

@@ -1,5 +1,6 @@
-//! What a seed decides before its run begins: the cluster's shape, and which faults are on and how strong (a *swarm*:
-//! every run switches different ones off, so that none hides another). Printed first.
+//! The options that a seed determines before its run starts: the cluster's shape, and which faults are
+//! enabled and how strongly. Every run disables different faults, so that none hides another (swarm testing).
+//! The options are printed first.
 
 use super::clock::{MS, Nanos, SECOND, US};
 use super::disk::Sizes;
@@ -9,50 +10,52 @@ use super::rng::Rng;
 use std::fmt;
 use std::time::Duration;
 
-/// In permille of runs: the workers have store-redb under them, not its model.
+/// The share of runs, in permille, that use store-redb instead of its model.
 const NODE_FILES: u64 = 500;
 
-/// Everything a run is made of, besides chance.
+/// All parameters of a run, other than its random choices.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub(super) nodes: u64,
-    /// The first of them hold the founding voters of every group; on the others replicas wait to be added.
+    /// The number of nodes, counted from the first, that hold the initial voters of every group. The others
+    /// get replicas only through membership changes.
     pub(super) founders: u64,
-    /// Workers per node; a group lives on the worker that its number names.
+    /// The number of workers per node. A group's ID determines its default worker.
     pub(super) workers: u64,
     pub(super) groups: u64,
     pub(super) raft: raft_core::Options,
-    /// On so many of the nodes, the last ones, no group rests.
+    /// The number of nodes, counted from the last, on which groups never quiesce.
     pub(super) restless: u64,
     pub(super) load: Load,
     pub(super) network: Network,
     pub(super) disk: Disk,
     pub(super) clock: Clock,
     pub(super) crashes: Option<Every>,
-    /// In permille of crashes: the whole cluster loses power.
+    /// The share of crashes, in permille, in which the whole cluster loses power.
     pub(super) blackouts: u64,
     pub(super) partitions: Option<Every>,
-    /// In permille of partitions: only one direction is cut.
+    /// The share of partitions, in permille, that cut only one direction.
     pub(super) one_way: u64,
-    /// In permille of partitions: links fail one after the other, and come back in another order.
+    /// The share of partitions, in permille, whose links fail one after the other and come back in a
+    /// different order.
     pub(super) swizzles: u64,
     pub(super) pauses: Option<Every>,
     pub(super) transfers: Option<Every>,
-    /// Members come and go.
+    /// The frequency of membership changes.
     pub(super) changes: Option<Every>,
-    /// Ranges become several; the model of a disk knows nothing of it.
+    /// The frequency of splits. Modelled disks do not support them.
     pub(super) splits: Option<Every>,
     /// Whether all voters of a range are replaced while its split is not committed yet.
     pub(super) replaces_splitting_voters: bool,
-    /// Neighbouring ranges become one; likewise.
+    /// The frequency of merges. Modelled disks do not support them.
     pub(super) merges: Option<Every>,
-    /// The cluster places its replicas itself: then nobody changes members at random.
+    /// The options for automatic placement. If they are set, there are no random membership changes.
     pub(super) placement: Option<Placement>,
-    /// What befalls single nodes.
+    /// The faults of single nodes.
     pub(super) hazards: Hazards,
-    /// Of a process: it was started with others than the run began with.
+    /// Whether these are a restarted process's options, which differ from those that the run began with.
     pub(super) is_revised: bool,
-    /// How long the faults last.
+    /// The duration of the fault phase.
     pub(super) safety: Nanos,
 }
 
@@ -64,15 +67,16 @@ pub(super) struct Every {
 }
 
 impl Every {
-    /// In `on` permille of runs: gaps in milliseconds, lengths in eighths of the gap. A cluster that is down most of the time
-    /// shows nothing.
+    /// Draws a schedule in `on` permille of runs. `gap` is in milliseconds, and the length is in eighths of
+    /// the gap, because a cluster that is down most of the time reveals no bugs.
     pub(super) fn draw(rng: &mut Rng, on: u64, gap: (u64, u64), eighths: (u64, u64)) -> Option<Every> {
         let gap = rng.between(gap.0, gap.1) * MS;
         let length = gap * rng.between(eighths.0, eighths.1) / 8;
         rng.chance(on).then_some(Every { gap, length })
     }
 
-    /// Every third time: what needs a first step, and the right moment for the second.
+    /// Returns the schedule with a third of the frequency, for faults that need a first step and then the
+    /// right moment for a second.
     pub(super) fn third(self) -> Every {
         Every {
             gap: 3 * self.gap,
@@ -90,37 +94,37 @@ impl Every {
     }
 }
 
-/// What the clients do.
+/// The clients' workload.
 #[derive(Clone, Debug)]
 pub(super) struct Load {
-    /// Each has one request outstanding.
+    /// The number of clients. Each has one request outstanding.
     pub(super) clients: u64,
     /// Keys per group.
     pub(super) keys: u64,
-    /// In permille of requests.
+    /// The share of requests, in permille, that are reads.
     pub(super) reads: u64,
-    /// In permille of requests: they go to any node, which routes them; the others to whom their client takes for the leader.
-    /// Models of a disk know nothing of it.
+    /// The share of requests, in permille, that go to any node, which routes them. The others go to the
+    /// presumed leader. Runs with modelled disks have no routing.
     pub(super) routed: u64,
-    /// In permille of reads: they go to any replica, and it asks its leader.
+    /// The share of reads, in permille, that go to any replica, which asks its leader for the read index.
     pub(super) here: u64,
-    /// In permille of reads: they go to any replica, and may be as old as `bound`.
+    /// The share of reads, in permille, that go to any replica and may be as stale as `bound`.
     pub(super) bounded: u64,
-    /// See `bounded`.
+    /// The staleness bound of the `bounded` reads.
     pub(super) bound: Nanos,
-    /// In permille of the other reads: the leader may answer by its lease.
+    /// The share of the remaining reads, in permille, that the leader may answer under its lease.
     pub(super) lease: u64,
-    /// In permille of reads: they ask for a group clock ahead of what was applied.
+    /// The share of reads, in permille, that ask for a group clock ahead of the applied one.
     pub(super) ahead: u64,
     /// Longest pause between two requests.
     pub(super) think: Nanos,
-    /// Most padding bytes of a command.
+    /// The maximum number of padding bytes in a command.
     pub(super) pad: u64,
     /// After this long a client gives a request up as unknown.
     pub(super) timeout: Nanos,
 }
 
-/// How bad the network is. Shares are in permille of frames.
+/// The network's delays and fault rates. Shares are in permille of frames.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
     pub(super) delay_min: Nanos,
@@ -129,16 +133,16 @@ pub(super) struct Network {
     pub(super) duplicates: u64,
     /// Frames may overtake each other, as across reconnects.
     pub(super) reorder: bool,
-    /// These are late by up to `late_max`.
+    /// The share of frames that are late, by up to `late_max`.
     pub(super) late: u64,
     pub(super) late_max: Nanos,
-    /// Another frame, of any link and time, arrives once more.
+    /// The share of frames that trigger the replay of an old frame from any link.
     pub(super) replays: u64,
-    /// In permille of the steps of a snapshot's stream: it breaks off.
+    /// The share of a snapshot stream's steps, in permille, at which it breaks off.
     pub(super) broken_streams: u64,
 }
 
-/// What lies under the workers.
+/// The kind of storage that the workers use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskKind {
     /// A quick model of a store.
@@ -147,30 +151,30 @@ pub enum DiskKind {
     NodeFile,
 }
 
-/// How slow and forgetful the disks are.
+/// The speed and the fault rates of the disks.
 #[derive(Clone, Debug)]
 pub(super) struct Disk {
     pub(super) kind: DiskKind,
-    /// Of stores.
+    /// The sizes of each store.
     pub(super) sizes: Sizes,
     pub(super) sync_min: Nanos,
     pub(super) sync_max: Nanos,
-    /// In permille of syncs: one takes up to `stall_max`.
+    /// The share of syncs, in permille, that take up to `stall_max`.
     pub(super) stalls: u64,
     pub(super) stall_max: Nanos,
-    /// How many times slower one node's disk is.
+    /// The factor by which one node's disk is slower.
     pub(super) slow_factor: u64,
     /// The factor by which loads take longer than usual.
     pub(super) load_factor: u64,
-    /// In permille of crashes: some writes whose sync did not return survive all the same.
+    /// The share of crashes, in permille, in which some unsynced writes survive.
     pub(super) survivors: u64,
-    /// In permille of syncs: the disk says it is full until the next one.
+    /// The share of syncs, in permille, after which the disk reports that it is full until the next sync.
     pub(super) full: u64,
-    /// In permille of syncs: it fails, which ends the process.
+    /// The share of syncs, in permille, that fail and make the process exit.
     pub(super) failures: u64,
 }
 
-/// How wrong the clocks are.
+/// The maximum errors of the clocks.
 #[derive(Clone, Debug)]
 pub(super) struct Clock {
     pub(super) drift_ppm: i64,
@@ -178,7 +182,7 @@ pub(super) struct Clock {
 }
 
 impl Options {
-    /// The options that a seed names.
+    /// Returns the options for a seed.
     pub fn draw(seed: u64) -> Options {
         let mut rng = Rng::new(seed).fork("options");
         let raft = draw_raft(&mut rng);
@@ -231,7 +235,7 @@ impl Options {
         options
     }
 
-    /// Under the workers lies this, whatever was drawn.
+    /// Overrides the kind of disk, and adjusts the options that depend on it.
     pub(super) fn lie_on(&mut self, kind: DiskKind) {
         self.disk.kind = kind;
         if kind == DiskKind::Model {
@@ -239,16 +243,16 @@ impl Options {
             self.keep_workers();
         }
         if self.splits.is_some() {
-            self.load.keys += 2; // something to split
+            self.load.keys += 2; // so that ranges have enough keys to split
         }
     }
 
-    /// Beside the product's state machine there is its meta group.
+    /// Returns `true` if the run has a meta group, which it has whenever it uses the product's state machine.
     pub(super) fn has_meta(&self) -> bool {
         self.disk.kind == DiskKind::NodeFile
     }
 
-    /// Everyone at one key: a stale read shows only where others just wrote.
+    /// Directs all clients at one key, because a stale read shows only where another client has just written.
     fn heat(&mut self, rng: &mut Rng) {
         (self.splits, self.merges) = (None, None);
         self.groups = 1;
@@ -268,7 +272,7 @@ impl Options {
         };
     }
 
-    /// The same run without faults and with a steady load: what a new checker is tried on first.
+    /// Returns the seed's options without faults and with a steady load. Try a new checker on these first.
     pub fn calm(seed: u64) -> Options {
         let mut options = Options::draw(seed);
         options.heal();
@@ -278,7 +282,7 @@ impl Options {
         options
     }
 
-    /// The liveness phase: no new faults, a fair network, disks that keep up.
+    /// Switches to the liveness phase: no new faults, a fair network, and disks that keep up.
     pub(super) fn heal(&mut self) {
         self.network = Network {
             loss: 0,
@@ -303,8 +307,8 @@ impl Options {
         self.hazards.end();
     }
 
-    /// How long a healed cluster may take until every group serves writes again: what a slow round of elections needs,
-    /// several times over.
+    /// Returns the time within which every group of a healed cluster must serve writes again. It allows for
+    /// several slow rounds of elections.
     pub(super) fn recovery_max(&self) -> Nanos {
         20 * self.election_max() + 2 * SECOND
     }
@@ -367,7 +371,7 @@ fn draw_network(rng: &mut Rng) -> Network {
     }
 }
 
-/// A ring and memtables in which an append finds room beside two checkpoints.
+/// Draws sizes for the ring and the memtables that leave space for an append in addition to two checkpoints.
 fn draw_sizes(rng: &mut Rng, append_bytes: u64, checkpoint_bytes: u64) -> Sizes {
     Sizes {
         ring_bytes: rng.pick(&[1 << 20, 4 << 20]).max(16 * append_bytes),

@@ -1,5 +1,6 @@
-//! Simultaneous orders: two operators give orders that are each safe alone, and every replica of the meta group
-//! checks that the pair did no harm. The check looks at the state around each entry, not at its condition.
+//! Simultaneous admin requests. Two operators send requests that are each safe alone, and every replica of
+//! the meta group checks that the pair did no harm. The check compares the states before and after each
+//! entry, and ignores the entry's condition.
 
 use super::bugs::Bug;
 use super::world::World;
@@ -15,7 +16,7 @@ use std::time::Duration;
 pub(super) const SERIAL: &str = "simultaneous orders take effect one after the other";
 
 impl World {
-    /// Gives two conflicting orders at the same moment, each through a random node.
+    /// Sends two conflicting admin requests at the same moment, each through a random node.
     pub(super) fn give_two_orders(&mut self, drained: NodeId, doomed: Option<NodeId>) {
         let ((group, from), rival) = (self.draw_replica(), self.plan.node());
         let rng = self.plan.rng();
@@ -53,7 +54,7 @@ impl World {
     }
 }
 
-/// Applies entries of the meta group, and returns the harm that operators' orders among them did.
+/// Applies entries of the meta group, and returns the harm that admin requests among them did.
 pub(super) fn apply_and_check(
     machine: &mut impl StateMachine,
     entries: &[Entry],
@@ -104,7 +105,7 @@ fn unwrapped(payload: &[u8]) -> Option<Command> {
     }
 }
 
-/// Returns the order in an entry, if it changes a node or the settings.
+/// Returns the admin command in an entry, if it changes a node or the settings.
 fn watched_order(entry: &Entry) -> Option<Command> {
     let Payload::Command(_, payload) = &entry.payload else {
         return None;
@@ -158,10 +159,10 @@ impl MetaState {
         }
     }
 
-    /// Describes the harm that one order did by leading from this state to `after`.
+    /// Describes the harm that one admin request did by changing this state to `after`.
     fn harm_done(&self, after: &MetaState) -> Option<String> {
         let (old, new) = (&self.placement.settings, &after.placement.settings);
-        // Each order of the simulated operators sets only one of these.
+        // Each request of the simulated operators sets only one of these.
         if old.is_paused != new.is_paused && old.ranges != new.ranges {
             return Some(format!(
                 "it undoes another order, because the settings were {old:?}"

@@ -1,4 +1,5 @@
-//! Turns a panic of the code under test (an assertion of its own) into a violation with its place, quietly.
+//! Turns a panic in the code under test, such as a failed assertion, into a violation with its location,
+//! without printing it.
 
 use super::check::Violation;
 use std::cell::RefCell;
@@ -9,11 +10,11 @@ use std::sync::Once;
 const NAME: &str = "an assertion of the code under test";
 
 thread_local! {
-    /// While this thread runs a world: what the last panic said, and where.
+    /// The message and location of the last panic. The outer option is `Some` while this thread runs a world.
     static LAST: RefCell<Option<Option<String>>> = const { RefCell::new(None) };
 }
 
-/// Runs `run`; a panic comes back as a violation.
+/// Calls `run`, and returns a panic as a violation.
 pub(super) fn catch(run: impl FnOnce()) -> Result<(), Violation> {
     install();
     LAST.set(Some(None));
@@ -25,7 +26,8 @@ pub(super) fn catch(run: impl FnOnce()) -> Result<(), Violation> {
     })
 }
 
-/// Once per process: keeps what is said by threads that run a world, and leaves all others alone.
+/// Installs a panic hook, once per process. It captures the panics of threads that run a world, and passes
+/// all others on.
 fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

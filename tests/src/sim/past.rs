@@ -1,10 +1,12 @@
-//! The world's part that takes disks back in time: a copy of some node's disk is kept, and later the node starts on it, as
-//! after a restored backup, until somebody puts the right disk back.
+//! Rolls disks back. The world copies a node's disk and later restarts the node on the copy, as after
+//! restoring a backup, until the right disk is put back.
 //!
-//! Raft does not bear that a disk forgets. So nodes remember how many records they heard of each other's disks, and refuse who
-//! opens a link and knows of fewer. Then it is as if the node were down: nothing may be lost, and every other property holds.
-//! In a few runs nobody remembers, as in a cluster whose other nodes were away. Then writes may be lost, and one property is
-//! left: no other node ends in a panic because this one forgot something, not even when it starts again.
+//! Raft does not tolerate a disk that loses durable state. So each node remembers how many records its peers
+//! have reported, and rejects a peer that connects with fewer. The peer is then effectively down, so no write
+//! may be lost and every other property holds.
+//!
+//! In a few runs the nodes do not remember, as in a cluster whose other nodes were down. Writes may then be
+//! lost, and only one property remains: no other node panics because of the lost state, even after a restart.
 
 use super::bugs::Bug;
 use super::clock::{Nanos, SECOND};
@@ -18,10 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const HONEST: &str = "only an older disk is refused";
 
-/// How long the nodes go on after one of them misled the others, and all of them started again.
+/// The time for which the run continues after a rolled-back node was accepted and all nodes were restarted.
 const AFTERMATH: Nanos = SECOND;
 
-/// A disk and the books of what is on it.
+/// A disk and the ledgers of its contents.
 #[derive(Debug)]
 pub(super) struct Kept {
     pub(super) medium: Box<dyn Medium>,
@@ -32,29 +34,30 @@ pub(super) struct Kept {
 #[derive(Debug, Default)]
 pub(super) struct Past {
     copy: Option<(NodeId, Kept)>,
-    /// The right disks of nodes that run on old ones.
+    /// The current disks of the nodes that run on old copies.
     right: BTreeMap<NodeId, Kept>,
-    /// How many records of another node's disk a node has heard of at most. Outlives its process.
+    /// The highest record count that each node has received from each peer. It survives restarts.
     heard: BTreeMap<(NodeId, NodeId), u64>,
-    /// Nodes whose disks went back and that others took for what they had been.
+    /// Nodes whose disks were rolled back, and which other nodes accepted anyway.
     pub(super) misled_by: BTreeSet<NodeId>,
-    /// Whose code runs.
+    /// The node whose code is running.
     pub(super) acting: Option<NodeId>,
 }
 
 impl Past {
-    /// True when a panic was the node's own affair: it had forgotten what it had promised.
+    /// Returns `true` if a panic is acceptable, because it occurred on a node whose own disk was rolled back.
     pub(super) fn is_excused(&self) -> bool {
         self.acting.is_some_and(|node| self.misled_by.contains(&node))
     }
 
-    /// The node will not start on the copy of its disk: it is gone.
+    /// Drops the copy of the disk of `node`, so that the node never starts on it.
     pub(super) fn drop_copy(&mut self, node: NodeId) {
         self.copy.take_if(|(of, _)| *of == node);
     }
 }
 
-/// True when some replica on the disk would lead a group alone: whoever asks it gets an answer, whatever others refuse.
+/// Returns `true` if a replica on the disk is its group's only voter. It would answer requests even if all
+/// other nodes rejected it.
 fn rules_alone(ledgers: &[Ledger]) -> bool {
     let is_sole = |membership: &Membership| membership.voters.len() == 1;
     ledgers.iter().any(|ledger| {
@@ -65,12 +68,13 @@ fn rules_alone(ledgers: &[Ledger]) -> bool {
 }
 
 impl World {
-    /// Its disk is an old one, or nobody's state says anything any more.
+    /// Returns `true` if the node's state cannot be checked, because it runs on an old disk or a rolled-back
+    /// node was accepted.
     pub(super) fn is_strange(&self, node: NodeId) -> bool {
         !self.past.misled_by.is_empty() || self.past.right.contains_key(&node)
     }
 
-    /// Keeps a copy of a disk, or has its node start on it.
+    /// Copies a disk or, if a copy exists, restarts its node on the copy.
     pub(super) fn turn_back(&mut self) {
         self.pulse();
         let Some((node, copy)) = self.past.copy.take() else {
@@ -78,7 +82,7 @@ impl World {
             return self.copy_disk(node);
         };
         if !self.options.hazards.forgets && !self.is_known_better(node, &copy) {
-            self.past.copy = Some((node, copy)); // somebody might take it for the right one
+            self.past.copy = Some((node, copy)); // some node might not detect the rollback yet
             return;
         }
         self.totals.disks_turned_back += 1;
@@ -98,7 +102,8 @@ impl World {
         self.schedule.push(until, Happening::PutBack { node });
     }
 
-    /// Nodes tell each other now and then how they are, also those that share no group.
+    /// Exchanges record counts between all connected nodes, including those that share no group, as periodic
+    /// status messages do.
     fn pulse(&mut self) {
         let nodes: Vec<NodeId> = (1..=self.options.nodes).map(NodeId).collect();
         for host in &nodes {
@@ -111,7 +116,7 @@ impl World {
         }
     }
 
-    /// Copies the node's disk, or the next one's that may be copied.
+    /// Copies the disk of `first`, or of the next node whose disk may be copied.
     fn copy_disk(&mut self, first: NodeId) {
         let order = (0..self.options.nodes).map(|step| (first.0 + step - 1) % self.options.nodes + 1);
         for node in order.map(NodeId) {
@@ -134,7 +139,8 @@ impl World {
         })
     }
 
-    /// Every other node has heard of more than the copy knows, or will with its first start.
+    /// Returns `true` if every other node has seen more records than the copy will have after its first
+    /// start.
     fn is_known_better(&self, node: NodeId, copy: &Kept) -> bool {
         let records = records(&copy.ledgers);
         let mut others = self.living().into_iter().filter(|other| *other != node);
@@ -144,7 +150,7 @@ impl World {
         })
     }
 
-    /// The node gets its right disk back.
+    /// Gives the node its current disk back.
     pub(super) fn put_back(&mut self, node: NodeId) {
         if !self.past.right.contains_key(&node) || !self.past.misled_by.is_empty() {
             return;
@@ -164,7 +170,7 @@ impl World {
         nodes.into_iter().for_each(|node| self.put_back(node));
     }
 
-    /// A process has started: links open between it and the others, which say how much their disks know.
+    /// Opens the links of a process that has just started. Both ends of each link report their record counts.
     pub(super) fn greet(&mut self, node: NodeId) {
         let others = self.nodes.iter().filter(|other| other.id != node);
         let others: Vec<NodeId> = others
@@ -177,7 +183,7 @@ impl World {
         }
     }
 
-    /// Whether a node takes another one for what it was.
+    /// Returns `true` if `host` accepts a link from `guest`.
     fn admits(&mut self, host: NodeId, guest: NodeId) -> bool {
         let records = records(&self.nodes[at(guest)].ledgers);
         let heard = self.past.heard.get(&(host, guest)).copied().unwrap_or_default();
@@ -189,7 +195,8 @@ impl World {
                 format!("{guest} has {records} records, {host} heard of {heard}"),
             );
         }
-        // However often it starts there: the starts that its disk knows are not those that the others heard of.
+        // An old disk stays old however often the node starts on it, because those starts are not the ones
+        // that its peers saw.
         let is_old = is_older || self.past.right.contains_key(&guest);
         let is_welcome = !is_old || !remembers;
         if is_welcome {
@@ -198,14 +205,14 @@ impl World {
         is_welcome
     }
 
-    /// A node heard another one, which says how much its disk knows.
+    /// Records on `host` the record count that `guest` reports.
     pub(super) fn hear_of_records(&mut self, host: NodeId, guest: NodeId) {
         let records = records(&self.nodes[at(guest)].ledgers);
         let heard = self.past.heard.entry((host, guest)).or_default();
         *heard = records.max(*heard);
     }
 
-    /// A turn on an old disk: nobody watches.
+    /// Completes a turn on an old disk without checking it.
     pub(super) fn pass_over(&mut self, place: Place) {
         let node = self.node(place.node);
         let ledger = &node.ledgers[place.worker];
@@ -215,7 +222,7 @@ impl World {
         self.set_to_work(place);
     }
 
-    /// Some node misled the others: all start again, and go on for a while.
+    /// Restarts all nodes after a rolled-back node was accepted, and lets them run for a while.
     pub(super) fn begin_aftermath(&mut self) {
         self.network.heal();
         for node in (1..=self.options.nodes).map(NodeId) {
@@ -230,7 +237,7 @@ impl World {
     }
 }
 
-/// How many records a disk has taken: only more with time.
+/// Returns the number of records that a disk has written. It only ever grows.
 fn records(ledgers: &[Ledger]) -> u64 {
     ledgers.iter().map(|ledger| ledger.lock().records).sum()
 }

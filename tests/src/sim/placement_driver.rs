@@ -1,6 +1,9 @@
-//! A node's part in placing replicas, with the product's own functions: its `Replicator` carries out operations and adds what ranges lack,
-//! its `Planner` begins operations while it leads the meta group, and operators' orders are weighed there. Played are only the workers'
-//! handles, who is heard, and when each of them has its turn. What takes a minute in the product takes a second here.
+//! A simulated node's part in automatic placement, which uses the product's own functions.
+//!
+//! The node's `Replicator` carries out operations and adds missing replicas. Its `Planner` starts operations
+//! while the node leads the meta group. Admin requests are validated as in the product. Only the worker
+//! handles, node liveness and the scheduling of these tasks are simulated. One minute of the product's time
+//! takes one second here.
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, Time};
@@ -31,33 +34,33 @@ use std::task::{Context as Polling, Poll};
 use std::time::Instant;
 use tokio::sync::{oneshot, watch};
 
-/// So many times as fast goes the time by which placement waits and gives up.
+/// The factor by which the clock for placement's waits and timeouts runs fast.
 const HASTE: u32 = 60;
-/// Who was heard so lately is there.
+/// A node counts as live if it was in contact within this time.
 const LIVE: Nanos = 100 * MS;
 
-/// What the meta group told a process last.
+/// The latest node list and placement state that a process received from the meta group.
 #[derive(Default)]
 pub(super) struct News {
     pub(super) node_list: watch::Sender<NodeList>,
     pub(super) placement: watch::Sender<Option<Placement>>,
 }
 
-/// What a leader's worker is told.
+/// A request to the worker of a group's leader.
 #[derive(Debug)]
 enum Request {
     Change(Vec<MemberChange>),
     Transfer(ReplicaId),
 }
 
-/// A process, as the world showed it at its last look.
+/// The simulated surroundings of a replicator, as of the world's last update.
 #[derive(Default)]
 struct Played {
     time: Time,
-    /// Whom it hears, and whom they do.
+    /// The nodes that each live node is in contact with.
     links: RefCell<BTreeMap<NodeId, BTreeSet<NodeId>>>,
     health: RefCell<BTreeMap<NodeId, Health>>,
-    /// Who waits for the next look.
+    /// The status requests that wait for the next update.
     asked: RefCell<Vec<(GroupId, oneshot::Sender<Status>)>>,
     requests: RefCell<Vec<(GroupId, Request, oneshot::Sender<Outcome>)>>,
 }
@@ -79,7 +82,7 @@ impl Local for Played {
         self.time.hastened(HASTE)
     }
 
-    async fn pause(&self) {} // the next status is waited for
+    async fn pause(&self) {} // the caller then waits for the next status, which is pause enough
 
     async fn status(&self, group: GroupId) -> Option<Status> {
         let (reply, status) = oneshot::channel();
@@ -113,26 +116,26 @@ impl Local for Played {
     }
 }
 
-/// What has come to its end.
+/// The result of a finished task.
 enum Done {
-    /// True: the range needs nothing more.
+    /// A range was processed. The flag is `true` if it needs no more work.
     Tended(GroupId, bool),
     Planned(PlannerMemory),
-    /// What the meta group took of an operator.
+    /// An admin request finished. Holds the command, if the meta group accepted one.
     Ordered(Option<Command>),
 }
 
-/// Who places replicas for a node's process.
+/// Runs automatic placement for one process.
 pub(super) struct PlacementDriver {
     replicator: Rc<Replicator<Played>>,
     tasks: Vec<Pin<Box<dyn Future<Output = Done>>>>,
     tended: BTreeSet<GroupId>,
-    /// Ranges to come back to, and when.
+    /// The ranges that need more work, and when to retry each.
     unsettled: BTreeMap<GroupId, Instant>,
     known: Option<(Places, usize)>,
-    /// None while it plans.
+    /// The planner's memory, or `None` while a planning round is running.
     begun: Option<PlannerMemory>,
-    /// When it heard each node last, or began to listen.
+    /// The time of the last contact with each node, or the time at which tracking began.
     heard: BTreeMap<NodeId, Nanos>,
     bug: Option<Bug>,
 }
@@ -174,7 +177,8 @@ impl PlacementDriver {
         }
     }
 
-    /// Who is not heard for long is dead, unless somebody who is heard hears him.
+    /// Updates the liveness of all nodes. A node that has been silent for `dead_after` is dead, unless a live
+    /// peer is in contact with it.
     fn listen(&mut self, links: &BTreeMap<NodeId, BTreeSet<NodeId>>, now: Nanos, dead_after: Nanos) {
         let (own, local) = (self.replicator.node, &self.replicator.local);
         let mut live = links.clone();
@@ -196,7 +200,7 @@ impl PlacementDriver {
         local.links.replace(live);
     }
 
-    /// Looks after the ranges that are due, each once at a time.
+    /// Starts work on the ranges that are due, with at most one task for each.
     fn tend(&mut self) {
         let replicator = &self.replicator;
         let placement = replicator.placement.borrow().clone();
@@ -217,7 +221,7 @@ impl PlacementDriver {
         }
     }
 
-    /// A round of the scheduler, if this node leads the meta group.
+    /// Starts a round of the scheduler, if this node leads the meta group.
     fn plan(&mut self, wall: u64) {
         let (replicator, bug) = (Rc::clone(&self.replicator), self.bug);
         if replicator.view.leads(GroupId::META).is_none() {
@@ -235,7 +239,8 @@ impl PlacementDriver {
         }
     }
 
-    /// Whoever waits for the state of a replica gets it. A node that is drained or leaves lets others lead.
+    /// Answers the pending status requests. If the node is draining or leaving, also transfers its
+    /// leaderships away.
     fn show(&self, status: impl Fn(GroupId) -> Option<Status>) {
         let Replicator {
             node,
@@ -262,7 +267,7 @@ impl PlacementDriver {
         }
     }
 
-    /// An operator's order is weighed, and passed on. None: he cancels the oldest operation.
+    /// Validates an admin request and submits it. `None` cancels the oldest operation.
     pub(super) fn order(&mut self, order: Option<AdminRequest>) {
         let replicator = Rc::clone(&self.replicator);
         let taken = async move {
@@ -284,7 +289,7 @@ impl PlacementDriver {
         self.tasks.push(Box::pin(async { Done::Ordered(taken.await) }));
     }
 
-    /// Goes on with everything: the orders that the meta group has taken.
+    /// Polls all tasks. Returns the admin commands that the meta group accepted.
     pub(super) fn go_on(&mut self, polling: &mut Polling<'_>) -> Vec<Command> {
         let mut taken = Vec::new();
         for mut task in std::mem::take(&mut self.tasks) {
@@ -302,7 +307,8 @@ impl PlacementDriver {
         taken
     }
 
-    /// What it takes to be under way in a group, and the nodes that it hears.
+    /// Returns the operation that this node believes to be running in `group`, and the nodes that it
+    /// considers live.
     pub(super) fn knows(&self, group: GroupId) -> (Option<Planned>, BTreeSet<NodeId>) {
         let operation = self.replicator.operation(group);
         let planned = operation.map(|operation| operation.planned);
@@ -330,7 +336,8 @@ impl Channel for Operator<'_> {
     }
 }
 
-/// What a node knows when it decides. Ranges weigh the same: nobody asks how much they are used.
+/// Builds the cluster state on which a node bases its decisions. All ranges have the same weight, because
+/// load is not simulated.
 async fn cluster_state(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<ClusterState, Failed> {
     let client = &replicator.client;
     let (overview, placement) = (client.overview(0).await?, client.placement().await?);
@@ -373,7 +380,7 @@ impl World {
         }
     }
 
-    /// It is time for a node to look where replicas are.
+    /// Runs a node's periodic placement round, and schedules the next one.
     pub(super) fn look(&mut self, node: NodeId, life: u64) {
         if !self.is_life((node, life)) {
             return;
@@ -404,19 +411,20 @@ impl World {
         self.route(node);
     }
 
-    /// Whom each node hears.
+    /// Returns the nodes that each node is in contact with.
     fn links(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         let nodes = || self.nodes.iter().map(|node| node.id);
         let heard = |node| nodes().filter(move |other| self.hears(node, *other)).collect();
         nodes().map(|node| (node, heard(node))).collect()
     }
 
-    /// True when the other one answers the node.
+    /// Returns `true` if `other` responds to `node`.
     pub(super) fn hears(&self, node: NodeId, other: NodeId) -> bool {
         node != other && self.is_linked(node, other) && self.nodes[at(other)].paused_until <= self.now
     }
 
-    /// Tells a node's workers what its replicator wants. Not while some nodes are left out: it is settled who is needed then.
+    /// Passes the replicator's requests to the node's workers. They are refused while only the core runs,
+    /// because the set of needed nodes is fixed then.
     pub(super) fn pass_requests(&mut self, node: NodeId) {
         let requests = self
             .placement_driver(node)
@@ -437,7 +445,7 @@ impl World {
         }
     }
 
-    /// A worker's answer reaches the replicator that waits for it.
+    /// Delivers a worker's answer to the replicator that waits for it.
     pub(super) fn reply(&mut self, number: u64, outcome: &Outcome) {
         if let Some((node, reply)) = self.placing.replies.remove(&number)
             && reply.send(outcome.clone()).is_ok()

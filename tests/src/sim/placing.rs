@@ -1,8 +1,11 @@
-//! The world's part in runs in which the cluster places its replicas itself (`steward.rs`): an operator gives orders at random, a node dies
-//! for good, and who has left is switched off. After the last fault every operation must end, and replicas be where `rules.rs` says.
+//! Drives the runs with automatic placement (`placement_driver.rs`).
 //!
-//! A range may come to need a node that is off, as when one of two voters dies. No cluster heals that, so the node is started again, as
-//! the product advises, until it is not needed any more.
+//! An operator sends random admin requests, one node fails permanently, and nodes that have left are switched
+//! off. After the last fault, every operation must finish, and the replicas must be where `rules.rs`
+//! requires.
+//!
+//! A range may come to need a node that is off, for example when one of two voters fails. No cluster can
+//! repair that by itself. So the node is restarted, as the product advises, until it is no longer needed.
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, SECOND};
@@ -23,26 +26,26 @@ const ENDS: &str = "every operation ends";
 const RULES: &str = "replicas agree with the rules";
 const VOTERS: &str = "no live voter goes for a dead one";
 
-/// In permille of runs with a meta group.
+/// The share of the runs with a meta group, in permille, that use automatic placement.
 const SHARE: u64 = 200;
 
-/// The label by which replicas are kept apart.
+/// The label across which replicas are spread.
 pub(super) const ZONE: &str = "zone";
 
-/// What a seed decides of such a run.
+/// The options of a run with automatic placement.
 #[derive(Clone, Debug)]
 pub(super) struct Placement {
-    /// How often the operator wants something.
+    /// The frequency of admin requests.
     pub(super) orders: Every,
-    /// Who is silent for so long counts as lost.
+    /// The time after which a silent node counts as dead.
     pub(super) dead_after: Nanos,
-    /// Who dies for good, and when.
+    /// The node that fails permanently, and the time of its failure.
     pub(super) death: Option<(NodeId, Nanos)>,
-    /// Whom the operator drains.
+    /// The node that the operator drains.
     drained: NodeId,
-    /// Whom he takes out of the cluster.
+    /// The node that the operator decommissions.
     leaver: Option<NodeId>,
-    /// Nodes say that they are in one of so many.
+    /// The number of zones across which the nodes are labelled.
     zones: u64,
 }
 
@@ -51,14 +54,15 @@ impl Placement {
         format!("z{}", number % self.zones)
     }
 
-    /// Of so many nodes one is left for a fourth replica, whoever dies and leaves.
+    /// Returns `true` if a cluster of `nodes` still has a node for a fourth replica after the failure and the
+    /// decommissioning.
     pub(super) fn has_room(&self, nodes: u64) -> bool {
         nodes - u64::from(self.death.is_some()) - u64::from(self.leaver.is_some()) > 3
     }
 }
 
 impl Options {
-    /// In some runs, unless `is_placed` says which, the cluster has nodes to spare and changes its members itself.
+    /// Enables automatic placement, with spare nodes, in some runs. `is_placed` overrides the seed's choice.
     pub(super) fn draw_placement(&mut self, seed: u64, is_placed: Option<bool>) {
         let mut rng = Rng::new(seed).fork("placement");
         if !is_placed.unwrap_or(rng.chance(SHARE)) || !self.has_meta() {
@@ -79,27 +83,27 @@ impl Options {
     }
 }
 
-/// What the world keeps of it.
+/// The world's state in a run with automatic placement.
 #[derive(Debug, Default)]
 pub(super) struct Placing {
     /// Nodes that are dead, or have left and were switched off.
     pub(super) gone: BTreeSet<NodeId>,
-    /// Replicators that wait for a worker, by order.
+    /// The replicators that wait for a worker's answer, by request number.
     pub(super) replies: BTreeMap<u64, (NodeId, oneshot::Sender<Outcome>)>,
-    /// Since when operations are seen to be under way, after the faults.
+    /// The time at which each operation was first seen running after the faults.
     running: BTreeMap<u64, Nanos>,
-    /// When the members of any group changed last.
+    /// The time of the last membership change in any group.
     pub(super) changed: Nanos,
 }
 
 impl World {
-    /// The nodes that are not gone.
+    /// Returns the nodes that are not gone.
     pub(super) fn living(&self) -> Vec<NodeId> {
         let nodes = (1..=self.options.nodes).map(NodeId);
         nodes.filter(|node| !self.placing.gone.contains(node)).collect()
     }
 
-    /// The operator wants something.
+    /// Sends a random admin request.
     pub(super) fn operate(&mut self) {
         self.switch_off_some();
         let placement = self.options.placement.clone().expect("it has orders");
@@ -134,19 +138,19 @@ impl World {
         self.give(Some(order));
     }
 
-    /// Some group, and the node of one of its replicas.
+    /// Returns a random group, and the node of one of its replicas.
     pub(super) fn draw_replica(&mut self) -> (GroupId, u64) {
         let group = self.plan.rng().pick(&self.members.groups());
         let homes: Vec<&NodeId> = self.members.latest(group).1.nodes.values().collect();
         (group, self.plan.rng().pick(&homes).0)
     }
 
-    /// He wants this range to take its right neighbour's keys.
+    /// Requests that the range `left` absorb its right neighbour.
     pub(super) fn order_merge(&mut self, left: GroupId) {
         self.give(Some(of_range(left, Change::Merge)));
     }
 
-    /// He says so to some node.
+    /// Sends an admin request to a random node. `None` cancels an operation.
     pub(super) fn give(&mut self, order: Option<AdminRequest>) {
         let (node, now) = (self.plan.node(), self.now);
         if self.placement_driver(node).is_none() || self.node(node).paused_until > now {
@@ -161,7 +165,7 @@ impl World {
         self.route(node);
     }
 
-    /// The meta group took an order of his.
+    /// Counts an admin command that the meta group accepted.
     pub(super) fn note_taken(&mut self, node: NodeId, command: &Command) {
         self.transcript.note(self.now, "taken", &[node.0], || {
             format!("{node} the meta group took {command:?}")
@@ -175,7 +179,7 @@ impl World {
         }
     }
 
-    /// Nodes that are off come back if a range has no quorum without them.
+    /// Restarts the nodes that are off if a range has no quorum without them.
     pub(super) fn recall_needed(&mut self) {
         if !self.placing.gone.is_empty() && self.needs(&self.placing.gone) {
             for node in std::mem::take(&mut self.placing.gone) {
@@ -185,7 +189,7 @@ impl World {
         }
     }
 
-    /// Who is to be off goes off, unless a range needs him.
+    /// Switches off the nodes that have failed or left, unless a range needs them.
     pub(super) fn switch_off_some(&mut self) {
         let may_go = matches!(self.phase, Phase::Safety | Phase::Placing { .. });
         let Some(placement) = self.options.placement.as_ref().filter(|_| may_go) else {
@@ -215,7 +219,7 @@ impl World {
         }
     }
 
-    /// True when some membership that may be in force has no quorum without these nodes.
+    /// Returns `true` if some membership that may be in force has no quorum without `nodes`.
     fn needs(&self, nodes: &BTreeSet<NodeId>) -> bool {
         !self.is_so_of_all(|_, membership| {
             let majority = |half: &BTreeSet<ReplicaId>| {
@@ -226,8 +230,9 @@ impl World {
         })
     }
 
-    /// A leader changes its members. While it keeps or takes a voter on a node that is gone, and has no link there, a live voter goes only
-    /// if an operation says so, and not to make room for that node.
+    /// Checks a leader's membership change. While the leader keeps or adds a voter on a node that is gone and
+    /// unreachable, it may remove a live voter only if an operation requires it, and never to make room for
+    /// that node.
     pub(super) fn watch_change(&mut self, node: NodeId, group: GroupId, changes: &mut [MemberChange]) {
         let (planned, heard) = self.placement_driver(node).expect("it asks").knows(group);
         let (process, gone) = (&self.nodes[at(node)], &self.placing.gone);
@@ -253,7 +258,8 @@ impl World {
         }
     }
 
-    /// What placement still owes, by which promise, and when it last came nearer.
+    /// Returns the placement work that is outstanding: the invariant that requires it, the time of the last
+    /// progress, and a description.
     pub(super) fn unplaced(&mut self, since: Nanos) -> Option<(&'static str, (Nanos, String))> {
         let (now, moved) = (self.now, since.max(self.placing.changed));
         let Some(Answer::Placement(placement)) = self.ask_meta(&Query::Placement) else {
@@ -287,7 +293,8 @@ impl World {
         })
     }
 
-    /// Where nothing has moved although all is in its place, the operator asks for it for a while longer.
+    /// Requests moves for a while longer if placement is complete but nothing has moved in this run. Returns
+    /// `true` while it does.
     fn insists(&mut self, since: Nanos) -> bool {
         self.count_operations();
         let insists = self.totals.moves == 0 && self.now < since + 2 * SECOND;
@@ -301,7 +308,7 @@ impl World {
         insists
     }
 
-    /// Everything is in its place, and nobody moves anything any more.
+    /// Stops automatic placement once all replicas are in place.
     pub(super) fn end_placement(&mut self) {
         self.options.placement = None;
         for router in self.nodes.iter_mut().filter_map(|node| node.router.as_mut()) {
@@ -324,7 +331,7 @@ impl World {
         }
     }
 
-    /// The nodes, as the meta group's leader has them.
+    /// Returns the node records on the meta group's leader.
     fn records(&self) -> Vec<NodeRecord> {
         match self.ask_meta(&Query::Overview { journal: 0 }) {
             Some(Answer::Overview(overview)) => overview.nodes,
@@ -345,7 +352,7 @@ fn of_range(group: GroupId, change: Change) -> AdminRequest {
     }
 }
 
-/// Another voter than the leader goes in the place of a dead one.
+/// Rewrites `changes` to remove a live follower instead of a dead voter (`Bug::LiveVoterGoesForDead`).
 fn spare_the_dead(
     changes: &mut [MemberChange],
     members: &Membership,

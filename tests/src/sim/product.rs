@@ -1,6 +1,7 @@
-//! The product's own state machine over the store, as one worker has it: commands, ranges and splits are the real ones.
-//! The simulation only looks on, and speaks to it as a gateway does. A key's value is its list: the numbers of the writes that
-//! reached it, eight bytes each.
+//! Runs the product's state machine over the store for one worker, with real commands, ranges and splits.
+//!
+//! The simulation only observes it, and sends it requests as a gateway does. A key's value is its list: the
+//! numbers of its writes, eight bytes each.
 
 use super::bugs::Bug;
 use super::keys;
@@ -24,7 +25,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, LazyLock};
 use store_redb::{Store, WorkerState};
 
-/// Nobody reads them here: all nodes of all runs share them.
+/// The metrics of all nodes in all runs. They can be shared because the simulator never reads them.
 static METRICS: LazyLock<Arc<Metrics>> = LazyLock::new(|| {
     Arc::new(Metrics::new(&Identity {
         cluster: "simulation".to_owned(),
@@ -32,35 +33,35 @@ static METRICS: LazyLock<Arc<Metrics>> = LazyLock::new(|| {
     }))
 });
 
-/// See `METRICS`.
+/// Returns the shared metrics.
 pub(super) fn metrics() -> Arc<Metrics> {
     Arc::clone(&METRICS)
 }
 
-/// More keys than any run uses.
+/// An upper bound on the number of keys in a run.
 const KEYS_MAX: u8 = 40;
 
 /// The number of rows beside each key that padded writes fill once.
 const LASTING_ROWS: u8 = 4;
 
-/// A worker's state machine, and another look at its rows.
+/// A worker's state machine, with a second handle to its rows.
 pub(super) struct Product {
     machine: Machine,
     rows: WorkerState,
     expiries: Arc<Expiries>,
     view: View,
-    /// As last looked at, with their bytes.
+    /// The last observed descriptor of each range, encoded and decoded.
     ranges: BTreeMap<GroupId, (Bytes, Arc<RangeDescriptor>)>,
     news: Vec<Step>,
     /// The children that were split off in this turn and have not been opened.
     unopened: Vec<GroupId>,
-    /// What frozen ranges still say, if that is what is broken.
+    /// The answers that frozen ranges keep giving with `Bug::FrozenRangeAnswers`.
     said: BTreeMap<(GroupId, Bytes), Queried>,
     bug: Option<Bug>,
 }
 
 impl Product {
-    /// The machine of one worker; the workers of a node share `view`.
+    /// Creates the state machine of one worker. The workers of a node share `view`.
     pub(super) fn new(
         node: NodeId,
         (store, worker): (&Store, usize),
@@ -89,7 +90,7 @@ impl Product {
         }
     }
 
-    /// A key's list is gone.
+    /// Deletes a key's list.
     fn wipe(&mut self, group: GroupId, key: &[u8]) {
         let [(row, _), _] = kv::split::rows_of(Span {
             start: key,
@@ -98,7 +99,7 @@ impl Product {
         self.rows.delete(group, &row);
     }
 
-    /// Breaks what a split left behind, if that is what is broken.
+    /// Corrupts the parent's descriptor after a split, if the seeded bug calls for it.
     fn spoil(&mut self, id: EntryId, before: &RangeDescriptor, ranges: &mut [RangeDescriptor]) {
         let parent = ranges[0].clone();
         let wrong = match self.bug {
@@ -116,7 +117,7 @@ impl Product {
         self.machine.open(wrong.group, &wrong.encode(), id);
     }
 
-    /// Breaks a newborn child, if that is what is broken.
+    /// Corrupts a new child, if the seeded bug calls for it.
     fn spoil_child(&mut self, child: &mut SplitChild) {
         let mut range = RangeDescriptor::decode(&child.descriptor).expect("it was just encoded");
         match self.bug {
@@ -134,7 +135,7 @@ impl Product {
         child.descriptor = range.encode();
     }
 
-    /// Entries as this node understands them.
+    /// Returns the entries as a node with the seeded bug interprets them.
     fn misread(&self, entries: &[Entry]) -> Vec<Entry> {
         let mut entries = entries.to_vec();
         for entry in &mut entries {
@@ -159,7 +160,7 @@ impl Product {
         Split { generation, parts }.encode()
     }
 
-    /// Remembers what the range says of every key as long as it is not frozen.
+    /// Stores the range's answer for every key, as long as the range is not frozen.
     fn listen(&mut self, group: GroupId) {
         let ahead = false;
         for key in (0..KEYS_MAX).take_while(|_| self.view.frozen(group).is_none()) {
@@ -169,14 +170,14 @@ impl Product {
         }
     }
 
-    /// The range has its neighbour's keys, and denies it.
+    /// Rewrites an answer so that the range denies having absorbed its neighbour's keys.
     fn deny(answer: &mut Bytes) {
         if let Some(merge::Answer::Absorbed(range)) = merge::Answer::decode(answer) {
             *answer = merge::Answer::Done(range).encode();
         }
     }
 
-    /// The meta group's rows are after a grant what they were before.
+    /// Applies entries of the meta group, but restores its rows after each allocation of IDs.
     fn forget_grants(&mut self, entries: &[Entry], answers: &mut Vec<Bytes>) {
         for entry in entries {
             let before = self.all_rows(GroupId::META);
@@ -203,7 +204,7 @@ impl Product {
         rows
     }
 
-    /// Some rows of lists are gone as soon as they are written.
+    /// Deletes some lists right after they are written.
     fn lose(&mut self, group: GroupId, applied: &Applied, answer: &Bytes) {
         if let Some(command) = applied.command
             && let Heard::Seen(Seen { len, .. }) = hear(answer)
@@ -213,7 +214,7 @@ impl Product {
         }
     }
 
-    /// A group's state after this entry.
+    /// Returns a group's state after the entry `applied`.
     fn state(&mut self, group: GroupId, applied: EntryId) -> State {
         let descriptor = self.machine.descriptor(group);
         let mut checksum = fold(0, &descriptor);
@@ -432,12 +433,12 @@ impl StateMachine for Product {
     }
 }
 
-/// The next key.
+/// Returns the key that immediately follows `key`.
 fn behind(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// What an entry did. A command that was refused did nothing.
+/// Returns the effect of an applied entry. A refused command has none.
 fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> Applied {
     let (mut command, mut membership) = (None, None);
     match &entry.payload {
@@ -456,7 +457,7 @@ fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> Applied {
     }
 }
 
-/// What an entry of a merge did. None: it changed nobody's keys.
+/// Returns the effect of a merge entry, or `None` if it did not change which range serves which keys.
 fn merging(payload: &[u8], answer: &[u8]) -> Option<Merging> {
     match (Merge::decode(payload).ok()?, merge::Answer::decode(answer)?) {
         (Merge::Freeze { into, .. }, merge::Answer::Frozen { .. }) => Some(Merging::Frozen(GroupId(into))),
@@ -466,7 +467,7 @@ fn merging(payload: &[u8], answer: &[u8]) -> Option<Merging> {
     }
 }
 
-/// The group that the meta group takes for merged away by this entry.
+/// Returns the group that this entry of the meta group records as merged away.
 fn ended(payload: &[u8], answer: &[u8]) -> Option<GroupId> {
     match meta::Command::decode(payload).ok()? {
         meta::Command::Merged { group, .. } if meta::Answer::decode(answer) == Ok(meta::Answer::Done) => {
@@ -476,9 +477,11 @@ fn ended(payload: &[u8], answer: &[u8]) -> Option<GroupId> {
     }
 }
 
-/// Returns a write as the log carries it. Padding does not lengthen the key's list, but changes two rows beside it. One of them
-/// is written only once, so that the store has old runs that its merges leave alone. The other one is written and deleted by
-/// turns, so that there are tombstones.
+/// Encodes a write for the log.
+///
+/// Padding does not lengthen the key's list, but changes two rows next to it. One is written only once, so
+/// that the store has old runs that its merges leave alone. The other is alternately written and deleted, so
+/// that there are tombstones.
 pub(super) fn write(command: Command, pad: usize) -> Bytes {
     let (key, number) = (keys::name(command.key), command.write.to_le_bytes());
     let append = kv::Command::String(kv::StringCommand::Append {
@@ -514,7 +517,7 @@ pub(super) fn write(command: Command, pad: usize) -> Bytes {
     kv::Command::Transaction { watched, steps }.encode()
 }
 
-/// The write that a payload carries, if it is one.
+/// Decodes the write in a payload, if there is one.
 fn understand(payload: &[u8]) -> Option<Command> {
     match kv::Command::decode(payload).ok()? {
         kv::Command::String(kv::StringCommand::Append { key, value, .. }) => Some(Command {
@@ -529,13 +532,13 @@ fn understand(payload: &[u8]) -> Option<Command> {
     }
 }
 
-/// A read as a worker is asked.
+/// Encodes a read for a worker.
 pub(super) fn read(query: Query) -> Bytes {
     let key = keys::name(query.key);
     kv::Query::Get { key: Slice(&key) }.encode()
 }
 
-/// What a client makes of an answer.
+/// Decodes an answer as a client does.
 pub(super) fn hear(answer: &Bytes) -> Heard {
     let answer = kv::Answer::decode(answer.clone()).expect("answers can be read");
     match answer {

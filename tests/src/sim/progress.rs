@@ -1,22 +1,24 @@
-//! Whether what the cluster still owes comes nearer: per replica, how much of what was agreed when a phase began it has
-//! in its log and in its state. Only that counts: a leader that is elected again and again, or a log that grows by what
-//! nobody agrees on, moves nothing here. How long a standstill may last, the world decides.
+//! Tracks whether a healing cluster makes progress.
+//!
+//! Progress is measured per replica, as the share of the entries agreed at the start of a phase that it has
+//! logged and applied. Repeated elections, or a log that grows with uncommitted entries, do not count. The
+//! world decides how long a stall may last.
 
 use super::clock::Nanos;
 use multiraft::{GroupId, Index, ReplicaId};
 use std::collections::BTreeMap;
 
-/// What every replica had reached, and when it last came nearer.
+/// The positions that each replica has reached, and the time of its last progress.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// When it is counted from.
+    /// The start of the measurement.
     since: Nanos,
-    /// What was agreed then.
+    /// The last agreed index of each group at the start.
     goals: BTreeMap<GroupId, Index>,
     marks: BTreeMap<(GroupId, ReplicaId), Mark>,
 }
 
-/// The most that a replica has had since.
+/// The highest positions that a replica has reached since the start.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     logged: Index,
@@ -25,7 +27,7 @@ struct Mark {
 }
 
 impl Progress {
-    /// Counts from now on, towards what is agreed now.
+    /// Starts to measure progress towards `goals`.
     pub(super) fn begin(now: Nanos, goals: impl Iterator<Item = (GroupId, Index)>) -> Progress {
         Progress {
             since: now,
@@ -34,7 +36,7 @@ impl Progress {
         }
     }
 
-    /// A replica has this much in its log, and in its state.
+    /// Records a replica's last logged and last applied index.
     pub(super) fn look(
         &mut self,
         now: Nanos,
@@ -55,14 +57,14 @@ impl Progress {
         mark.applied = mark.applied.max(applied);
     }
 
-    /// When this replica came nearer, or the phase began.
+    /// Returns the time of the replica's last progress, or the start of the phase.
     pub(super) fn of_replica(&self, group: GroupId, replica: ReplicaId) -> Nanos {
         self.marks
             .get(&(group, replica))
             .map_or(self.since, |mark| mark.moved)
     }
 
-    /// When any replica of the group came nearer, or the phase began.
+    /// Returns the time of the last progress of any replica of the group, or the start of the phase.
     pub(super) fn of_group(&self, group: GroupId) -> Nanos {
         let marks = self
             .marks

@@ -1,13 +1,13 @@
-//! What came out of a run, and what must have happened in it for the result to count.
+//! The result of a run, and the minimum activity that a run needs in order to count.
 
 use super::check::Violation;
 use super::options::{Every, Options};
 use std::fmt;
 use std::ops::AddAssign;
 
-/// Counts of what happened.
+/// The event counters of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // the names say it
+#[allow(missing_docs)] // the field names are self-explanatory
 pub struct Totals {
     pub turns: u64,
     pub elections: u64,
@@ -161,9 +161,9 @@ impl fmt::Display for Totals {
 }
 
 impl Totals {
-    /// Why the run proves too little, if it does: what its options promised did not happen.
+    /// Returns the reason why the run is invalid, if events that its options call for did not happen.
     pub(super) fn shortfall(&self, options: &Options) -> Option<String> {
-        // A rare fault may miss a short run; one that should have come three times must have come.
+        // A short run may miss a rare fault. But a fault that was due three times must have happened.
         let due =
             |every: Option<Every>| u64::from(every.is_some_and(|every| every.gap * 3 <= options.safety));
         let placement = options.placement.as_ref();
@@ -209,16 +209,16 @@ impl Totals {
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// What it drew.
+    /// The options drawn from the seed.
     pub options: Options,
-    /// What happened.
+    /// The event counters.
     pub totals: Totals,
     /// The property that did not hold.
     pub violation: Option<Violation>,
-    /// Why the run counts for nothing although no property failed.
+    /// The reason why the run does not count, although no property failed.
     pub invalid: Option<String>,
-    /// A number over every event: same seed and code, same number.
+    /// A hash of all events. The same seed and code give the same hash.
     pub hash: u64,
-    /// Every event, if asked for.
+    /// The text of all events, if it was requested.
     pub transcript: Option<String>,
 }

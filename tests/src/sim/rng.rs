@@ -1,5 +1,5 @@
-//! The only source of chance of the simulator and of the proxy: a seeded generator (SplitMix64), forked by name so
-//! that one part's draws never shift another part's.
+//! The only source of randomness for the simulator and the proxy: a seeded generator (SplitMix64). It is
+//! forked by name, so that one component's draws never shift those of another.
 
 /// A deterministic stream of numbers.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub(crate) fn mix(mut x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// Folds bytes into a running hash: order matters.
+/// Folds bytes into a running, order-dependent hash.
 pub(crate) fn fold(hash: u64, bytes: &[u8]) -> u64 {
     let mut hash = mix(hash ^ bytes.len() as u64);
     let (words, rest) = bytes.as_chunks();
@@ -30,52 +30,52 @@ pub(crate) fn fold(hash: u64, bytes: &[u8]) -> u64 {
 }
 
 impl Rng {
-    /// The stream that `seed` names.
+    /// Creates the stream for `seed`.
     pub(crate) fn new(seed: u64) -> Rng {
         Rng {
             state: mix(seed.wrapping_add(0x9e37_79b9_7f4a_7c15)),
         }
     }
 
-    /// An independent stream, the same for the same state and name.
+    /// Returns an independent stream, which is the same for the same state and name.
     pub(crate) fn fork(&self, name: &str) -> Rng {
         Rng::new(fold(self.state, name.as_bytes()))
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.state)
     }
 
-    /// A number in `0..bound`; `bound` must not be 0.
+    /// Returns a number in `0..bound`. `bound` must not be 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         let wide = u128::from(self.next()) * u128::from(bound);
         u64::try_from(wide >> 64).expect("the high half of a product fits")
     }
 
-    /// A number in `low..=high`.
+    /// Returns a number in `low..=high`.
     pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// A number whose mean is `mean`, never 0.
+    /// Returns a positive number whose average is about `mean`.
     pub(crate) fn around(&mut self, mean: u64) -> u64 {
         self.between(1, 2 * mean)
     }
 
-    /// True in `permille` of 1000 cases.
+    /// Returns `true` in `permille` of 1000 cases.
     pub(crate) fn chance(&mut self, permille: u64) -> bool {
         self.below(1000) < permille
     }
 
-    /// One of `choices`, which must not be empty.
+    /// Returns one of `choices`, which must not be empty.
     pub(crate) fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         let at = usize::try_from(self.below(choices.len() as u64)).expect("below a length");
         choices[at].clone()
     }
 
-    /// A number for an index in `0..len`.
+    /// Returns an index in `0..len`.
     pub(crate) fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).expect("below a length")
     }

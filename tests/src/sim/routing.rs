@@ -1,6 +1,8 @@
-//! The world's part that routes requests as the product does: every node has its `Requests`, whose clock, links and way to
-//! the workers are played. What nodes ask each other arrives late, or not at all, and who asked may never know.
-//! A request that is held up can arrive after its sender has given up on it, or has lost the link.
+//! Routes requests as the product does.
+//!
+//! Every node has the product's `Requests`, with a simulated clock, links and worker handles. Calls between
+//! nodes may arrive late or not at all, and the caller may never learn the outcome. A delayed request can
+//! arrive after its sender has given up on it, or has lost the link.
 
 use super::bugs::Bug;
 use super::clients::Request;
@@ -23,21 +25,21 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Between two looks at what is open on a node.
+/// The interval at which a node checks its open requests.
 const ATTEND_EVERY: Nanos = 4 * MS;
 /// The share of forwarded requests that are held up in runs that look for a missing fence.
 const PROVOKED_PERMILLE: u64 = 100;
 
-/// What a node's routing wants done.
+/// An action that a node's router asks the world to carry out.
 enum Errand {
-    /// Something for one of its own workers.
+    /// An event for one of the node's own workers.
     Order(GroupId, Event),
     Call {
         to: NodeId,
         request: Bytes,
         done: Done,
     },
-    /// The answer to a call of another node.
+    /// The answer to a call from another node.
     Reply {
         number: u64,
         answer: Bytes,
@@ -57,13 +59,13 @@ impl Outbox {
     }
 }
 
-/// How a node's process routes.
+/// The request router of one process.
 pub(super) struct Router {
     pub(super) requests: Requests,
     pub(super) meta_client: MetaProxy,
     pub(super) view: View,
     outbox: Outbox,
-    /// Somebody looks after what is open.
+    /// Whether a check of the open requests is scheduled.
     is_attended: bool,
 }
 
@@ -74,7 +76,7 @@ impl fmt::Debug for Router {
 }
 
 impl Drop for Router {
-    /// What waits there knows its way back here.
+    /// Empties the outbox, because its items hold references back to it.
     fn drop(&mut self) {
         let left = std::mem::take(&mut *self.outbox.lock());
         drop(left);
@@ -82,7 +84,8 @@ impl Drop for Router {
 }
 
 impl Router {
-    /// A process that knows these ranges, and learns of those that it has replicas of.
+    /// Creates the router of a process. It starts with the ranges in `view`, and learns of those that have a
+    /// local replica.
     pub(super) fn new(
         (node, life): (NodeId, u64),
         view: View,
@@ -108,7 +111,7 @@ impl Router {
             worker_of: Arc::new(|_| 0),
             now: Arc::new(move || clock.instant()),
         });
-        // No node here is older than another.
+        // All simulated nodes run the same version.
         let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
         requests.set_level_check(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
         Router {
@@ -121,7 +124,7 @@ impl Router {
     }
 }
 
-/// What nodes have asked each other and not heard of yet.
+/// The calls in flight between nodes.
 #[derive(Default)]
 pub(super) struct Calls {
     last: u64,
@@ -129,7 +132,7 @@ pub(super) struct Calls {
 }
 
 struct Call {
-    /// Whose process, in which life.
+    /// The calling process, as its node and incarnation.
     from: (NodeId, u64),
     to: NodeId,
     done: Done,
@@ -141,19 +144,19 @@ impl fmt::Debug for Calls {
     }
 }
 
-/// What travels between two nodes.
+/// The part of a call that is in transit between two nodes.
 #[derive(Debug)]
 pub(super) enum Passing {
     Request(Bytes),
-    /// A request that was held up. It reaches this node even if its call has ended.
+    /// A delayed request. It reaches this node even if its call has already completed.
     Straggler(NodeId, Bytes),
     Reply(Bytes),
-    /// The link was lost: who asked hears so.
+    /// The notification to the caller that the link was lost.
     Loss,
 }
 
 impl World {
-    /// A client's request is the node's to route.
+    /// Submits a client's request to the node's router.
     pub(super) fn submit(&mut self, node: NodeId, request: &Request) {
         let life = self.node(node).life;
         self.checkers.on_routed((node, life), request.call);
@@ -172,7 +175,7 @@ impl World {
         self.route(node);
     }
 
-    /// Something may be open on the node now.
+    /// Schedules a check of the node's open requests, unless one is already scheduled.
     pub(super) fn keep_attended(&mut self, node: NodeId) {
         if !std::mem::replace(&mut self.router(node).is_attended, true) {
             self.attend_later(node);
@@ -189,7 +192,7 @@ impl World {
         self.schedule.push(at, Happening::Attend { node, life });
     }
 
-    /// The node looks after what is open.
+    /// Checks the node's open requests, and schedules the next check if any remain.
     pub(super) fn attend(&mut self, node: NodeId, life: u64) {
         if !self.is_life((node, life)) {
             return;
@@ -203,7 +206,7 @@ impl World {
         self.route(node);
     }
 
-    /// Does what the node's routing wants done, and what follows from that.
+    /// Carries out the actions that the node's router requests, until none are left.
     pub(super) fn route(&mut self, node: NodeId) {
         while let Some(router) = &self.node(node).router {
             let errands = std::mem::take(&mut *router.outbox.lock());
@@ -267,7 +270,7 @@ impl World {
             .push(self.now + delay, Happening::Pass { number, what });
     }
 
-    /// Something reaches the node that it is for, unless the link is lost.
+    /// Delivers a part of a call to its node, unless the link is lost.
     pub(super) fn travel(&mut self, number: u64, what: Passing) {
         let what = match what {
             Passing::Straggler(_, request) if self.calls.open.contains_key(&number) => {
@@ -282,7 +285,7 @@ impl World {
             ..
         }) = self.calls.open.get(&number)
         else {
-            return; // who asked has heard of a loss
+            return; // the caller has already been notified of a lost link
         };
         if !self.is_life((from, life)) {
             self.calls.open.remove(&number);
@@ -318,7 +321,8 @@ impl World {
         self.route(to);
     }
 
-    /// Delivers a request whose call has ended, if its receiver is running. The reply is dropped on its way.
+    /// Delivers a request whose call has already completed, if its receiver is running. The reply is dropped
+    /// in transit.
     fn serve_straggler(&mut self, number: u64, to: NodeId, request: Bytes) {
         if self.node(to).is_up() && self.node(to).paused_until <= self.now {
             self.serve_call(number, to, request);
@@ -331,7 +335,7 @@ impl World {
         self.route(call.from.0);
     }
 
-    /// A process ended: whoever asked it for something loses the link.
+    /// Fails all calls to a process that has exited, as a lost link does.
     pub(super) fn lose_calls(&mut self, node: NodeId) {
         let calls = self.calls.open.iter();
         let lost: Vec<u64> = calls

@@ -1,26 +1,27 @@
-//! Where replicas belong, said once more and without the scheduler's code, as `docs/operations.md` promises it. Only what some node could
-//! mend counts: a replica may stay on a dead node as long as no other one can take it.
+//! An independent statement of where replicas belong, as `docs/operating/placement.md` describes it. It
+//! shares no code with the scheduler. Only flaws that some node could repair count, so a replica may stay on
+//! a dead node while no other node can take it.
 
 use super::placing::ZONE;
 use flotilla::meta::{NodeRecord, NodeState};
 use multiraft::{GroupId, Membership, NodeId};
 use std::collections::BTreeSet;
 
-/// Replicas of the meta group, where there are as many nodes.
+/// The number of replicas of the meta group in a cluster with at least that many nodes.
 const META_REPLICAS: usize = 5;
 
-/// What the rules are applied to.
+/// The cluster to which the rules are applied.
 pub(super) struct Cluster<'a> {
-    /// As the meta group has them.
+    /// The nodes as the meta group records them.
     pub(super) nodes: &'a [NodeRecord],
-    /// Those that are off for good.
+    /// The nodes that are permanently off.
     pub(super) gone: &'a BTreeSet<NodeId>,
-    /// How many a range is to have.
+    /// The configured number of replicas per range.
     pub(super) replicas: usize,
 }
 
 impl Cluster<'_> {
-    /// What is wrong with a group's members.
+    /// Describes how a group's membership breaks the rules, if it does.
     pub(super) fn flaw(&self, group: GroupId, members: &Membership) -> Option<String> {
         let homes: Vec<NodeId> = members.nodes.values().copied().collect();
         let joined = self.in_state(|state| state == NodeState::Joined);
@@ -28,7 +29,7 @@ impl Cluster<'_> {
             .filter(|node| !homes.contains(node) && !self.gone.contains(node))
             .collect();
         let stays = |state| !matches!(state, NodeState::Leaving | NodeState::Left);
-        // A node that was expected and never came counts for some, and not for others.
+        // An expected node that never joined counts towards the upper bound, but not towards the lower one.
         let (least, most) = (self.wanted(group, NodeState::serves), self.wanted(group, stays));
         let is_lost =
             |home: &&NodeId| self.gone.contains(home) || self.in_state(stays).all(|node| node != **home);
@@ -40,7 +41,7 @@ impl Cluster<'_> {
         let able = least.min(members.voters.len() + learners.count());
         Some(match (homes.iter().find(is_lost), free.first()) {
             _ if members.is_joint() => "its members still change".to_owned(),
-            // The scheduler leaves alone what may have no majority.
+            // The scheduler does not touch a group that may have no majority.
             _ if homes.len() > most && off * 2 < homes.len() => format!("it should have {most} replicas"),
             (Some(lost), Some(free)) => {
                 format!("{lost} is dead or leaves, and {free} could take its replica")
@@ -51,7 +52,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// A replica that would have fewer others in its zone on a node that is free.
+    /// Describes a replica that would share its zone with fewer others if it moved to a free node.
     fn crowded(&self, homes: &[NodeId], free: &[NodeId]) -> Option<String> {
         let zone = |node: &NodeId| {
             let record = self.nodes.iter().find(|record| record.member.node == *node)?;
@@ -65,7 +66,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// A node that is to leave, has no replica of these groups, and has not left.
+    /// Describes a node that is still leaving although it has no replica of `groups`.
     pub(super) fn lingerer<'m>(&self, groups: impl Iterator<Item = &'m Membership>) -> Option<String> {
         let homes: BTreeSet<&NodeId> = groups.flat_map(|members| members.nodes.values()).collect();
         let mut leaving = self.in_state(|state| state == NodeState::Leaving);
@@ -78,7 +79,7 @@ impl Cluster<'_> {
         nodes.map(|record| record.member.node)
     }
 
-    /// Replicas that the group should have on the nodes that count.
+    /// Returns the number of replicas that the group should have, given the nodes for which `counts` is true.
     fn wanted(&self, group: GroupId, counts: fn(NodeState) -> bool) -> usize {
         match self.in_state(counts).count() {
             nodes if group == GroupId::META && nodes >= META_REPLICAS => META_REPLICAS.max(self.replicas),

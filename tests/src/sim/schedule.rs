@@ -1,4 +1,5 @@
-//! What will happen when: a queue ordered by true time, and by the order of scheduling where times are equal.
+//! The event queue, ordered by true time. Events with the same time keep the order in which they were
+//! scheduled.
 
 use super::clock::Nanos;
 use super::disk::Work;
@@ -10,7 +11,7 @@ use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// One life of a process: what was meant for an earlier one is lost.
+/// The address of a worker in one incarnation of its process. Events for an earlier incarnation are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) node: NodeId,
@@ -18,14 +19,14 @@ pub(super) struct Place {
     pub(super) life: u64,
 }
 
-/// The closed list of what can happen in the world.
+/// An event in the simulated world.
 #[derive(Debug)]
 pub(super) enum Happening {
     /// A worker's thread gets to run.
     Turn(Place),
-    /// A worker's deadline comes.
+    /// A worker's deadline expires.
     Timer(Place),
-    /// What takes time on a disk is done.
+    /// A disk operation completes.
     Worked(Place, Work),
     /// A frame reaches a node.
     Frame {
@@ -41,38 +42,38 @@ pub(super) enum Happening {
     Answer { number: u64, outcome: Outcome },
     /// A client stops waiting.
     GiveUp { number: u64 },
-    /// Something breaks.
+    /// A fault is injected.
     Fault(Fault),
     /// A process starts again.
     Restart { node: NodeId },
-    /// A node that runs on an old disk gets its own again.
+    /// A node that runs on an old disk gets its current one back.
     PutBack { node: NodeId },
     /// All nodes restart with wrong clocks, or compare their clocks afterwards.
     Clocks,
-    /// All links pass again.
+    /// All links are restored.
     Reconnect,
     /// One direction of one link stops passing frames, or passes them again.
     Swizzle { from: NodeId, to: NodeId, is_cut: bool },
     /// A snapshot's stream takes its next step.
     Carry { number: u64 },
-    /// A node looks after the requests that it routes.
+    /// A node checks the requests that it routes.
     Attend { node: NodeId, life: u64 },
-    /// A node asks the meta group what is new.
+    /// A node polls the meta group for changes.
     Visit { node: NodeId, life: u64 },
-    /// A node looks where replicas are.
+    /// A node runs a round of automatic placement.
     MultiGet { node: NodeId, life: u64 },
-    /// Something that one node asked another travels on.
+    /// A part of a call between two nodes arrives.
     Pass { number: u64, what: Passing },
-    /// The faults are over, for some.
+    /// The faults end, at first only for the core.
     Heal,
-    /// Is everything back?
+    /// The world checks whether the cluster has recovered.
     Judge,
 }
 
-/// The queue. What is moved about in the heap is small; what will happen lies still beside it.
+/// The event queue. The heap holds only small keys, so that reordering it does not move the events.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// When, the how many-th, and its place in `slots`.
+    /// The time, the sequence number and the index in `slots` of each event.
     heap: BinaryHeap<Reverse<(Nanos, u64, usize)>>,
     order: u64,
     slots: Slab<Happening>,

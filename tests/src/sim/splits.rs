@@ -1,4 +1,4 @@
-//! The world's part that splits ranges: orders at random, as an operator gives them, and what becomes of them.
+//! Requests random range splits, as an operator does, and tracks their results.
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos};
@@ -12,21 +12,21 @@ use flotilla::meta::descriptor::RangeDescriptor;
 use flotilla::range_ops::split::{Answer, Part, Split};
 use multiraft::{Event, GroupId, MemberChange, NodeId};
 
-/// In permille of splits, where members change: a follower is paused before it applies the split, and is removed from the
-/// child meanwhile.
+/// The share of splits, in permille, in which a follower is paused before it applies the split and is removed
+/// from the child in the meantime. It applies only to runs with membership changes.
 const STRAGGLERS: u64 = 200;
 const STRAGGLER_PAUSE: Nanos = 400 * MS;
 
 /// The time for which a leader receives nothing after it has proposed a split whose voters are to be replaced.
 const DEAFNESS: Nanos = 500 * MS;
 
-/// The answer to an order says that the range was split.
+/// Returns `true` if the answer reports that the range was split.
 pub(super) fn is_done(answer: &Bytes) -> bool {
     matches!(Answer::decode(answer), Some(Answer::Done(_)))
 }
 
 impl World {
-    /// Orders some range to become two or three.
+    /// Requests that a random range be split in two or three.
     pub(super) fn split(&mut self) {
         let group = self.plan.rng().pick(&self.members.groups());
         let range = self.checkers.range(group).clone();
@@ -36,7 +36,7 @@ impl World {
         };
         let ids_each = 1 + range.replicas.len() as u64;
         let Some(first) = self.take_ids(node, ids_each * borders.len() as u64) else {
-            return; // the meta group has given it too few yet
+            return; // the node has too few IDs from the meta group so far
         };
         let number = self.order(node, Fault::Split);
         self.transcript.note(self.now, "split", &[node.0, group.0], || {
@@ -94,7 +94,7 @@ impl World {
         true
     }
 
-    /// Keys in use at which this range may be split: both sides keep one.
+    /// Draws split keys for `range` from the keys in use, so that every part keeps at least one.
     fn draw_borders(&mut self, range: &RangeDescriptor) -> Vec<Bytes> {
         let mine = keys::all(&self.options).map(keys::name);
         let mine = mine.filter(|key| range.span().contains(key)).skip(1);
@@ -107,7 +107,7 @@ impl World {
         borders
     }
 
-    /// The first of so many ids that nobody else has.
+    /// Takes `count` consecutive unused IDs, and returns the first.
     fn take_ids(&mut self, node: NodeId, count: u64) -> Option<u64> {
         let router = self.node(node).router.as_ref()?;
         let taken = router.meta_client.take_ids(count)?.start;
@@ -119,7 +119,7 @@ impl World {
         })
     }
 
-    /// A node applied a split, perhaps before all others.
+    /// Records that a node applied a split, possibly as the first one.
     pub(super) fn learn_split(&mut self, node: NodeId, ranges: &[RangeDescriptor]) {
         self.transcript
             .note(self.now, "split up", &[node.0, ranges.len() as u64], || {

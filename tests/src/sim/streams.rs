@@ -1,5 +1,5 @@
-//! The world's part that carries snapshots: bulk streams between nodes, piece by piece, which break off when either
-//! end's process ends or the link between them is cut, and now and then without a reason.
+//! Carries snapshots between nodes as bulk streams, piece by piece. A stream breaks off when either process
+//! exits, when the link is cut, and occasionally at random.
 
 use super::clock::{MS, Nanos, US};
 use super::network::Departure;
@@ -10,31 +10,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Between two looks at whether a worker has answered.
+/// The interval at which a stream checks whether a worker has answered.
 const POLL_EVERY: Nanos = 300 * US;
 
-/// How long a stream waits for an answer. One to a node whose disk hangs would else take its place from the others for ever; real ones
-/// end with that node's process.
+/// The time for which a stream waits for a worker's answer. Otherwise a stream to a node whose disk hangs
+/// would block the others forever. Real streams close when that node's process exits.
 const WAIT_TIMEOUT: Nanos = 1000 * MS;
 
-/// All streams under way.
+/// All streams in progress.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
     last: u64,
     open: BTreeMap<u64, Stream>,
-    /// When a piece of any of them arrived last.
+    /// The time at which a piece of any stream last arrived.
     pub(super) moved: Nanos,
 }
 
 struct Stream {
-    /// The two processes, by node and life.
+    /// The sending process, as its node and incarnation.
     from: (NodeId, u64),
     to: (NodeId, u64),
     header: bytes::Bytes,
     source: Box<dyn BulkSource>,
     cancelled: Arc<AtomicBool>,
     stage: Stage,
-    /// When the receiving worker was asked last.
+    /// The time of the last request to the receiving worker.
     asked: Nanos,
 }
 
@@ -47,22 +47,22 @@ impl std::fmt::Debug for Stream {
 enum Stage {
     /// Nothing has arrived.
     New,
-    /// Its first piece has, or all: the receiving worker was asked.
+    /// The first piece has arrived, and the receiving worker was asked whether it wants the snapshot.
     Offered(Incoming, Question),
-    /// Pieces pass.
+    /// Pieces are being transferred.
     Body(Incoming),
     Arrived(Question),
 }
 
-/// What a step of a stream led to.
+/// The result of one step of a stream.
 enum Next {
-    /// Another step, this much later.
+    /// Another step follows after this delay.
     Step(Nanos),
     End(BulkOutcome),
 }
 
 impl World {
-    /// A node began a stream.
+    /// Registers a stream that a node has started.
     pub(super) fn depart(&mut self, from: NodeId, departure: Departure) {
         let Departure { bulk, cancelled } = departure;
         let to = bulk.to;
@@ -86,13 +86,13 @@ impl World {
         self.schedule.push(self.now + delay, Happening::Carry { number });
     }
 
-    /// A stream's next step.
+    /// Runs the next step of a stream.
     pub(super) fn carry(&mut self, number: u64) {
         let Some(mut stream) = self.streams.open.remove(&number) else {
             return;
         };
         if !self.is_life(stream.from) {
-            return; // nobody is left to hear of the end; the other end forgets what it has
+            return; // the sender is gone and needs no result; the receiver discards what it has
         }
         let pause = self.pause_of(&[stream.from.0, stream.to.0]);
         let next = match pause {
@@ -124,7 +124,7 @@ impl World {
         node.is_up() && node.life == life
     }
 
-    /// How long until neither process stands still.
+    /// Returns the time until none of `nodes` is paused, or `None` if none is paused now.
     fn pause_of(&self, nodes: &[NodeId]) -> Option<Nanos> {
         let until = nodes
             .iter()
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// The first piece: is it news?
+    /// Delivers the first piece, and asks the receiving worker whether it needs the snapshot.
     fn offer(&mut self, stream: &mut Stream) -> Next {
         let (from, to) = (stream.from.0, stream.to.0);
         let incoming = self.node(to).snapshots().admit(from, &stream.header);
@@ -201,7 +201,7 @@ impl World {
         }
     }
 
-    /// Another piece, or the end.
+    /// Delivers the next piece, or the end of the stream.
     fn pass(&mut self, stream: &mut Stream, mut incoming: Incoming) -> Next {
         let question = match stream.source.next() {
             Err(words) => return Next::End(BulkOutcome::Cancelled(words)),

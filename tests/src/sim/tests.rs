@@ -1,4 +1,5 @@
-//! The simulator's own tests: it repeats itself, it finds nothing in sound code, and it finds every seeded bug.
+//! Tests of the simulator itself: it is deterministic, it finds nothing in correct code, and it finds every
+//! seeded bug.
 
 use super::{Bug, DiskKind, Report, Settings, run};
 
@@ -42,7 +43,7 @@ fn sound_code_passes_on_node_files_and_every_fault_happens() {
     every_fault_happens(DiskKind::NodeFile);
 }
 
-/// So many that the rarest fault, a failed sync in one run of four, is sure to be among them.
+/// Enough runs to be sure of including the rarest fault, a failed sync, which occurs in one run of four.
 const RUNS: u64 = 40;
 
 fn every_fault_happens(disk: DiskKind) {
@@ -190,7 +191,8 @@ fn reads_that_overtake_entries_during_slow_loads_are_linearizable() {
     assert!(overtaking_reads > 0);
 }
 
-/// Runs seeds with a broken part until `checker` complains; other checkers may be faster in some runs.
+/// Runs seeds with `bug` until `checker` reports a violation. In some runs, other checkers may report one
+/// first.
 fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
     let settings = Settings {
         bug: Some(bug),

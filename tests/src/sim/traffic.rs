@@ -1,4 +1,4 @@
-//! The world's part that carries requests between clients and nodes.
+//! Carries requests and answers between clients and nodes.
 
 use super::bugs::Bug;
 use super::check::{End, Finished, Kind};
@@ -11,10 +11,10 @@ use multiraft::{Event, Outcome, Queried, ReadPolicy, Refusal, Stamp, StateMachin
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How much older than allowed a broken gateway lets reads be.
+/// The time by which `Bug::GatewayStretchesBounds` extends the staleness bound of reads.
 const STRETCH: Duration = Duration::from_millis(500);
 
-/// As a gateway says it.
+/// Converts the kind of a request to the service's type.
 pub(super) fn kind_of(kind: Kind) -> service::Kind {
     match kind {
         Kind::Read => service::Kind::Read,
@@ -23,7 +23,7 @@ pub(super) fn kind_of(kind: Kind) -> service::Kind {
 }
 
 impl World {
-    /// A client makes its next request.
+    /// Sends a client's next request.
     pub(super) fn call(&mut self, client: usize) {
         if self.clients.is_quiet {
             return;
@@ -46,7 +46,7 @@ impl World {
             .push(now + self.clients.patience(), Happening::GiveUp { number });
     }
 
-    /// A request reaches its node, which may be down: then nobody took it.
+    /// Delivers a request to its node. If the node is down, the request is refused.
     pub(super) fn arrive(&mut self, number: u64) {
         let Some(request) = self.clients.waiting.get(&number).cloned() else {
             return;
@@ -90,7 +90,8 @@ impl World {
         }
     }
 
-    /// What the node is asked for: what its client asked for.
+    /// Returns the read policy to pass to the node. It is the client's, unless a seeded bug extends the
+    /// bound.
     fn policy(&self, policy: ReadPolicy) -> ReadPolicy {
         match policy {
             ReadPolicy::Within(bound) if self.bug == Some(Bug::GatewayStretchesBounds) => {
@@ -100,7 +101,7 @@ impl World {
         }
     }
 
-    /// A ticket whose answer comes back to the world.
+    /// Returns a ticket (a responder) that delivers its answer to the world.
     pub(super) fn ticket(&self, number: u64) -> Ticket {
         Ticket {
             sink: Arc::new(self.answered.clone()),
@@ -108,7 +109,7 @@ impl World {
         }
     }
 
-    /// Sends what the workers answered to whom it is for.
+    /// Sends the workers' answers to their recipients.
     pub(super) fn collect_answers(&mut self) {
         for (number, mut outcome) in self.answered.take() {
             if self.bug == Some(Bug::GatewayLosesAnswers) && number % 50 == 0 {
@@ -126,7 +127,7 @@ impl World {
         }
     }
 
-    /// To the answer that a key is elsewhere, a node adds what it knows.
+    /// Adds the node's known routes to an answer that reports that the key is in another range.
     fn explain(&mut self, number: u64, outcome: &Outcome) {
         let Some(request) = self.clients.waiting.get(&number) else {
             return;
@@ -142,7 +143,7 @@ impl World {
         }
     }
 
-    /// What a client makes of an outcome.
+    /// Interprets an outcome as a client does.
     fn end_of(&self, outcome: &Outcome) -> End {
         let language = Language::of(self.options.disk.kind);
         match outcome {
@@ -157,7 +158,7 @@ impl World {
         self.schedule.push(at, Happening::Answer { number, outcome });
     }
 
-    /// A client hears how its request ended.
+    /// Delivers the outcome of a request to its client.
     pub(super) fn finish(&mut self, number: u64, outcome: &Outcome) {
         let Some(request) = self.clients.finish(number, outcome) else {
             self.note_order(number, outcome);
@@ -193,7 +194,7 @@ impl World {
         self.call_again(request.client);
     }
 
-    /// A client stops waiting: it will never know.
+    /// Times out a client's request, whose outcome then stays unknown.
     pub(super) fn give_up(&mut self, number: u64) {
         if let Some(request) = self.clients.give_up(number) {
             self.totals.unknown += 1;

@@ -1,12 +1,14 @@
-//! The run as text, one line per event, and as one number. The number is the same for the same seed and code; the text
-//! is written only when asked for.
+//! The record of a run, as text with one line per event, and as a hash. The hash is the same for the same
+//! seed and code. The text is produced only on request.
 //!
 //! ```text
-//! 1204.350112 n2 > n1 Control g1 r12>r11 t3 AppendReply matched 17
-//! time in ms  who   lane      the message: group, from, to, term, kind, fields
+//!  1204.350112 n2 > n1 Control g1 r12>r11 t3 AppendReply matched 17
+//!  time in ms  nodes   lane    the message: group, from, to, term, kind, fields
 //! ```
-//! Other lines: `turn` (a worker's turn), `state` (a replica after a turn, when it changed), `sync`, `checkpoint`,
-//! `call`/`answer` (a client's request and its end), `crash`, `restart`, `cut`, `pause`, `transfer`, `heal`.
+//!
+//! Other lines are `turn` (a worker's turn), `state` (a replica's state after a turn that changed it),
+//! `sync`, `checkpoint`, `call` and `answer` (a client's request and its outcome), `crash`, `restart`, `cut`,
+//! `pause`, `transfer` and `heal`.
 
 use super::clock::{MS, Nanos};
 use super::rng::fold;
@@ -14,12 +16,12 @@ use multiraft::wire::GroupMessage;
 use raft_core::{AppendOutcome, Message};
 use std::fmt::Write;
 
-/// Collects a run.
+/// The record of a run's events.
 #[derive(Debug, Default)]
 pub(super) struct Transcript {
-    /// Over everything noted.
+    /// The hash of all events so far.
     pub(super) hash: u64,
-    /// The lines, if wanted.
+    /// The text of the events, if it was requested.
     pub(super) text: Option<String>,
 }
 
@@ -31,7 +33,7 @@ impl Transcript {
         }
     }
 
-    /// Notes an event: its numbers for the hash, its line for the reader.
+    /// Records an event. `kind` and `numbers` go into the hash, and `line` into the text.
     pub(super) fn note(&mut self, now: Nanos, kind: &str, numbers: &[u64], line: impl FnOnce() -> String) {
         self.hash = fold(self.hash ^ now, kind.as_bytes());
         for number in numbers {
@@ -44,7 +46,7 @@ impl Transcript {
     }
 }
 
-/// A message in one line.
+/// Formats a message as one line.
 pub(super) fn describe(message: &GroupMessage) -> String {
     let envelope = &message.envelope;
     let what = match &envelope.message {

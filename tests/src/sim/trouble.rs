@@ -1,5 +1,4 @@
-//! The world's part that breaks things, heals them, first for some nodes and then for all, and judges whether the
-//! cluster came back.
+//! Injects faults, heals them first for some nodes and then for all, and checks that the cluster recovers.
 
 use super::clock::{MS, Nanos};
 use super::faults::{ALL, Fault};
@@ -10,63 +9,66 @@ use multiraft::{Control, Event, GroupId, NodeId, ReplicaId};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-/// Between two looks at whether the cluster is back.
+/// The interval at which the world checks whether the cluster has recovered.
 const JUDGE_EVERY: Nanos = 20 * MS;
 
-/// So many times as long as a standstill may last, a cluster may take to be back.
+/// The maximum time for a recovery, as a multiple of the longest allowed stall.
 const LONGEST: Nanos = 30;
 
 const LIVENESS: &str = "liveness after healing";
 const CORE_LIVENESS: &str = "a reachable quorum makes progress";
 
-/// Nobody speaks for so many of the longest election timeouts: nobody waits for a deadline any more.
+/// The silence, in multiples of the longest election timeout, after which no replica can still have a
+/// deadline pending.
 const SILENCE: Nanos = 4;
 const REST: &str = "a group that nobody asks is silent";
 const WAKING: &str = "a group at rest serves though a node dies";
 
-/// Who is left out while the rest must serve. A random set that holds a quorum of every group heals (the core); a
-/// cluster that heals as a whole would hide that it needs every node.
+/// The state of the recovery checks. At first only a random set of nodes that holds a quorum of every group
+/// heals (the core), because healing all nodes at once would hide a dependency on every node.
 #[derive(Debug, Default)]
 pub(super) struct Core {
-    /// These do not come back before the end.
+    /// The nodes that stay down until everything heals.
     down: BTreeSet<NodeId>,
-    /// Everybody had nothing to do for a while, with all nodes and without one.
+    /// Whether the cluster has been idle for a while, with all nodes and without one.
     has_rested: bool,
-    /// Ranges that some node's routing has not found since everything healed. Where ranges merge, it may look for one that is over.
+    /// The ranges that each node's router has not found since everything healed. After a merge, a router may
+    /// look for a range that no longer exists.
     unfound: BTreeSet<(NodeId, GroupId)>,
 }
 
-/// What becomes of a node that is not in the core.
+/// The condition of a node outside the core.
 #[derive(Clone, Copy)]
 enum Lot {
     Down,
     CutOff,
-    /// It is heard and hears nothing.
+    /// The node can send, but receives nothing.
     Deaf,
-    /// It hears and is not heard.
+    /// The node receives, but its messages are lost.
     Mute,
 }
 
-/// What the run is about now.
+/// The current phase of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Faults, and nothing may go wrong.
+    /// Faults are injected, and no safety property may fail.
     Safety,
-    /// All is well within the core since `since`: every group must serve a write called after that.
+    /// The core has been healthy since `since`. Every group must serve a write that was sent after that.
     Core { since: Nanos, silent: BTreeSet<GroupId> },
-    /// All is well since `since`: every group must serve a write called after that.
+    /// All nodes have been healthy since `since`. Every group must serve a write that was sent after that.
     Service { since: Nanos, silent: BTreeSet<GroupId> },
-    /// Clients are quiet: every operation must end, and replicas come to where they belong.
+    /// Clients have stopped. Every operation must finish, and replicas must reach their correct nodes.
     Placing { since: Nanos },
-    /// Clients are quiet: every replica must reach the same state, and every request its answer.
+    /// Clients have stopped. All replicas must reach the same state, and every request must be answered.
     Agreement { since: Nanos },
-    /// Nobody asks for anything: nobody may say anything, be all nodes there or all but one.
+    /// There are no requests. Replicas must stop sending messages, with all nodes up or all but one.
     Rest { since: Nanos },
-    /// A node died while all groups rested: they must serve again.
+    /// A node failed while all groups were quiescent. They must serve again.
     Waking { since: Nanos, silent: BTreeSet<GroupId> },
-    /// Who had forgotten something was believed: nothing is promised any more, but nobody ends in a panic.
+    /// A node with a rolled-back disk was accepted. The only remaining guarantee is that no other node
+    /// panics.
     Aftermath { until: Nanos },
-    /// Everyone agrees; stragglers among the answers may still come.
+    /// All replicas agree. Late answers may still arrive.
     Settling { since: Nanos },
     /// The run is over.
     Over,
@@ -87,7 +89,7 @@ impl World {
         }
     }
 
-    /// Something breaks, and the next fault of its kind is planned.
+    /// Injects a fault, and schedules the next one of its kind.
     pub(super) fn break_something(&mut self, fault: Fault) {
         if self.phase != Phase::Safety {
             return;
@@ -119,7 +121,7 @@ impl World {
         }
     }
 
-    /// A process ends at once, and starts again later.
+    /// Crashes a node's process, and schedules its restart.
     pub(super) fn crash_one(&mut self, node: NodeId) {
         let survivors = self.plan.has_survivors();
         let mut rng = self.rng.fork("crash");
@@ -136,12 +138,12 @@ impl World {
         self.schedule.push(at, Happening::Restart { node });
     }
 
-    /// A process starts again, unless it runs.
+    /// Restarts a node's process, unless it is running or must stay down.
     pub(super) fn restart(&mut self, node: NodeId) {
         let until = self.node(node).hung_until;
         if until > self.now {
             if until < Nanos::MAX {
-                self.schedule.push(until, Happening::Restart { node }); // it reads before it is up
+                self.schedule.push(until, Happening::Restart { node }); // a start has to read the disk
             }
             return;
         }
@@ -169,10 +171,10 @@ impl World {
         self.schedule.push(at, Happening::Reconnect);
     }
 
-    /// All links pass again.
+    /// Restores all links, while faults last.
     pub(super) fn reconnect(&mut self) {
         if !self.is_faulty() {
-            return; // the links that are cut now are to stay so
+            return; // the links that are cut now must stay cut
         }
         self.network.heal();
         self.transcript
@@ -189,7 +191,7 @@ impl World {
         self.node(node).paused_until = until;
     }
 
-    /// Orders some group's leader to hand over, to any member.
+    /// Asks a random group's leader to transfer leadership to a random member.
     fn transfer(&mut self) {
         let groups = self.members.groups();
         let group = groups[self.plan.index(groups.len())];
@@ -203,7 +205,7 @@ impl World {
         self.order_transfer(node, group, target);
     }
 
-    /// The number of the order.
+    /// Asks `node` to transfer a group's leadership to `target`. Returns the number of the request.
     pub(super) fn order_transfer(&mut self, node: NodeId, group: GroupId, target: ReplicaId) -> u64 {
         let number = self.order(node, Fault::Transfer);
         let ticket = self.ticket(number);
@@ -222,12 +224,12 @@ impl World {
         number
     }
 
-    /// True while nothing has healed.
+    /// Returns `true` during the fault phase.
     pub(super) fn is_faulty(&self) -> bool {
         self.phase == Phase::Safety
     }
 
-    /// The faults are over, for the core.
+    /// Ends the faults for the nodes of the core.
     pub(super) fn heal(&mut self) {
         if !self.past.misled_by.is_empty() {
             return self.begin_aftermath();
@@ -257,11 +259,12 @@ impl World {
         self.schedule.push(self.now + JUDGE_EVERY, Happening::Judge);
     }
 
-    /// Leaves out whom a quorum of every group can do without, in random order, but not always.
+    /// Draws the core. It visits the nodes in random order, and usually leaves out each one that no group
+    /// needs for a quorum.
     fn draw_core(&mut self) -> BTreeSet<NodeId> {
         let mut core: BTreeSet<NodeId> = self.living().into_iter().collect();
         if core.iter().any(|node| self.is_change_due(*node)) {
-            return core; // which nodes that change will need, no log says yet
+            return core; // no log shows yet which nodes that change will need
         }
         let mut order: Vec<NodeId> = core.iter().copied().collect();
         while !order.is_empty() {
@@ -276,23 +279,24 @@ impl World {
         core
     }
 
-    /// True when the node has an order to change a membership that it has not looked at.
+    /// Returns `true` if the node has a request for a membership change that it has not processed yet.
     fn is_change_due(&self, node: NodeId) -> bool {
         let process = &self.nodes[at(node)];
         let is_idle = process.paused_until <= self.now && process.seats.iter().all(|seat| !seat.awake);
         !is_idle && self.members.may_change(node)
     }
 
-    /// Ends a pause, lets the disk go on, and makes space.
+    /// Ends a node's pause and its disk's hang, and frees its disk space.
     pub(super) fn refresh(&mut self, node: NodeId) {
         let node = self.node(node);
         (node.paused_until, node.hung_until) = (0, 0);
         node.is_full.store(false, Ordering::Relaxed);
     }
 
-    /// The node has no part in what follows, in one way or another.
+    /// Excludes a node from the core, by stopping it or cutting its links.
     fn leave_out(&mut self, node: NodeId) {
-        // The process of a node whose disk hangs for good ends after a while: that is to be down, too.
+        // `Down` appears twice, because it also stands for a process that exits after its disk has hung for
+        // too long.
         let lots = [Lot::Down, Lot::CutOff, Lot::Deaf, Lot::Mute, Lot::Down];
         let lot = self.plan.rng().pick(&lots);
         self.totals.left_out += 1;
@@ -315,7 +319,7 @@ impl World {
         }
     }
 
-    /// The rest heals, too.
+    /// Heals the nodes outside the core.
     fn heal_all(&mut self) {
         self.transcript
             .note(self.now, "heal all", &[], || "everything heals".to_owned());
@@ -328,7 +332,8 @@ impl World {
         }
     }
 
-    /// A group did what it was asked for: it serves, if it was asked after everything healed.
+    /// Records that a group answered a request. This proves service only if the request was sent after the
+    /// healing.
     pub(super) fn note_service(&mut self, group: GroupId, asked: Nanos) {
         if let Phase::Core { since, silent }
         | Phase::Service { since, silent }
@@ -339,7 +344,7 @@ impl World {
         }
     }
 
-    /// A group was merged away: nobody waits for it.
+    /// Stops waiting for a group that was merged away.
     pub(super) fn excuse(&mut self, group: GroupId) {
         if let Phase::Core { silent, .. } | Phase::Service { silent, .. } | Phase::Waking { silent, .. } =
             &mut self.phase
@@ -349,14 +354,14 @@ impl World {
         self.core.unfound.retain(|(_, other)| *other != group);
     }
 
-    /// A node's routing found the range for a request that was made then.
+    /// Records that a node's router found the range for a request that was sent at `asked`.
     pub(super) fn note_route(&mut self, node: NodeId, group: GroupId, asked: Nanos) {
         if matches!(self.phase, Phase::Service { since, .. } if asked >= since) {
             self.core.unfound.remove(&(node, group));
         }
     }
 
-    /// Every node is to find every range, if requests are spread over all of them.
+    /// Requires every node to find every range, in runs with merges in which all requests are routed.
     fn expect_routes(&mut self) {
         let groups = self.members.groups();
         let groups = groups
@@ -372,19 +377,19 @@ impl World {
         Some((since, format!("{node} does not find {group} for its clients")))
     }
 
-    /// Progress is counted from here on.
+    /// Restarts the measurement of progress.
     fn count_progress(&mut self) {
         let groups = self.members.groups().into_iter();
         let goals = groups.map(|group| (group, self.checkers.last_applied(group)));
         self.progress = Progress::begin(self.now, goals);
     }
 
-    /// What every member has now.
+    /// Records the current positions of every member.
     fn watch_progress(&mut self) {
         for group in self.members.groups() {
             for node in self.homes(group) {
                 let Some(replica) = self.nodes[at(node)].replica(group) else {
-                    continue; // not made yet
+                    continue; // the replica has not been created yet
                 };
                 let ledger = self.node(node).ledger(group).clone();
                 let log = ledger.lock().accepted.get(&group).map(|log| log.last().index);
@@ -395,8 +400,8 @@ impl World {
         }
     }
 
-    /// Moves on when what the phase waits for is there. Complains when nothing comes nearer any more; a cluster that is
-    /// still under way after a long time proves nothing.
+    /// Advances to the next phase once the current one has reached its goal. Reports a violation if progress
+    /// has stalled. A run that is still progressing after a long time is invalid.
     pub(super) fn judge(&mut self) {
         self.recall_needed();
         self.switch_off_some();
@@ -440,28 +445,28 @@ impl World {
         self.schedule.push(now + JUDGE_EVERY, Happening::Judge);
     }
 
-    /// A group that serves nothing, and when it last came nearer to that.
+    /// Describes the silent group that has stalled longest, and returns the time of its last progress.
     fn silence(&self, silent: &BTreeSet<GroupId>) -> Option<(Nanos, String)> {
         let moved = |group: &&GroupId| self.progress.of_group(**group);
         let first = silent.iter().min_by_key(moved)?;
         Some((moved(&first), format!("{first} serves no write")))
     }
 
-    /// Groups fall silent only among nodes that agree on the options for that.
+    /// Returns `true` if groups can quiesce, which requires all nodes to agree on the options for it.
     fn may_rest(&self) -> bool {
         let first = self.nodes[0].is_revised;
         let mut nodes = self.nodes.iter();
         nodes.all(|node| node.neighbours.is_some() && node.is_revised == first)
     }
 
-    /// Somebody spoke a moment ago, though nobody asks since `since`.
+    /// Reports that replicas have recently sent messages, although there have been no requests since `since`.
     fn noise(&self, since: Nanos) -> Option<(Nanos, String)> {
         let silence = SILENCE * self.options.election_max();
         let is_silent = self.now - self.spoken.max(since) >= silence;
         (!is_silent).then(|| (since, "replicas speak though nobody asks".to_owned()))
     }
 
-    /// Some node dies that every group can do without, and clients ask again.
+    /// Crashes a node that no group needs for a quorum, and resumes the clients.
     fn take_one(&mut self) {
         let mut everyone: Vec<NodeId> = (1..=self.options.nodes).map(NodeId).collect();
         while !everyone.is_empty() {
@@ -481,8 +486,9 @@ impl World {
         self.begin_calls();
     }
 
-    /// What stands still for the longest time, and since when: a member that lags, or one that was removed and stays; else what
-    /// the meta group does not know.
+    /// Describes the longest-stalled obstacle to agreement, and returns the time of its last progress. This
+    /// is a lagging member or a removed replica that remains, or else an unfinished merge or a range that the
+    /// meta group's map lacks.
     fn disagreement(&self, since: Nanos) -> Option<(Nanos, String)> {
         let groups = self.members.groups().into_iter();
         let found = groups.flat_map(|group| self.lagging(group).into_iter().chain(self.leftovers(group)));
@@ -490,7 +496,7 @@ impl World {
         found.or_else(|| Some((since, self.unmapped()?)))
     }
 
-    /// A merge that has not ended, one way or the other.
+    /// Describes a merge that has been neither completed nor abandoned.
     pub(super) fn unmerged(&self) -> Option<String> {
         let frozen = self.checkers.frozen();
         let frozen = frozen.map(|(group, into)| format!("{group} stays frozen for {into}"));
@@ -515,7 +521,8 @@ impl World {
         found.collect()
     }
 
-    /// Whoever has left is told by those that have applied it: it may stay while they still come nearer to that.
+    /// Describes a removed replica that remains. It learns of its removal from the replicas that have applied
+    /// it, so it may remain while they still make progress.
     fn leftovers(&self, group: GroupId) -> Option<(Nanos, String)> {
         let (replica, node) = self.leftover(group)?;
         let moved = self.progress.of_group(group);
@@ -582,7 +589,7 @@ impl World {
     }
 }
 
-/// Its place among the nodes.
+/// Returns a node's index in the list of nodes.
 pub(super) fn at(node: NodeId) -> usize {
     usize::try_from(node.0 - 1).expect("a few nodes")
 }

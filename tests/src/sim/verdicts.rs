@@ -1,5 +1,6 @@
-//! Checks the product's verdict on health against the true state of the simulated cluster. The survey is played, but the leaders' progress
-//! and the verdict come from production code. A check draws no random number and changes nothing, so it does not affect the run.
+//! Checks the product's health verdict against the true state of the simulated cluster. The survey is
+//! simulated, but the leaders' progress and the verdict come from production code. A check draws no random
+//! number and changes nothing, so it does not affect the run.
 
 use super::bugs::Bug;
 use super::trouble::at;

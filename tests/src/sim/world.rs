@@ -1,5 +1,7 @@
-//! The world: nodes, disks, network and clients under one schedule. It pops the next event, lets it happen, shows the
-//! checkers what followed, and schedules what that leads to. Clients' part is in `traffic`, faults' in `trouble`.
+//! The simulated world: nodes, disks, network and clients under one schedule.
+//!
+//! The world takes the next event, runs it, shows its effects to the checkers, and schedules the events that
+//! follow from it. `traffic` handles the clients, and `trouble` the faults.
 
 use super::bandwidth::Bandwidth;
 use super::bugs::Bug;
@@ -30,19 +32,19 @@ use multiraft::wire::{Contents, GroupMessage};
 use multiraft::{Event, GroupId, Index, NodeId, Outgoing, RestoredGroup, RoleKind, Status, Term, Turn};
 use std::collections::BTreeMap;
 
-/// More turns than any honest run takes: something spins.
+/// The maximum number of turns in a run. Reaching it means that a worker is spinning.
 const TURNS_MAX: u64 = 3_000_000;
 
 const ACCUSED: &str = "only who forgot is accused";
 const KEPT: &str = "what was durable is found again";
 
-/// Everything there is.
+/// The entire state of a simulation.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) options: Options,
     pub(super) bug: Option<Bug>,
     pub(super) now: Nanos,
-    /// The same, for nodes.
+    /// The true time, shared with the nodes.
     time: Time,
     pub(super) schedule: Schedule,
     pub(super) rng: Rng,
@@ -59,31 +61,31 @@ pub(super) struct World {
     pub(super) members: Members,
     pub(super) streams: Streams,
     pub(super) calls: Calls,
-    /// Disks that went back in time.
+    /// The state of disk rollbacks.
     pub(super) past: Past,
     pub(super) wrong_clocks: WrongClocks,
-    /// Nodes that are gone, and what is under way, where the cluster places its replicas itself.
+    /// The nodes that are gone and the operations in progress, in runs with automatic placement.
     pub(super) placing: Placing,
-    /// Who is left out while the rest must serve.
+    /// The nodes that are left out while the others must serve.
     pub(super) core: Core,
-    /// When some replica said something last.
+    /// The time at which any replica last sent a message.
     pub(super) spoken: Nanos,
-    /// Whether what is still missing comes nearer.
+    /// The progress of the recovery.
     pub(super) progress: Progress,
-    /// What the run would have had to wait for, too long to prove anything.
+    /// The condition that the run gave up waiting for, which makes the run invalid.
     pub(super) unfinished: Option<String>,
-    /// Ranges merge in this run.
+    /// Whether ranges merge in this run.
     pub(super) merges: bool,
-    /// Replicas of the meta group move in this run.
+    /// Whether the run uses automatic placement, which can also move the meta group.
     pub(super) is_placed: bool,
-    /// The id that the first new group was given.
+    /// The ID of the first group that a split created.
     pub(super) first_id: Option<u64>,
-    /// What each replica showed last: leader or not, term, commit.
+    /// The last observed role, term and commit index of each replica.
     shown: BTreeMap<(NodeId, GroupId), (RoleKind, Term, Index)>,
 }
 
 impl World {
-    /// The world before its first event.
+    /// Creates the world as it is before its first event.
     pub(super) fn new(seed: u64, options: &Options, bug: Option<Bug>, wants_text: bool) -> World {
         let rng = Rng::new(seed).fork("world");
         let time = Time::default();
@@ -141,7 +143,7 @@ impl World {
         self.plan_wrong_clocks();
     }
 
-    /// Every client calls, soon.
+    /// Schedules the first request of every client.
     pub(super) fn begin_calls(&mut self) {
         for client in 0..self.options.load.clients {
             let client = usize::try_from(client).expect("a few clients");
@@ -150,7 +152,7 @@ impl World {
         }
     }
 
-    /// Lets everything happen until the run is over or a property fails.
+    /// Runs events until the run is over or a property fails.
     pub(super) fn run(&mut self) {
         while self.checkers.found.is_none() && self.phase != Phase::Over {
             let (at, what) = self.schedule.pop().expect("the phases are scheduled");
@@ -195,7 +197,7 @@ impl World {
         &mut self.nodes[at]
     }
 
-    /// A process starts on what its disks kept.
+    /// Starts a node's process on the data that its disk kept.
     pub(super) fn start(&mut self, node: NodeId) {
         let (now, bug) = (self.now, self.bug);
         let options = self.options.of_start(&mut self.rng);
@@ -224,7 +226,8 @@ impl World {
         }
         for group in self.members.all_groups() {
             if restored.iter().all(|found| found.group != group) {
-                self.checkers.on_buried(node, group); // durably, and the process ended before it told
+                // the removal was durable, but the process exited before reporting it
+                self.checkers.on_buried(node, group);
             }
         }
     }
@@ -240,7 +243,7 @@ impl World {
         }
     }
 
-    /// Postpones what a paused process would do. True when it may not go on.
+    /// Postpones the event if the process is paused. Returns `true` if the process is paused or gone.
     pub(super) fn is_absent(&mut self, place: Place, what: impl FnOnce(Place) -> Happening) -> bool {
         let node = self.node(place.node);
         if !node.is_alive(place) {
@@ -338,8 +341,9 @@ impl World {
         self.checkers.on_looked(node);
     }
 
-    /// Whoever is said to have forgotten something: all disks that are listened to are right. Where messages overtake each other,
-    /// an old rejection may look like a new one.
+    /// Reports any state loss that a worker detected as a violation, because every accepted disk is current.
+    /// The check is skipped if messages can be reordered, because an old rejection may then look like a new
+    /// one.
     fn watch_lapses(&mut self, node: NodeId, turn: &Turn) {
         let may_be = self.bug == Some(Bug::GateTakesOldDisks) || !self.plan.is_orderly();
         for (group, home, lapse) in turn.lapses.iter().filter(|_| !may_be) {
@@ -350,11 +354,11 @@ impl World {
 
     fn watch_replicas(&mut self, place: Place) {
         let worker = &self.node(place.node).seats[place.worker].worker;
-        let groups: Vec<GroupId> = worker.touched().to_vec(); // the others are as they were
+        let groups: Vec<GroupId> = worker.touched().to_vec(); // the other groups are unchanged
         for group in groups {
             let worker = &self.node(place.node).seats[place.worker].worker;
             let Some(status) = worker.status(group) else {
-                continue; // it ended in this turn
+                continue; // the replica was destroyed in this turn
             };
             let elected = self.checkers.on_status(place.node, group, &status);
             self.totals.elections += u64::from(elected);
@@ -362,7 +366,7 @@ impl World {
         }
     }
 
-    /// Notes a replica's state when it changed.
+    /// Adds a replica's state to the transcript if it has changed.
     fn show(&mut self, node: NodeId, group: GroupId, status: &Status) {
         let state = (status.role, status.hard_state.term, status.commit);
         if self.shown.insert((node, group), state) != Some(state) {
@@ -389,7 +393,7 @@ impl World {
         }
     }
 
-    /// True if the node showed itself as the group's leader last, in the highest term shown.
+    /// Returns the node that was last observed leading the group, in the highest term.
     pub(super) fn leader(&self, group: GroupId) -> Option<NodeId> {
         let leads = |(at, (role, term, _)): (&(NodeId, GroupId), &(RoleKind, Term, Index))| {
             (at.1 == group && *role == RoleKind::Leader).then_some((*term, at.0))
@@ -397,12 +401,12 @@ impl World {
         self.shown.iter().filter_map(leads).max().map(|(_, node)| node)
     }
 
-    /// A node's memory is gone: what it showed is no longer so.
+    /// Forgets the observed states of a node that has lost its memory.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.shown.retain(|(other, _), _| *other != node);
     }
 
-    /// Puts what a node sent on its way.
+    /// Hands the frames and streams that a node sent to the network.
     pub(super) fn post(&mut self, node: NodeId) {
         let departures = self.node(node).port.take();
         for outgoing in departures.frames {

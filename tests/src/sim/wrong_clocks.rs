@@ -20,7 +20,8 @@ const NOT_AHEAD: &str = "no range's time advances on an unconfirmed clock";
 
 /// The errors of the wrong clocks, in milliseconds.
 const ERRORS_MS: [i64; 4] = [30_000, 240_000, 365 * 86_400_000, -3_600_000];
-/// How far a group's clock may be ahead at the start of a run, because right clocks differ by up to 3 s.
+/// The amount by which a group's clock may be ahead at the start of a run, because correct clocks differ by
+/// up to 3 s.
 const TOLERANCE_MS: u64 = 5000;
 
 /// The state of this fault in one run.
@@ -34,7 +35,7 @@ pub(super) struct WrongClocks {
 
 #[derive(Debug)]
 struct Process {
-    /// The nodes whose clocks it has heard.
+    /// The nodes whose clock readings the process has received.
     heard: BTreeSet<NodeId>,
     /// One for each worker, because each simulated state machine has a clock of its own.
     confirmations: Vec<Confirmation>,
@@ -106,7 +107,7 @@ impl World {
         self.totals.wrong_clocks += 1;
     }
 
-    /// Makes the clock of a process that has just started doubtful, as `Expiries::begin` does.
+    /// Marks the clock of a process that has just started as unconfirmed, as `Expiries::begin` does.
     pub(super) fn doubt_clock(&mut self, node: NodeId) {
         if !self.wrong_clocks.has_restarted || self.bug == Some(Bug::ClockIsTrustedAtStart) {
             return;
@@ -129,7 +130,8 @@ impl World {
             .insert(node, Process { heard, confirmations });
     }
 
-    /// Lets the node hear some of the clocks that it can reach, and compare those that it has heard.
+    /// Gives the node the clock readings of some reachable nodes, and lets it compare all that it has
+    /// received.
     fn compare_clocks(&mut self, node: NodeId) {
         let mut linked = self.running();
         linked.retain(|other| !self.network.is_cut(node, *other) && !self.network.is_cut(*other, node));

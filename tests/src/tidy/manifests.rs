@@ -1,5 +1,5 @@
-//! Who may import whom (ARCHITECTURE.md, "Who may import whom"): the arrows between our crates and the crates that
-//! must never appear somewhere. Only normal and build dependencies count; tests may use what they like.
+//! Checks the dependencies of each crate against ARCHITECTURE.md: which of our crates it may use, and which
+//! external crates it must not use. Only normal and build dependencies count, so tests may use any crate.
 
 use std::path::Path;
 
@@ -95,7 +95,7 @@ const OURS: &[&str] = &[
     "flotilla-tests",
 ];
 
-/// Every crate of the workspace against its rule.
+/// Checks every crate of the workspace against its rule.
 pub(super) fn check(root: &Path) -> Vec<String> {
     let mut complaints = Vec::new();
     for rule in RULES {
@@ -107,7 +107,7 @@ pub(super) fn check(root: &Path) -> Vec<String> {
     complaints
 }
 
-/// One manifest's text against the rule of `folder`.
+/// Checks the text of one manifest against the rule for `folder`.
 pub(super) fn check_manifest(folder: &str, text: &str) -> Vec<String> {
     let rule = RULES
         .iter()

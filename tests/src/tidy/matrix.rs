@@ -1,13 +1,13 @@
-//! The matrix of faults and of the tests that see them (`tests/FAULTS.md`): what it names exists, and what nobody looks for is
-//! said as such.
+//! Checks the matrix of faults and tests in `tests/FAULTS.md`. Every name in it must exist, and every gap in
+//! coverage must be marked.
 
-/// Places in which a fault may be seen: a column each, behind that of the fault.
+/// The number of test levels. Each has a column after the one that names the fault.
 const PLACES: usize = 3;
 
-/// Says that nobody looks for the fault there.
+/// The mark for a fault that no test covers at that level.
 const NOBODY: &str = "-";
 
-/// All complaints about the page; `sources` is every source text in one.
+/// Returns all complaints about the page. `sources` is the concatenation of all source files.
 pub(super) fn check(page: &str, sources: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     let lines = page.lines().zip(page.lines().skip(1));
@@ -27,7 +27,7 @@ pub(super) fn check(page: &str, sources: &str) -> Vec<String> {
     complaints
 }
 
-/// Why a cell says nothing, if it does not.
+/// Returns a complaint if a cell names no test, or names one that does not exist.
 fn check_cell(cell: &str, sources: &str) -> Option<String> {
     let mut names = cell.split('`').skip(1).step_by(2).peekable();
     if names.peek().is_none() {
@@ -38,7 +38,7 @@ fn check_cell(cell: &str, sources: &str) -> Option<String> {
     Some(format!("`{gone}` is nowhere"))
 }
 
-/// A test; a kind of fault or a seeded bug; or a count of the simulator.
+/// Returns `true` if `name` is a test, a kind of fault, a seeded bug, or a counter of the simulator.
 fn exists(name: &str, sources: &str) -> bool {
     let forms = [
         format!("fn {name}("),

@@ -1,5 +1,6 @@
-//! The rules of the repository that no compiler checks: who may import whom, module docs, words, function lengths.
-//! A rule that is not here, in clippy or in another test is a wish. Each rule is proved to fire in `proofs.rs`.
+//! Checks the repository's rules that no compiler checks: dependencies, module docs, forbidden texts and
+//! function lengths. A rule is enforced only if it is here, in clippy or in another test. `proofs.rs` shows
+//! that each rule can fail.
 
 mod cycles;
 mod manifests;
@@ -22,7 +23,7 @@ const CRATES_WITHOUT_CYCLES: &[&str] = &[
     "node/placement",
 ];
 
-/// The workspace's root folder.
+/// Returns the workspace's root folder.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -30,7 +31,7 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-/// Every tracked-looking file under `folder` with one of these extensions, without build output and hidden folders.
+/// Returns all files under `folder` with one of `extensions`, skipping build output and hidden folders.
 fn files(folder: &Path, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -128,7 +129,7 @@ fn texts_speak_of_the_project_alone() {
     require_none("texts", complaints);
 }
 
-/// Every source text in one.
+/// Returns the concatenation of all Rust source files.
 fn sources() -> String {
     let texts = files(&root(), &[".rs"]).into_iter();
     texts.map(|path| std::fs::read_to_string(path).unwrap()).collect()

@@ -1,4 +1,4 @@
-//! Every tidy rule, shown to fire on a text that breaks it and to stay quiet on one that does not.
+//! Tests that each tidy rule rejects a text that breaks it, and accepts one that does not.
 
 use super::{manifests, scan, sources};
 

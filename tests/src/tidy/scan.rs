@@ -1,15 +1,15 @@
-//! A small scanner of Rust text: blanks comments and literals, finds functions and identifiers.
-//! Not a parser: precise enough for rules of style, and proved on samples.
+//! A small scanner for Rust source, which blanks comments and literals and finds functions. It is not a
+//! parser, but it is precise enough for style rules, and is tested on samples.
 
 /// A function found in a text.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Function {
     pub(super) name: String,
-    /// Lines of its body that hold code.
+    /// The number of lines of the body that hold code.
     pub(super) lines: usize,
 }
 
-/// The text with comments, strings and characters replaced by blanks; line breaks stay.
+/// Returns the text with comments, strings and characters replaced by blanks. Line breaks are kept.
 pub(super) fn code_only(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());
@@ -31,7 +31,7 @@ pub(super) fn code_only(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Where the comment or literal that starts at `at` ends; `at` itself if none starts there.
+/// Returns the end of the comment or literal that starts at `at`, or `at` if none starts there.
 fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
     let in_word = at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
@@ -54,7 +54,7 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
     bytes.windows(wanted.len()).position(|window| window == wanted)
 }
 
-/// Length of a string literal that starts with its quote.
+/// Returns the length of the string literal whose opening quote starts `rest`.
 fn quoted_len(rest: &[u8]) -> usize {
     let mut at = 1;
     while at < rest.len() && rest[at] != b'"' {
@@ -63,7 +63,7 @@ fn quoted_len(rest: &[u8]) -> usize {
     (at + 1).min(rest.len())
 }
 
-/// Length of a raw string literal, 0 if none starts here.
+/// Returns the length of the raw string literal at the start of `rest`, or 0 if there is none.
 fn raw_len(rest: &[u8]) -> usize {
     let start = rest.iter().position(|byte| *byte == b'r').unwrap_or(0) + 1;
     let hashes = rest[start..].iter().take_while(|byte| **byte == b'#').count();
@@ -76,7 +76,7 @@ fn raw_len(rest: &[u8]) -> usize {
     find(&rest[body..], &close).map_or(rest.len(), |found| body + found + close.len())
 }
 
-/// Length of a character literal, 0 for a lifetime.
+/// Returns the length of the character literal at the start of `rest`, or 0 for a lifetime.
 fn character_len(rest: &[u8]) -> usize {
     if rest.get(1) == Some(&b'\\') {
         return rest[2..]
@@ -95,7 +95,7 @@ fn character_len(rest: &[u8]) -> usize {
     }
 }
 
-/// Every function with a body, in order. `code` has no comments or literals left.
+/// Returns every function with a body, in order. `code` must contain no comments or literals.
 pub(super) fn functions(code: &str) -> Vec<Function> {
     let mut found = Vec::new();
     let mut rest = code;
@@ -112,7 +112,7 @@ pub(super) fn functions(code: &str) -> Vec<Function> {
     found
 }
 
-/// The function whose name begins `text`, if it has a body.
+/// Returns the function whose name starts `text`, if it has a body.
 fn function_at(text: &str) -> Option<Function> {
     let name: String = text
         .chars()

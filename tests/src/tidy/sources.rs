@@ -1,11 +1,13 @@
-//! The rules about one source text: docs first, no long function, no stub, no unexplained sleep.
+//! The rules for one source file: it opens with docs, and has no long function, no stub and no unexplained
+//! sleep.
 
 use super::scan::{code_only, functions};
 
-/// Longest function body, in lines that hold code.
+/// The maximum length of a function body, in lines that hold code.
 const FUNCTION_LINES_MAX: usize = 70;
 
-/// Texts that would tie the repository to one machine or registry: split so that this file does not trip itself.
+/// Texts that would tie the repository to one machine or registry. They are split, so that this file passes
+/// its own check.
 const PLACES: &[&str] = &[
     concat!("/wo", "rk/"),
     concat!("/tmp/", "wt"),
@@ -16,7 +18,7 @@ const PLACES: &[&str] = &[
     concat!("deb.debian", ".org"),
 ];
 
-/// All complaints about one source file.
+/// Returns all complaints about one source file.
 pub(super) fn check(name: &str, text: &str) -> Vec<String> {
     let code = code_only(text);
     let mut complaints = Vec::new();
@@ -62,7 +64,7 @@ fn check_stubs(name: &str, text: &str, code: &str) -> Vec<String> {
     complaints
 }
 
-/// No path of one machine, no registry host.
+/// Returns a complaint for each machine-specific path or registry host in `text`.
 pub(super) fn check_words_of_places(name: &str, text: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -76,8 +78,8 @@ pub(super) fn check_words_of_places(name: &str, text: &str) -> Vec<String> {
     complaints
 }
 
-/// Names that a page gives in backticks and the sources do not have: functions (`like_this`, three words or more) and seeded
-/// faults (`LikeThis`).
+/// Returns the names in backticks on a page that the sources lack. It checks functions (`like_this`, with
+/// three words or more) and seeded faults (`LikeThis`).
 pub(super) fn unknown_names(page: &str, sources: &str) -> Vec<String> {
     let named = page.split('`').skip(1).step_by(2);
     let is_name = |name: &&str| {

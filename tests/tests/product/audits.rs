@@ -1,5 +1,6 @@
-//! Replicas that compare their states, in real processes: a file in which one value was changed, with a correct checksum, is found
-//! and its replica barred for good; and whatever else happens to ranges and nodes, nobody is accused of it.
+//! Tests replica audits with real processes. An audit must find a value that was changed with a correct
+//! checksum, and quarantine its replica permanently. No other event in ranges or nodes may cause a false
+//! report.
 
 use flotilla_tests::cluster::{Cluster, Node, flotilla, wait_until};
 use multiraft::{EntryId, GroupId, NodeId, RestoredGroup};
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use store_redb::{Identity, Options, Store};
 
 const KEYS: usize = 500;
-/// Small files and many checkpoints, and audits all the time.
+/// Flags for small files, many checkpoints and continuous audits.
 const OFTEN: [&str; 5] = [
     "--audit-interval=300ms",
     "--audit-rate=64MiB",
@@ -54,7 +55,7 @@ fn run(cluster: &Cluster, line: &str) -> Output {
     command.output().expect("the binary runs")
 }
 
-/// The last entry that the state of a stopped node reflects.
+/// Returns the last entry that the state of a stopped node reflects.
 fn applied(found: &RestoredGroup) -> EntryId {
     let restored = &found.restored;
     let mut entries = restored.entries.iter().map(|entry| entry.id);
@@ -62,7 +63,8 @@ fn applied(found: &RestoredGroup) -> EntryId {
     found.unwrap_or(restored.truncated)
 }
 
-/// Changes one character of one value in a stopped node's file, as the node itself would write it. Its group.
+/// Changes one character of one value in a stopped node's file, writing it as the node itself would. Returns
+/// the value's group.
 fn change(dir: &Path, identity: Identity, wanted: &str) -> GroupId {
     let path = dir.join(format!("data-{}/state.redb", identity.node.0));
     let opened = Store::open(&path, identity, Options::small(1)).expect("a stopped node's file opens");
@@ -130,7 +132,7 @@ fn a_replica_with_another_state_is_barred_and_the_others_go_on() {
         let shown = run(&cluster, &format!("range show {}", group.0));
         let said = String::from_utf8_lossy(&shown.stdout).into_owned();
         assert!(said.contains("The replica on node 3 is barred"), "{said}");
-        // What was changed is served by nobody, and whoever asks that node is served by others.
+        // No node serves the changed value. Requests to the affected node are served by the other replicas.
         let mut there = connect(&cluster.nodes[2]);
         let mut get = redis::cmd("GET");
         let found: String = get.arg(7).query(&mut there).expect("an answer");
@@ -158,7 +160,7 @@ fn a_replica_with_another_state_is_barred_and_the_others_go_on() {
     );
 }
 
-/// Writes keys with and without deadlines, and counters, for so long.
+/// Writes counters and keys, with and without deadlines, for `duration`.
 fn load(cluster: &Cluster, node: usize, duration: Duration) {
     let (mut connection, since) = (None, Instant::now());
     for at in (node..).step_by(7) {

@@ -1,5 +1,5 @@
-//! Certificates of real processes: a CA takes the place of another under load, by SIGHUP, without an error to any
-//! client and without a link going down; a broken file changes nothing; and a killed node is missed in no time.
+//! Tests certificates with real processes. A CA is replaced under load through SIGHUP, without any client
+//! error or lost link. A broken file changes nothing, and a killed node is detected quickly.
 
 use flotilla::tls;
 use flotilla_tests::cluster::{Cluster, Node, flotilla, run, wait_until};
@@ -9,14 +9,14 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Acknowledged writes demanded around each step, or the test proves nothing.
+/// The number of acknowledged writes required around each step, without which the test proves nothing.
 const ENOUGH: u64 = 100;
 const RELOADED: &str = "flotilla_tls_reloads_total{result=\"ok\"}";
 const NOT_RELOADED: &str = "flotilla_tls_reloads_total{result=\"failed\"}";
 const EXPIRY: &str = "flotilla_tls_certificate_expiry_timestamp_seconds{certificate=\"node\"}";
 const REFUSED: &str = "flotilla_connections_refused_total{by=\"this_node\",reason=\"wrong_ca\"}";
 
-/// The cluster id, from the metric that names the node.
+/// Returns the cluster ID, from the metric that identifies the node.
 fn cluster_id(node: &Node) -> String {
     let (_, page) = flotilla_tests::cluster::get(node.http_port, "/metrics").expect("metrics");
     let line = page
@@ -31,7 +31,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 
-/// Puts a file in place at once, as a careful operator does.
+/// Replaces a file atomically, as a careful operator does.
 fn put(content: &[u8], path: &Path) {
     let beside = path.with_extension("new");
     std::fs::write(&beside, content).expect("written");
@@ -42,8 +42,8 @@ fn copy(from: &Path, to: &Path) {
     put(&std::fs::read(from).expect("read"), to);
 }
 
-/// SIGHUP to all, until each has read its certificates, every link was dialed anew, and enough was written meanwhile
-/// and afterwards.
+/// Sends SIGHUP to all nodes. Waits until each has reloaded its certificates, every link was dialed again,
+/// and enough writes succeeded during and after that.
 fn reload_all(cluster: &Cluster, written: &AtomicU64) {
     let enough = written.load(Ordering::Relaxed) + ENOUGH;
     let renewals =
@@ -71,7 +71,7 @@ fn reload_all(cluster: &Cluster, written: &AtomicU64) {
     });
 }
 
-/// Writes over every node in turn until told to stop; returns the errors.
+/// Writes through every node in turn until `stop` is set. Returns the errors.
 fn write_until_stopped(ports: &[u16], stop: &AtomicBool, written: &AtomicU64) -> Vec<String> {
     let connect = |port: &u16| {
         let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("a URL");
@@ -108,7 +108,7 @@ fn get_with(node: &Node, ca: &Path, client: &Path) -> (bool, String) {
         .output()
         .expect("the binary runs");
     let words = String::from_utf8_lossy(&output.stderr).into_owned();
-    // Not found is an answer, too.
+    // Exit code 3 (not found) also shows that the node answered.
     (matches!(output.status.code(), Some(0 | 3)), words)
 }
 
@@ -145,7 +145,8 @@ fn a_ca_is_replaced_under_load_by_sighup_and_nobody_notices() {
     a_broken_file_changes_nothing(first, dir);
 }
 
-/// The three steps of docs/operating/certificates.md: trust both, show the new ones, trust the new one alone.
+/// Runs the three steps of docs/operating/certificates.md: trust both CAs, present the new certificates, and
+/// trust only the new CA.
 fn replace_ca(cluster: &Cluster, dir: &Path, written: &AtomicU64) {
     let (old, new) = (dir.join("old"), dir.join("new"));
     std::fs::create_dir(&old).expect("a directory");

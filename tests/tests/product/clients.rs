@@ -1,10 +1,11 @@
-//! Clients that others wrote, as people use them, against three nodes: scripts in `tests/clients`. `tests/run` installs what they need.
+//! Runs third-party clients against three nodes, through the scripts in `tests/clients`. `tests/run` installs
+//! their dependencies.
 
 use flotilla_tests::cluster::Cluster;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Where `tests/run` puts the packages of npm.
+/// Returns the folder in which `tests/run` installs the npm packages.
 fn packages() -> PathBuf {
     let exe = std::env::current_exe().expect("a test has a path");
     let target = exe
@@ -14,7 +15,7 @@ fn packages() -> PathBuf {
     target.join("clients/node_modules")
 }
 
-/// The script's end: it says why it fails, and how to get what it lacks is said here.
+/// Runs a client script against `ports`. Fails the test with the output of the script if it fails.
 fn works(program: &str, arguments: &[&str], ports: &[String]) {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("clients");
     let output = Command::new(program)

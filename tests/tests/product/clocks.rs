@@ -1,12 +1,14 @@
-//! Real processes whose wall clocks are set: by a small library that is preloaded, so that only they see another time.
+//! Tests real processes with wrong wall clocks. A small preloaded library changes the time for those
+//! processes only.
 
 use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask as ask_node, wait_until};
 use std::time::{Duration, Instant, SystemTime};
 
-/// In milliseconds.
+/// One hour in milliseconds.
 const HOUR: i64 = 3_600_000;
 
-/// Each node's clock is ahead by `ahead`. None: that cannot be tried here.
+/// Starts a cluster whose clocks are `ahead` milliseconds ahead. Returns `None` if this machine cannot build
+/// the library.
 fn start(count: usize, ranges: usize, ahead: i64) -> Option<(Cluster, Preload)> {
     let clocks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
     let cluster = Cluster::start_prepared(count, ranges, |node| {

@@ -1,5 +1,5 @@
-//! The command line as people use it: files go in and come out, lists say when they are cut, variables have no value, and
-//! what is printed cannot always be written.
+//! Tests everyday use of the command line: files as input and output, truncated lists, empty variables, and
+//! output that cannot be written.
 
 use flotilla_tests::cluster::{Cluster, flotilla};
 use serde_json::Value;
@@ -9,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 const KEYS: usize = 1500;
 
-/// A command that finds the cluster.
+/// Returns a command that is set up to connect to the cluster.
 fn command(cluster: &Cluster, line: &str) -> Command {
     let file = |name: &str| cluster.dir.path().join(name);
     let mut command = Command::new(flotilla());
@@ -39,7 +39,7 @@ fn json(text: &[u8]) -> Value {
 
 #[test]
 fn the_command_line_keeps_files_whole_and_hides_nothing() {
-    // Nor does a log that cannot be written end the node.
+    // An unwritable log must not make the node exit either.
     let cluster = Cluster::start_prepared(1, 4, |node| node.log = "/dev/full".into());
     keep_a_file(&cluster);
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", cluster.nodes[0].resp_port));

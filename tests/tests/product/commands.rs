@@ -1,5 +1,5 @@
-//! Every command that looks at a cluster, run against a live one of three processes: in each output form, with a node
-//! stopped, with things that do not exist. What the tables look like to the letter is in `node/golden`.
+//! Runs every command that inspects a cluster against three live processes: in each output format, with a
+//! node stopped, and with IDs that do not exist. `node/golden` has the exact layout of the tables.
 
 use flotilla_tests::cluster::{Cluster, flotilla, wait_until};
 use serde_json::Value;
@@ -40,7 +40,7 @@ impl Desk {
         self.command(line).output().expect("the binary runs")
     }
 
-    /// The items of a command's JSON; fails the test if the command fails.
+    /// Returns the items of a command's JSON output. Fails the test if the command fails.
     fn items(&self, line: &str) -> Vec<Value> {
         let output = self.output(&format!("{line} -o json"));
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -48,7 +48,7 @@ impl Desk {
         items(&output, line)
     }
 
-    /// The exit code and the message of a command that fails.
+    /// Returns the exit code and the message of a command that fails.
     fn failure(&self, line: &str) -> (i32, String) {
         let output = self.output(line);
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -94,7 +94,7 @@ fn commands_show_a_live_cluster_and_what_is_wrong_with_one() {
     without_a_node(&desk);
 }
 
-/// Three replicas, one of which leads, and whose logs agree.
+/// Checks that `range show` lists three replicas with one leader and matching logs.
 fn show_range(desk: &Desk, range: &Value) {
     let line = format!("range show {}", range["id"]);
     let shown = &desk.items(&line)[0];
@@ -146,7 +146,7 @@ fn show_nodes(desk: &Desk) {
     }
 }
 
-/// Ranges are cut at keys and into parts; what makes no sense is refused with the reason.
+/// Splits ranges at keys and into parts, and checks that invalid splits are refused with a reason.
 fn split(desk: &Desk) {
     let ranges = || desk.items("range ls");
     let id = ranges()[0]["id"].clone();
@@ -200,7 +200,7 @@ fn split(desk: &Desk) {
     }
 }
 
-/// What is written shows up where it was written.
+/// Checks that write load is reported for the ranges that received it.
 fn heat(desk: &Desk) {
     let bench = desk.output("bench --op put --keys 100 --clients 4 --warmup 0s --duration 3s");
     assert!(
@@ -217,7 +217,7 @@ fn heat(desk: &Desk) {
     assert!(writes[0] >= writes[1] && writes[0] > 0, "{hot:?}");
 }
 
-/// It repeats until it is ended.
+/// Checks that `--watch` repeats its output until the process is killed.
 fn watch(desk: &Desk) {
     let mut command = desk.command("status --watch 50ms -o json");
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
@@ -230,7 +230,7 @@ fn watch(desk: &Desk) {
     child.wait().expect("it is reaped");
 }
 
-/// What does not exist, and what makes no sense.
+/// Checks the errors for objects that do not exist and for invalid arguments.
 fn refuse(desk: &Desk) {
     for (line, code, hint) in [
         ("range show 999", 3, "range ls"),

@@ -1,5 +1,6 @@
-//! Boards, alerts and runbooks (`dashboards/`, `docs/operating/runbooks.md`): their form, and what they show of a real cluster in trouble.
-//! Needs Python, and Debian's `prometheus` and `prometheus-alertmanager`.
+//! Tests the dashboards, alerts and runbooks (`dashboards/`, `docs/operating/runbooks.md`): their form, and
+//! what they show of a real cluster during faults. Needs Python, and Debian's `prometheus` and
+//! `prometheus-alertmanager`.
 
 mod commands;
 mod disk;
@@ -43,7 +44,7 @@ fn panels(board: &Value) -> impl Iterator<Item = &Value> {
         .filter(|panel| text(panel, "type") != "row")
 }
 
-/// Where each metric of ours or of the process stands in a text. The names of recording rules are none.
+/// Returns the offset and name of each Flotilla or process metric in a text, excluding recording rules.
 fn metric_names(text: &str) -> Vec<(usize, &str)> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
     let starts = ["flotilla_", "process_"]
@@ -55,7 +56,7 @@ fn metric_names(text: &str) -> Vec<(usize, &str)> {
         .collect()
 }
 
-/// The error: what the tool said.
+/// Runs a tool. If it fails, the error holds its output.
 fn run(command: &mut Command) -> Result<(), String> {
     let output = command.output();
     let output = output.unwrap_or_else(|error| panic!("{command:?} is installed by tests/run: {error}"));

@@ -1,6 +1,9 @@
-//! No bytes whatever make a decoder panic or reserve much: random bytes, valid encodings that were cut, changed,
-//! spliced or given huge lengths, and all that fuzzing found worth keeping (`tests/fuzz/corpus`).
-//! `PROPTEST_CASES=1000000 cargo test --release -p flotilla-tests --test product decoders::` runs for long.
+//! Checks that no input makes a decoder panic or reserve much memory. The inputs are random bytes, valid
+//! encodings that were truncated, changed, spliced or given huge lengths, and the fuzzing corpus
+//! (`tests/fuzz/corpus`).
+//!
+//! For a long run, use `PROPTEST_CASES=1000000 cargo test --release -p flotilla-tests --test product
+//! decoders::`.
 
 use flotilla_tests::decoders::{TARGETS, Target, corpus};
 use proptest::collection::vec;
@@ -10,15 +13,15 @@ use std::panic::{catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::OnceLock;
 
-/// Memory any decoder may take, in bytes, whatever the input.
+/// The memory that a decoder may use for any input, in bytes.
 const BYTES_FREE: u64 = 64 << 10;
-/// Memory it may take for each byte of input: what is decoded, written again and decoded again.
+/// The additional memory per byte of input. It covers decoding, encoding the result, and decoding that again.
 const BYTES_PER_BYTE: u64 = 150;
 
-/// Runs a decoder and watches its memory; true if it took the bytes.
+/// Runs a decoder, and checks its memory use. Returns `true` if it accepted the bytes.
 fn run(target: &Target, bytes: &[u8]) -> bool {
     let (decode, mut taken) = (target.run, Ok(false));
-    // A panic that passes the counter would end all tests of this binary.
+    // A panic that unwinds through the allocation counter would abort all tests of this binary.
     let memory = allocation_counter::measure(|| taken = catch_unwind(|| decode(bytes)));
     let taken = taken.unwrap_or_else(|panic| resume_unwind(panic));
     let most = BYTES_FREE + BYTES_PER_BYTE * bytes.len() as u64;
@@ -32,7 +35,7 @@ fn run(target: &Target, bytes: &[u8]) -> bool {
     taken
 }
 
-/// The files of a target's corpus, in the order of their names.
+/// Returns the contents of a target's corpus files, in the order of their names.
 fn files(target: &Target) -> Vec<Vec<u8>> {
     let folder = corpus(target);
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
@@ -46,7 +49,7 @@ fn files(target: &Target) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Each target's corpus, read once.
+/// Returns the corpus of each target, which is read only once.
 fn corpora() -> &'static [Vec<Vec<u8>>] {
     static READ: OnceLock<Vec<Vec<Vec<u8>>>> = OnceLock::new();
     READ.get_or_init(|| TARGETS.iter().map(files).collect())
@@ -67,7 +70,8 @@ fn every_encoding_is_taken_and_stands_in_the_corpus_as_it_always_was() {
     }
 }
 
-/// A changed seed is a changed format: old bytes must still be taken, or refused by a new version.
+/// Fails if a seed differs from its stored copy. A changed seed means a changed format, so old bytes must
+/// still be accepted, or be rejected by a new version number.
 fn assert_unchanged(path: &Path, seed: &[u8]) {
     let stored = std::fs::read(path).unwrap_or_default();
     let why = "UPDATE_GOLDENFILES=1 writes it anew; then tell how older bytes are read";
@@ -94,11 +98,11 @@ enum Edit {
     Truncate(Index),
     Insert(Index, Vec<u8>),
     Remove(Index, usize),
-    /// A length of this many bytes, as large as it can be.
+    /// Writes the largest possible length of this many bytes.
     Huge(Index, usize),
-    /// A varint for 2^63 and more.
+    /// Writes a varint of at least 2^63.
     HugeVarint(Index),
-    /// The rest comes from another file.
+    /// Replaces the rest with bytes from another file.
     Splice(Index, Index),
 }
 
@@ -148,12 +152,13 @@ fn apply(bytes: &mut Vec<u8>, edit: &Edit, files: &[Vec<u8>]) {
     }
 }
 
-/// A case costs microseconds, so there are more than usual. `PROPTEST_CASES`, if set, is the number of cases itself.
+/// Returns a configuration with more cases than usual, because each takes microseconds. If `PROPTEST_CASES`
+/// is set, it gives the exact number.
 fn many() -> ProptestConfig {
     let usual = ProptestConfig::default();
     ProptestConfig {
         cases: usual.cases * 40,
-        failure_persistence: None, // what it finds goes into the corpus
+        failure_persistence: None, // failing inputs go into the corpus instead
         ..usual
     }
 }

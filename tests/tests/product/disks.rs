@@ -1,5 +1,5 @@
-//! Disks that are not what the others know of their node, with real processes: a copy of a running node, an older copy, an empty
-//! one. Whoever knows better refuses them, and the right disk is taken in afterwards.
+//! Tests wrong disks with real processes: a copy of a running node's disk, an older copy, and an empty one.
+//! Peers that know the node's history reject them, and accept the right disk afterwards.
 
 use flotilla_tests::cluster::{Cluster, Node, flotilla, free_ports, get, wait_until};
 use std::path::Path;
@@ -10,7 +10,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("cp runs").success());
 }
 
-/// It ends by itself with the code for a wrong identity, and has said why.
+/// Starts the node, and checks that it exits with the code for a wrong identity and logs `why`.
 fn is_refused(node: &mut Node, why: &str) {
     let log = |node: &Node| std::fs::read_to_string(&node.log).expect("a log");
     let before = log(node).len();
@@ -25,7 +25,7 @@ fn is_refused(node: &mut Node, why: &str) {
     assert!(said.contains(why), "{why}: {said}");
 }
 
-/// The words of a refusal; None: it begins a cluster.
+/// Runs `flotilla init`. Returns the error text, or `None` if it founded a cluster.
 fn init(dir: &Path, node: &Node) -> Option<String> {
     let file = |name: &str| dir.join(name).display().to_string();
     let output = Command::new(flotilla())
@@ -50,8 +50,8 @@ fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
     let dir = cluster.dir.path().to_owned();
     let (data, old, kept) = (dir.join("data-3"), dir.join("old"), dir.join("kept"));
 
-    // A copy of a running node, started elsewhere. It is of one moment, as a volume's snapshot is: with a checkpoint between the
-    // copies of the two files, they would be refused for not belonging together.
+    // Start a copy of a running node elsewhere. The node is frozen so that the copy is atomic, like a volume
+    // snapshot. With a checkpoint between the copies of the two files, they would be rejected as mismatched.
     cluster.nodes[2].freeze();
     wait_until("it stands still", || cluster.nodes[2].is_frozen());
     copy(&data, &dir.join("copy"));
@@ -65,7 +65,7 @@ fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
         "the original stays"
     );
 
-    // A disk from before the last start, while only one node is there that knows better.
+    // Use a disk from before the last start, while only one running node can detect the rollback.
     cluster.nodes[2].stop();
     copy(&data, &old);
     cluster.nodes[2].spawn();
@@ -78,13 +78,14 @@ fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
         is_refused(&mut cluster.nodes[2], "copied or rolled back");
     }
 
-    // An empty one, with the options of always: at its first start, and when it has begun to remember.
+    // Use an empty disk with the usual options. It is rejected at its first start, and again once it holds
+    // some state.
     std::fs::remove_dir_all(&data).expect("it is there");
     for _ in 0..2 {
         is_refused(&mut cluster.nodes[2], "known with another node file");
     }
 
-    // No disk at all, and nobody told the node to join.
+    // Use an empty disk without any option to join.
     std::fs::remove_dir_all(&data).expect("it is there");
     let node = &mut cluster.nodes[2];
     let log = node.log.clone();
@@ -111,7 +112,7 @@ fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
     cluster.wait_ready();
 }
 
-/// Whoever would have said so was silent when it was told to begin a cluster.
+/// The node that would have rejected the emptied disk is frozen while `init` founds a new cluster on it.
 #[test]
 fn a_cluster_begun_on_an_emptied_disk_is_given_up_when_the_old_one_calls() {
     let mut cluster = Cluster::start(2, 1, &[]);

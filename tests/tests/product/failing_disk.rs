@@ -1,11 +1,12 @@
-//! Real processes whose checkpoints hang or fail: by a small library that is preloaded. The log's own writes pass.
+//! Tests real processes whose checkpoints hang or fail, using a small preloaded library. Writes to the log
+//! still succeed.
 
 use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask, wait_until};
 use std::collections::BTreeMap;
 
 const RANGES: usize = 8;
 
-/// None: that cannot be tried here.
+/// Starts a cluster with the preloaded library. Returns `None` if this machine cannot build it.
 fn start(count: usize) -> Option<(Cluster, Preload)> {
     let disks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
     let cluster = Cluster::start_prepared(count, RANGES, |node| {
@@ -36,7 +37,7 @@ impl Writer {
         }
     }
 
-    /// A new key in every range. False: some write failed.
+    /// Writes a new key to every range. Returns `false` if a write failed.
     fn round(&mut self) -> bool {
         self.rounds += 1;
         (0..RANGES).all(|range| {

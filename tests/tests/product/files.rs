@@ -1,10 +1,11 @@
-//! A real node's two files: where they lie, what a stop leaves of them, and what is said when one is not there.
+//! Tests a real node's two files: their location, their state after a stop, and the error when one is
+//! missing.
 
 use flotilla_tests::cluster::{Cluster, flotilla};
 use std::path::Path;
 use std::process::Command;
 
-/// More than a stop writes out.
+/// The number of keys, which is more than a stop flushes.
 const KEYS: usize = 20_000;
 
 fn connect(port: u16) -> redis::Connection {
@@ -12,7 +13,7 @@ fn connect(port: u16) -> redis::Connection {
     client.get_connection().expect("a ready node takes connections")
 }
 
-/// Exit code and standard error of `debug store check`.
+/// Returns the exit code and standard error of `debug store check`.
 fn check(data: &Path, more: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(flotilla());
     let output = command

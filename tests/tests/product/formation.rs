@@ -1,6 +1,6 @@
-//! How clusters come about, with real processes: `flotilla init` on one node, `--join` on the others, replicas for all of
-//! them, restarts without flags; and what is refused, with the reason: another cluster's certificate, a used id, a disk
-//! that was emptied or rolled back.
+//! Tests cluster formation with real processes: `flotilla init` on one node, `--join` on the others,
+//! replication to all of them, and restarts without flags. Also tests that a node is rejected, with a reason,
+//! for another cluster's certificate, a used ID, or an emptied or rolled-back disk.
 
 use flotilla_tests::cluster::{Cluster, Node, flotilla, free_ports, get, run, wait_until};
 use serde_json::Value;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// What `flotilla` prints for this line, as JSON, if it succeeds.
+/// Runs a `flotilla` command, and returns the items of its JSON output if it succeeds.
 fn ask(dir: &Path, node: &Node, line: &str) -> Result<Vec<Value>, String> {
     let endpoint = format!("127.0.0.1:{}", node.quic_port);
     let file = |name: &str| dir.join(name).display().to_string();
@@ -39,7 +39,7 @@ fn redis(node: &Node, command: &str) -> String {
     reply
 }
 
-/// Three nodes: the first one by `init`, the others by `--join`.
+/// Forms a cluster of three nodes, the first with `init` and the others with `--join`.
 fn formed() -> Cluster {
     let mut cluster = Cluster::unformed(3, 4);
     cluster.nodes[0].spawn();
@@ -76,7 +76,7 @@ fn formed() -> Cluster {
     cluster
 }
 
-/// Every range, the meta group too, has three voters.
+/// Returns `true` if every range and the meta group have three voters.
 fn is_replicated(cluster: &Cluster, node: usize) -> bool {
     let ask = |line: &str| ask(cluster.dir.path(), &cluster.nodes[node], line).unwrap_or_default();
     let ranges = ask("range ls");
@@ -130,7 +130,7 @@ fn a_cluster_begins_with_one_node_and_is_replicated_when_two_have_joined() {
     wait_until("the others serve what the first one took", || {
         redis(&cluster.nodes[1], "GET k").starts_with("$1\r\nv\r\n")
     });
-    // Nobody is told anything at the next start: each node finds the others by what it wrote down.
+    // Restart without `--join`, so each node must find the others from its stored addresses.
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     for node in &mut cluster.nodes {
         node.forget("--join");
@@ -154,7 +154,7 @@ fn all_serve(cluster: &Cluster) {
     });
 }
 
-/// Every node comes back with another address, and only `--join` says where the others are now.
+/// Restarts every node at a new address, with only `--join` to locate the others.
 fn all_move(cluster: &mut Cluster) {
     cluster.nodes.iter_mut().for_each(Node::kill);
     let ports = free_ports(cluster.nodes.len());
@@ -198,7 +198,7 @@ fn a_node_that_does_not_know_the_meta_groups_leader_hears_of_it_from_the_others(
     wait_until("it is linked to the leader", || node.metric(&link) > 0.0);
 }
 
-/// It ends by itself, with this code and these words.
+/// Starts the node, and checks that it exits with `code` and logs `words`.
 fn refused(node: &mut Node, code: i32, words: &[&str]) {
     node.spawn();
     let mut status = None;
@@ -213,8 +213,8 @@ fn refused(node: &mut Node, code: i32, words: &[&str]) {
         .for_each(|words| assert!(log.contains(words), "{words}: {log}"));
 }
 
-/// Another cluster of the same CA. Its node is told to join this one later, and a member of this one to join that node: as when a node
-/// that `--join` names was emptied, and begun anew by mistake.
+/// Founds a second cluster with the same CA, and then points its node and `member` at each other's cluster
+/// with `--join`. This happens when a node that `--join` names is emptied and initialized again by mistake.
 fn node_of_another_cluster(dir: &Path, first: u16, member: &mut Node) {
     let mut loner = Node::alone(9, free_ports(1)[0], dir, &[]);
     run(&[
@@ -257,7 +257,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
     let dir = cluster.dir.path().to_owned();
     let first = cluster.nodes[0].quic_port;
 
-    // Another cluster's certificate.
+    // A node with another cluster's certificate is rejected.
     let other = tempfile::tempdir().expect("a temporary directory");
     let path = other.path().to_str().expect("UTF-8");
     run(&["cert", "ca", "--dir", path]);
@@ -275,7 +275,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
 
     node_of_another_cluster(&dir, first, &mut cluster.nodes[1]);
 
-    // The id of a node that lives, with an empty disk.
+    // A node with an empty disk and the ID of a running node is rejected.
     let mut twin = Node::joining(2, free_ports(1)[0], &dir, first);
     twin.forget("--data-dir");
     let directory = other.path().join("data-2");
@@ -290,7 +290,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
         ],
     );
 
-    // A disk that was emptied.
+    // A member whose disk was emptied is rejected.
     cluster.nodes[2].kill();
     let data = dir.join("data-3");
     let kept = dir.join("data-3-kept");

@@ -1,9 +1,13 @@
-//! Real processes on disks that are really full. When their own data fills the disks: writes that grow the state are
-//! refused with a reason, nobody ends, deletes work and make room. When somebody else fills the disk within a moment:
-//! the same, or the end with code 70. No acknowledged write is lost, also by kill -9; with more space it goes on.
+//! Tests real processes on disks that are really full.
 //!
-//! A disk is a tmpfs in a mount namespace of the test's own, which needs no privileges on most systems. Where it can not
-//! be had, the test says NOT RUN; `store-redb/src/tests/space.rs` proves the same rules on a simulated disk.
+//! If the nodes' own data fills the disks, writes that grow the state are refused with a reason, no node
+//! exits, and deletes work and free space. If another program suddenly fills a disk, the node behaves the
+//! same or exits with code 70. No acknowledged write is lost, even with kill -9, and the node resumes once
+//! there is space.
+//!
+//! Each disk is a tmpfs in the test's own mount namespace, which needs no privileges on most systems. If that
+//! is unavailable, the test prints NOT RUN. `store-redb/src/tests/space.rs` checks the same rules on a
+//! simulated disk.
 
 use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
@@ -21,12 +25,12 @@ use std::time::Duration;
 const NODES: usize = 3;
 const WRITERS: u64 = 4;
 const VALUE_BYTES: usize = 1_900;
-/// Reads, and deletes, on their way at a time.
+/// The number of reads or deletes in flight at a time.
 const PIPELINED: usize = 100;
-/// Acknowledged writes that must fit at first, and refusals that must be seen.
+/// The minimum number of writes that must fit at first, and of refusals that must be seen.
 const ENOUGH: usize = 500;
 
-/// A tmpfs of its own, unmounted when dropped.
+/// A separate tmpfs, which is unmounted when dropped.
 struct Disk(PathBuf);
 
 impl Disk {
@@ -57,14 +61,14 @@ fn mount(options: &[&str], at: &Path) {
     assert!(done.status.success(), "{options:?}: {said}");
 }
 
-/// Set in the process that may mount.
+/// The environment variable that is set in the process that may mount.
 const INSIDE: &str = "FLOTILLA_TESTS_MAY_MOUNT";
 
-/// Ways to a mount namespace: of an ordinary user, and of root where users may not have one.
+/// The `unshare` flags to try: as an ordinary user, and as root on systems without user namespaces.
 const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--mount"]];
 
-/// True in a process that may mount what nobody else sees. Otherwise runs the same test in such a process, and fails if
-/// it fails there.
+/// Returns `true` if this process has a private mount namespace. Otherwise reruns the test in such a process,
+/// and fails if it fails there.
 fn may_mount(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
@@ -81,7 +85,7 @@ fn may_mount(test: &str) -> bool {
         tried.output().is_ok_and(|tried| tried.status.success())
     };
     let Some(way) = WAYS.iter().find(is_open) else {
-        // Not through the macros: what they print is seen only when a test fails.
+        // Bypass the print macros, whose output is shown only when a test fails.
         let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: no tmpfs can be mounted here");
         return false;
     };
@@ -105,7 +109,7 @@ fn connect(port: u16) -> RedisResult<Connection> {
     Ok(connection)
 }
 
-/// What was acknowledged, and what is known to be deleted.
+/// The writers' shared state, with the keys that were acknowledged and not deleted since.
 #[derive(Default)]
 struct Load {
     kept: Mutex<BTreeSet<String>>,
@@ -137,7 +141,7 @@ fn is_for_space(error: &RedisError) -> bool {
 }
 
 impl Load {
-    /// Writes new keys until so many in a row were refused for want of space.
+    /// Writes new keys until several in a row were refused for lack of space.
     fn write(&self, round: &str, writer: u64, port: u16) {
         let mut connection = connect(port).expect("a ready node takes connections");
         let mut in_a_row = 0;
@@ -155,13 +159,13 @@ impl Load {
                     self.refused.fetch_add(1, Ordering::Relaxed);
                     in_a_row += 1;
                 }
-                Err(error) if error.is_io_error() => return, // the node has gone: others ask why
-                Err(_) => (), // overloaded, or no leader for a moment: promised nothing
+                Err(error) if error.is_io_error() => return, // the node has exited; the caller checks why
+                Err(_) => (), // overloaded or briefly without a leader, so nothing was promised
             }
         }
     }
 
-    /// All writers until all are refused. Returns how many writes were acknowledged.
+    /// Runs all writers until each is refused. Returns the number of acknowledged writes.
     fn fill(&self, round: &str, ports: &[u16]) -> usize {
         let before = self.kept.lock().expect("sound").len();
         std::thread::scope(|scope| {
@@ -173,7 +177,8 @@ impl Load {
         self.kept.lock().expect("sound").len() - before
     }
 
-    /// As often until so many writes were acknowledged: what deletes free can be used some checkpoints later.
+    /// Repeats `fill` until `enough` writes were acknowledged, because space that deletes free becomes usable
+    /// only some checkpoints later.
     fn fill_until(&self, round: &str, ports: &[u16], enough: usize) -> usize {
         let (mut written, mut attempt) = (0, 0);
         wait_until(&format!("{enough} writes fit in the {round} round"), || {
@@ -184,8 +189,9 @@ impl Load {
         written
     }
 
-    /// Deletes the first half of all keys: neighbours, as pages are used again only when nothing is left in them. A full
-    /// disk takes deletes; only while a checkpoint waits for space nothing is taken, so what was refused is asked for again.
+    /// Deletes the first half of all keys. They are adjacent, because a page is reused only when it is
+    /// completely empty. A full disk accepts deletes except while a checkpoint waits for space, so refused
+    /// deletes are retried.
     fn delete_half(&self, port: u16) -> usize {
         let mut connection = connect(port).expect("a ready node takes connections");
         let mut kept = self.kept.lock().expect("sound");
@@ -219,7 +225,7 @@ impl Load {
     }
 }
 
-/// Deletes these keys; returns those that were refused, or whose fate is not known.
+/// Deletes `keys`. Returns those whose delete was refused or has an unknown outcome.
 fn delete<'a>(connection: &mut Connection, keys: &[&'a String]) -> Vec<&'a String> {
     let mut deletes = redis::pipe();
     keys.iter().for_each(|key| {
@@ -320,18 +326,18 @@ fn full_disks_refuse_growth_lose_nothing_and_recover() {
     drop(disks);
 }
 
-/// Rounds in which somebody else fills the disk, each at another moment.
+/// The number of rounds in which another program fills the disk, each at a different moment.
 const BALLOONS: usize = 4;
 
-/// Takes all that is left of a disk.
+/// Fills all remaining space of a disk with the file `balloon`.
 fn inflate(balloon: &Path) {
     let mut file = File::create(balloon).expect("a file of nothing fits");
     let air = vec![0xa5; 1 << 16];
     while file.write_all(&air).is_ok() {}
 }
 
-/// Writes until the disk is full behind the node's back, then kills the node. True: it had ended by itself, in the one
-/// way it may: a checkpoint that was under way can fail long after a write was refused.
+/// Writes while another file fills the disk, and then kills the node. Returns `true` if the node had already
+/// exited in the one permitted way: a running checkpoint can fail long after a write was refused.
 fn fill_behind(load: &Load, node: &mut Node, round: usize, balloon: &Path) -> bool {
     let before = load.kept.lock().expect("sound").len();
     let (port, round_name) = (node.resp_port, format!("round-{round}"));
@@ -366,7 +372,7 @@ fn a_disk_that_somebody_else_fills_costs_no_acknowledged_write() {
     for round in 0..BALLOONS {
         let node = &mut cluster.nodes[0];
         ends += usize::from(fill_behind(&load, node, round, &balloon));
-        // Started on the full disk it serves reads, and takes no growth.
+        // After a start on the full disk, the node serves reads, but refuses writes that grow the state.
         node.spawn();
         node.wait_ready();
         let port = node.resp_port;

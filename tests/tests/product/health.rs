@@ -1,5 +1,6 @@
-//! The verdict on health in real clusters: `status`, `node safe-to-stop`, `node stats`, `drain --dry-run`, `range explain`, `/readyz` and the
-//! metrics must agree with each other, and with what happens when a node stops.
+//! Tests the health verdict in real clusters. `status`, `node safe-to-stop`, `node stats`, `drain --dry-run`,
+//! `range explain`, `/readyz` and the metrics must agree with each other, and with what happens when a node
+//! stops.
 
 use flotilla_tests::cluster::{Cluster, ask, get, wait_until};
 use flotilla_tests::proxy::Faults;

@@ -1,10 +1,11 @@
-//! What an operator asks in an incident, asked of real nodes through the command line, Redis clients and the log.
+//! Checks that real nodes answer an operator's questions during an incident, through the command line, Redis
+//! clients and the log.
 
 use flotilla_tests::cluster::{Cluster, Node, ask, wait_until};
 use redis::{Commands, Connection};
 use serde_json::Value;
 
-/// What a command prints when it asks this node, whatever its exit code.
+/// Returns everything that a command prints when it runs against `node`, whatever its exit code.
 fn said(cluster: &Cluster, node: usize, line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     let output = ask(cluster.dir.path(), &cluster.nodes[node], &words);
@@ -32,7 +33,8 @@ fn log(node: &Node) -> String {
     std::fs::read_to_string(&node.log).expect("a log")
 }
 
-/// Its threads run on until one of them has taken the signal.
+/// Suspends a node, and waits until it has stopped. Its threads keep running until one of them has handled
+/// the signal.
 fn freeze(node: &Node) {
     node.freeze();
     wait_until("it stands still", || node.is_frozen());
@@ -55,7 +57,8 @@ fn stages(slow: &Value) -> Vec<&str> {
 
 #[test]
 fn a_slow_request_is_told_with_the_stage_that_held_it_up() {
-    // Every request is slow, and a leader that hears nobody outlasts one.
+    // Every request counts as slow, and an isolated leader stays in office for longer than the request
+    // timeout.
     let flags = "--log-slow 1us --log-keys false --limits-request-timeout 4s --raft-election-timeout-min 20s --raft-election-timeout-max 30s";
     let cluster = Cluster::start(3, 1, &flags.split(' ').collect::<Vec<_>>());
     said(&cluster, 0, "balance pause");
@@ -122,7 +125,7 @@ fn a_slow_request_is_told_with_the_stage_that_held_it_up() {
 
 #[test]
 fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
-    // A range that waits does so for longer than a write may take.
+    // With these timeouts, a range that waits for an election does so for longer than a write may take.
     let flags = [
         "--raft-election-timeout-min",
         "20s",
@@ -227,7 +230,7 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
             .iter()
             .any(|range| range["leader"] == 3)
     });
-    // The log tells what changes between two looks, a second apart.
+    // The log reports changes between two samples, which are a second apart.
     let uptime = || items(&cluster, 0, "status")[0]["uptimeSeconds"].as_u64().unwrap();
     let since = uptime();
     wait_until("node 1 has looked", || uptime() > since + 2);

@@ -1,5 +1,5 @@
-//! Acknowledged means kept: real processes under load lose one node to kill -9, then all of them; afterwards every
-//! acknowledged write is there. A run in which too little was acknowledged around a fault proves nothing and fails.
+//! Checks that acknowledged writes survive kill -9 under load, first of one node and then of all. A run with
+//! too few acknowledged writes around a fault proves nothing, and fails.
 
 use flotilla_tests::cluster::{Cluster, wait_until};
 use redis::{Connection, RedisResult};
@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const WRITERS: u64 = 4;
-/// Acknowledged writes demanded around each fault.
+/// The number of acknowledged writes required around each fault.
 const ENOUGH: u64 = 1_000;
 
-/// What the writers share with the test.
+/// The state that the writers share with the test.
 #[derive(Default)]
 struct Load {
     stop: AtomicBool,
@@ -31,7 +31,8 @@ fn connect(port: u16) -> RedisResult<Connection> {
     Ok(connection)
 }
 
-/// Writes unique keys over one node until told to stop, moving on to the next node when a connection breaks.
+/// Writes unique keys through one node until `stop` is set. Moves on to the next node when a connection
+/// breaks.
 fn write_until_stopped(load: &Load, writer: u64, ports: &[u16]) {
     let mut node = usize::try_from(writer).expect("small");
     let mut connection = None;
@@ -54,7 +55,7 @@ fn write_until_stopped(load: &Load, writer: u64, ports: &[u16]) {
                 load.acknowledged.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) if error.is_io_error() => connection = None,
-            Err(_) => (), // refused or unknown: promised nothing
+            Err(_) => (), // refused or unknown, so nothing was promised
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The library over the real store, where sizes matter: large writes, many workers, large states in memory.
+//! Tests the library over the real store in cases where size matters: large writes, many workers, and large
+//! in-memory states.
 
 use bytes::Bytes;
 use multiraft::host::{Failure, Host, Intake, WorkerParts};
@@ -16,7 +17,7 @@ use store_redb::{ClusterId, Directory, Identity, Store};
 
 const GROUP: GroupId = GroupId(1);
 
-/// The last text, in memory.
+/// A state machine that keeps the last text in memory.
 #[derive(Default, Serialize, Deserialize)]
 struct Last(String);
 
@@ -102,7 +103,7 @@ async fn the_largest_command_is_taken_again_and_again_by_as_many_workers_as_may_
     let node = start(1, directory(), &network, 4).unwrap();
     let raft = node.raft(GROUP);
     raft.found([NodeId(1)]).await.unwrap();
-    let most = node.command_bytes_max() - 6; // the kind of the entry, and the head of a text
+    let most = node.command_bytes_max() - 6; // minus the entry's kind and the text's length prefix
     for round in 0..20 {
         raft.write("x".repeat(most / (1 + round % 3))).await.unwrap();
     }
@@ -111,7 +112,7 @@ async fn the_largest_command_is_taken_again_and_again_by_as_many_workers_as_may_
         Err(Error::TooLarge { .. })
     ));
 
-    // A state of several pieces, then of one: none is left over.
+    // Save a state of several pieces and then a state of one piece. No old piece may be left over.
     for text in ["y".repeat(most), "z".to_owned()] {
         raft.write(text).await.unwrap();
         raft.compact().await.unwrap();

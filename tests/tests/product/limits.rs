@@ -1,4 +1,4 @@
-//! What the system around a node lacks: open files, memory, a reader of the log.
+//! Tests a node that lacks system resources: file descriptors, memory, or a reader of its log.
 
 use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, get, wait_until};
 use rustix::fs::OFlags;
@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// A new client, and the first line of what it hears.
+/// Connects a new client and sends PING. Returns the client and the first line of the reply.
 fn ping(port: u16) -> (TcpStream, String) {
     let mut client = TcpStream::connect(("127.0.0.1", port)).expect("it is accepted");
     client.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
@@ -21,7 +21,7 @@ fn ping(port: u16) -> (TcpStream, String) {
 
 #[test]
 fn clients_beyond_the_open_files_hear_so_and_the_rest_goes_on() {
-    // Not enough for all: before the limit is raised, and after.
+    // The limit is too low for all clients, even after the node has raised it to the hard limit.
     let cluster = Cluster::start_prepared(1, 4, |node| node.limit("ulimit -S -n 300; ulimit -H -n 600"));
     let node = &cluster.nodes[0];
     let clients: Vec<_> = (0..500).map(|_| ping(node.resp_port)).collect();
@@ -40,7 +40,7 @@ fn clients_beyond_the_open_files_hear_so_and_the_rest_goes_on() {
     wait_until("there is room again", || ping(node.resp_port).1 == "+PONG\r\n");
 }
 
-/// A pipe that is full, and that nobody reads.
+/// Creates a pipe that is full and is never read.
 fn stuck(at: &Path) -> File {
     let made = std::process::Command::new("mkfifo").arg(at).status();
     assert!(made.expect("mkfifo runs").success());

@@ -1,5 +1,6 @@
-//! Two transports with a proxy between them: frames stay whole and in order on each lane under loss, reordering,
-//! duplication and delay; a link comes back after a cut both ways or one way. A run whose faults did not happen fails.
+//! Tests two transports with a proxy between them. Frames must stay intact and in order on each lane under
+//! loss, reordering, duplication and delay. A link must recover after a cut in one or both directions. A run
+//! fails if its faults did not happen.
 
 use bytes::Bytes;
 use flotilla::tls;
@@ -15,7 +16,7 @@ use transport_quic::{CallSink, Client, ClientSink, Config, FrameSink, Reply, Sin
 
 const LANES: [Lane; 2] = [Lane::Control, Lane::Entries];
 
-/// Passes frames on.
+/// A sink that passes frames on to the test.
 struct Frames(Mutex<mpsc::Sender<Bytes>>);
 
 impl FrameSink for Frames {
@@ -92,7 +93,7 @@ impl End {
         });
     }
 
-    /// Takes `count` frames of each lane; each lane's must be whole and in order.
+    /// Receives `count` frames on each lane, and checks that they are intact and in order.
     fn expect_in_order(&self, count: u32) {
         let mut next = [0; LANES.len()];
         while next.iter().any(|next| *next < count) {
@@ -113,7 +114,7 @@ impl Drop for End {
     }
 }
 
-/// A frame whose bytes follow from its lane and number.
+/// Returns a frame whose contents are derived from its lane and number.
 fn numbered(lane: usize, number: u32) -> Bytes {
     let size = if number.is_multiple_of(50) {
         100_000
@@ -126,7 +127,7 @@ fn numbered(lane: usize, number: u32) -> Bytes {
     frame.into()
 }
 
-/// Node 1 dials node 2 through the proxy; node 2 knows node 1, but cannot dial it.
+/// Two linked transports. Node 1 dials node 2 through the proxy. Node 2 knows node 1, but cannot dial it.
 struct Pair {
     one: End,
     two: End,
@@ -153,7 +154,8 @@ impl Pair {
         wait_until(what, || self.one.is_up() && self.two.is_up());
     }
 
-    /// Frames both ways on both lanes until one of each arrives; those sent while no link was up are gone.
+    /// Sends frames in both directions on both lanes until one of each arrives. Frames sent while no link is
+    /// up are lost.
     fn wait_heard(&self) {
         for (from, to) in [(&self.one, &self.two), (&self.two, &self.one)] {
             for lane in LANES {
@@ -171,7 +173,7 @@ impl Pair {
 #[test]
 fn frames_stay_in_order_under_loss_reordering_duplication_and_delay() {
     const COUNT: u32 = 400;
-    /// A packet carries several frames, and enough packets must meet with faults.
+    /// The number of rounds. A packet carries several frames, and enough packets must be hit by faults.
     const ROUNDS: u32 = 6;
     let pair = Pair::linked(11);
     pair.proxy.set_both(Faults {
@@ -222,7 +224,7 @@ fn a_link_comes_back_after_a_cut() {
     assert!(counts.up.cut > 0 && counts.down.cut > 0, "INVALID: {counts:?}");
 }
 
-/// A side that still hears the other takes it for alive until the other has given up.
+/// Cuts one direction. The side that still receives packets considers its peer alive until the peer gives up.
 fn cut_one_way(direction: Direction) {
     let pair = Pair::linked(13);
     pair.proxy.set(direction, Faults::cut());

@@ -1,5 +1,7 @@
-//! The product as its users have it: real processes, real clients and tools, real networks and disks. One binary, because each
-//! costs as much to link as the others: `cargo test -p flotilla-tests --test product scrub::` runs the tests of `scrub.rs`.
+//! End-to-end tests of the product, with real processes, clients, tools, networks and disks.
+//!
+//! They share one binary, because every test binary takes equally long to link. For example, `cargo test -p
+//! flotilla-tests --test product scrub::` runs the tests of `scrub.rs`.
 
 mod audits;
 mod certificates;

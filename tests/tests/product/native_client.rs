@@ -1,7 +1,7 @@
-//! The native client's calls against real nodes, through its blocking form, which calls the other.
+//! Tests the native client against real nodes. It uses the blocking client, which calls the asynchronous one.
 //!
-//! Where `FLOTILLA_TESTS_RELEASED_BINARY` names the binary of c145072, as under `tests/run --long`, the cluster begins with that one, and
-//! only the node that is asked is upgraded.
+//! If `FLOTILLA_TESTS_RELEASED_BINARY` names the binary of 0.1.0, as under `tests/run --long`, the cluster
+//! starts with that binary. Only the node that the client connects to is upgraded.
 
 use bytes::Bytes;
 use flotilla_client::blocking::{Client, Rows};
@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 type Checked = Result<(), Box<dyn std::error::Error>>;
 
-/// Three nodes, with ranges that end in the midst of the keys here.
+/// Starts three nodes, with range boundaries in the middle of the keys that the tests use.
 fn cluster(binary: Option<&PathBuf>) -> Cluster {
     let cluster = Cluster::start_prepared(3, 4, |node| node.binary = binary.cloned());
     for key in ["row:0300", "row:0301x", "row:0301y", "many:0500"] {

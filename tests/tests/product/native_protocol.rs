@@ -1,4 +1,4 @@
-//! The page of the native protocol says what the encoder does: its test vectors, and the numbers of its messages.
+//! Checks that the test vectors and message numbers in the native protocol's documentation match the encoder.
 
 use bytes::BytesMut;
 use flotilla_client::fuzzing::{call_seeds, response_seeds};
@@ -80,7 +80,7 @@ fn the_vectors_are_what_the_encoder_writes() {
     assert_eq!(vectors, written);
 }
 
-/// As the page names a message: `1 Get`.
+/// Returns a message's name as the documentation gives it, such as `1 Get`.
 fn named(payload: &[u8], message: &impl Debug) -> String {
     let shown = format!("{message:?}");
     format!(

@@ -1,5 +1,5 @@
-//! Operators' orders with real processes: simultaneous orders, cancelling, announced maintenance, the question
-//! of `node replace`, and the JSON document of every command.
+//! Tests admin requests with real processes: simultaneous requests, cancellation, announced maintenance, the
+//! confirmation prompt of `node replace`, and the JSON output of every command.
 
 use flotilla_tests::cluster::{Cluster, ask, flotilla, run, wait_until};
 use serde_json::Value;
@@ -40,7 +40,8 @@ fn items(cluster: &Cluster, node: usize, line: &str) -> Option<Vec<Value>> {
     document["items"].as_array().cloned()
 }
 
-/// Repeats an order until it is accepted. Nodes refuse orders until they have heard each other.
+/// Repeats an admin request until it is accepted. Nodes refuse such requests until they have been in contact
+/// with each other.
 fn insist(cluster: &Cluster, node: usize, line: &str) {
     wait_until(line, || items(cluster, node, line).is_some());
 }
@@ -54,7 +55,7 @@ fn row(cluster: &Cluster, node: usize, id: u64) -> Option<Value> {
 
 /// Starts two command lines at once, through different nodes, and returns their exit codes.
 fn at_once(cluster: &Cluster, lines: [&str; 2]) -> [i32; 2] {
-    // With a released binary here, the test shows that nodes check the orders of older command lines.
+    // With a released binary here, the test shows that nodes check the requests of older command lines.
     let program = std::env::var_os("FLOTILLA_TESTS_CLI").map_or_else(flotilla, PathBuf::from);
     let children = [0, 1].map(|at| {
         let mut command = connected(cluster, at, program.clone());

@@ -1,5 +1,6 @@
-//! The page at the HTTP port, in real Chromium, against real nodes. `tests/clients/page.cjs` drives the browser and judges; here
-//! nodes are started, and harmed when it asks. `FLOTILLA_PAGE_PICTURES=DIRECTORY` keeps screenshots.
+//! Tests the web page on the HTTP port in real Chromium against real nodes. `tests/clients/page.cjs` drives
+//! the browser and checks the results. This file starts the nodes, and injects faults at the script's
+//! request. `FLOTILLA_PAGE_PICTURES=DIRECTORY` saves screenshots.
 
 use flotilla_tests::cluster::{Cluster, flotilla};
 use std::io::{BufRead, BufReader};
@@ -9,7 +10,7 @@ use std::process::{Command, Stdio};
 /// The script counts ranges, so none may split by itself. It also needs some requests to count as slow.
 const OPTIONS: [&str; 6] = ["--split-bytes", "0", "--split-requests", "0", "--log-slow", "1ms"];
 
-/// Where `tests/run` puts the packages of npm.
+/// Returns the folder in which `tests/run` installs the npm packages.
 fn packages() -> PathBuf {
     let exe = std::env::current_exe().expect("a test has a path");
     let target = exe.ancestors().nth(3);

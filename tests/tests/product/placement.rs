@@ -1,4 +1,5 @@
-//! Nodes come, go and die, with real processes: replicas follow, leaders spread, ranges merge, and clients notice nothing.
+//! Tests placement with real processes that join, leave and fail. Replicas must follow, leaders must spread
+//! and ranges must merge, without any client error.
 
 use flotilla_tests::cluster::{Cluster, Node, ask, wait_until};
 use serde_json::Value;
@@ -9,10 +10,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const RANGES: usize = 8;
-/// Soon enough for a test, long enough for a busy machine.
+/// The time until a node counts as dead. It is short enough for a test, and long enough for a busy machine.
 const DEAD_AFTER: [&str; 2] = ["--placement-dead-after", "8s"];
 
-/// What a node says to this line, if it succeeds.
+/// Runs a command against `node`, and returns the items of its JSON output if it succeeds.
 fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let words: Vec<&str> = line.split_whitespace().chain(["-o", "json"]).collect();
     let output = ask(cluster.dir.path(), &cluster.nodes[node], &words);
@@ -24,8 +25,8 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String
     Ok(found["items"].as_array().expect("a list").clone())
 }
 
-/// Gives an order. Right after a start nodes have not heard each other, and refuse to move anything; and a range in which the
-/// scheduler has begun something takes no other order until that is over.
+/// Sends an admin request, and retries two temporary refusals. Right after a start, nodes refuse moves until
+/// they have been in contact. A range with a running operation accepts no other until it has finished.
 fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let mut said = said(cluster, node, line);
     while matches!(&said, Err(why) if why.contains("were heard lately") || why.contains("is under way in")) {
@@ -35,7 +36,7 @@ fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, Strin
     said
 }
 
-/// The nodes of each range, as one of them knows it, and who leads.
+/// Returns the nodes and the leader of each range, as `node` reports them.
 fn homes(cluster: &Cluster, node: usize) -> BTreeMap<u64, (BTreeSet<u64>, Option<u64>)> {
     let ranges = said(cluster, node, "range ls").unwrap_or_default();
     let ids = |nodes: &Value| -> Vec<u64> {
@@ -52,7 +53,8 @@ fn homes(cluster: &Cluster, node: usize) -> BTreeMap<u64, (BTreeSet<u64>, Option
     ranges.iter().map(row).collect()
 }
 
-/// Counts a key up to this. If nobody knows whether that was done, as after the death of a leader, the key itself says so.
+/// Increments a key to `to`. If the outcome is unknown, as after a leader's failure, it reads the key to find
+/// out.
 fn count_up(connection: &mut redis::Connection, key: &str, to: u64) -> u64 {
     loop {
         match redis::cmd("INCR").arg(key).query(connection) {
@@ -70,7 +72,8 @@ fn count_up(connection: &mut redis::Connection, key: &str, to: u64) -> u64 {
     }
 }
 
-/// A client that counts keys up, one in every range, through one node. Whoever is told of an error, or finds another number, fails the test.
+/// A client that increments one key in every range through one node. An error or an unexpected number fails
+/// the test.
 struct Counter {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(u64, Duration)>,
@@ -212,7 +215,7 @@ fn neighbours_merge_while_they_are_written_to() {
             let of = |role: &str| node.metric(&format!("flotilla_raft_groups{{role=\"{role}\"}}"));
             of("leader") + of("follower") + of("leaderless")
         };
-        // With the meta group.
+        // Each node hosts every range and the meta group.
         cluster
             .nodes
             .iter()

@@ -1,7 +1,6 @@
-//! Every command of the README and the guide is run as printed, and answers as printed.
-//! ```` ```console ```` blocks hold `$ command` lines and what they print; `...` stands for a line that varies.
-//! Those of the README run, in order, beside the cluster that its first command starts; those of the guide in an empty
-//! directory.
+//! Runs every command of the README and the guide, and compares its output with the text.
+//!
+//! ```` ```console ```` blocks hold `$ command` lines and their output, in which `...` stands for a line that varies. The README's commands run in order against the cluster that its first command starts. The guide's commands run in an empty directory.
 
 use flotilla_tests::cluster::flotilla;
 use std::io::{BufRead, BufReader};
@@ -25,7 +24,7 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-/// The examples of all `console` blocks of a text.
+/// Returns the examples in all `console` blocks of a text.
 fn examples(text: &str) -> Vec<Example> {
     let mut found: Vec<Example> = Vec::new();
     let mut inside = false;
@@ -51,7 +50,8 @@ fn examples(text: &str) -> Vec<Example> {
     found
 }
 
-/// Whether what was printed is what was promised; `...` matches any one line, or the rest when it is last.
+/// Returns `true` if the output matches the expected lines. `...` matches any one line, or all remaining
+/// lines if it comes last.
 fn matches(expected: &[String], printed: &[&str]) -> bool {
     match (expected.split_first(), printed.split_first()) {
         (None, None) => true,
@@ -63,7 +63,7 @@ fn matches(expected: &[String], printed: &[&str]) -> bool {
     }
 }
 
-/// The dev cluster, ended by pid when dropped.
+/// The dev cluster, which is stopped by PID when dropped.
 struct Dev(Child);
 
 impl Drop for Dev {
@@ -78,8 +78,8 @@ impl Drop for Dev {
     }
 }
 
-/// Does what the README's first command does once it has built the binary; `tests/run --long` has it built as that command
-/// does. Waits for the line that says it is ready.
+/// Starts the dev cluster as the README's first command does after its build, and waits for the line that
+/// reports readiness. `tests/run --long` builds the binary as that command does.
 fn start_dev(folder: &Path) -> Dev {
     let mut child = Command::new(flotilla())
         .arg("dev")

@@ -1,5 +1,6 @@
-//! Ranges whose majority is lost for good, with real processes: `flotilla debug recover` on the nodes that are left brings them back with
-//! all that these had. What works is not touched, and lost nodes that come back all the same are refused.
+//! Tests recovery from the permanent loss of a majority, with real processes. `flotilla debug recover` on the
+//! surviving nodes must restore the ranges with all the data that those nodes had. It must not touch working
+//! ranges, and lost nodes that return must be rejected.
 
 use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, free_ports, run, wait_until};
 use serde_json::Value;
@@ -11,12 +12,12 @@ mod losses;
 
 const KEYS: usize = 400;
 
-/// Keys of all ranges: a new cluster cuts them by hexadecimal digits.
+/// Returns key `number`. The keys cover all ranges, which a new cluster divides by hexadecimal digits.
 fn key(number: usize) -> String {
     format!("{:02x}:{number}", number * 7 % 256)
 }
 
-/// Sets all keys to a value that names the round; each of them is acknowledged.
+/// Sets all keys to a value that names the round, and waits for each acknowledgement.
 fn write(node: &Node, round: usize) {
     let mut connection = connection(node);
     for number in 0..KEYS {
@@ -26,7 +27,7 @@ fn write(node: &Node, round: usize) {
     }
 }
 
-/// Every key has the value of that round.
+/// Checks that every key has the value of `round`.
 fn check(node: &Node, round: usize) {
     let mut connection = connection(node);
     for number in 0..KEYS {
@@ -77,7 +78,7 @@ fn join(cluster: &mut Cluster) {
     cluster.nodes.push(node);
 }
 
-/// What `flotilla` says of the cluster in JSON; empty: it does not answer.
+/// Returns the items of a command's JSON output, or none if the command fails.
 fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
     let words: Vec<&str> = line.split_whitespace().chain(["-o", "json"]).collect();
     let told = ask(cluster.dir.path(), running(cluster), &words);
@@ -86,7 +87,7 @@ fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
     items.unwrap_or_default()
 }
 
-/// Tells the cluster something, until it can be done.
+/// Repeats an admin command until it succeeds.
 fn order(cluster: &Cluster, line: &str) {
     let words: Vec<&str> = line.split_whitespace().collect();
     wait_until(line, || {
@@ -94,7 +95,7 @@ fn order(cluster: &Cluster, line: &str) {
     });
 }
 
-/// What each range's leader says of it.
+/// Returns each range's status as its leader reports it.
 fn leaders(cluster: &Cluster) -> Vec<(u64, Value)> {
     let ranges = items(cluster, "range ls");
     let ids = ranges.iter().filter_map(|range| range["id"].as_u64());
@@ -107,7 +108,7 @@ fn leaders(cluster: &Cluster) -> Vec<(u64, Value)> {
     ids.filter_map(leader).collect()
 }
 
-/// Every range has so many voters, all of which have everything.
+/// Returns `true` if every range has `voters` voters, all of which are caught up.
 fn have_voters(cluster: &Cluster, ranges: usize, voters: usize) -> bool {
     let leaders = leaders(cluster);
     let is_whole = |(_, leader): &(u64, Value)| {
@@ -131,7 +132,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("temporary paths are text")
 }
 
-/// `collect` on these nodes and `plan`; where the plan is, and what it says.
+/// Runs `collect` on `nodes`, and then `plan`. Returns the plan's path and contents.
 fn plan(dir: &Path, nodes: &[usize]) -> (PathBuf, Value) {
     let mut words = vec!["-o".to_owned(), "json".to_owned(), "plan".to_owned()];
     for id in nodes {
@@ -151,7 +152,8 @@ fn plan(dir: &Path, nodes: &[usize]) -> (PathBuf, Value) {
     (path, serde_json::from_slice(&told.stdout).expect("JSON"))
 }
 
-/// Carries the plan out on a node, after it was shown and refused without `--yes`; again does no harm.
+/// Applies the plan on a node. Also checks that it is only shown without `--yes`, and that applying it twice
+/// is harmless.
 fn apply(dir: &Path, plan: &Path, id: usize) {
     let data = dir.join(format!("data-{id}"));
     let words = ["apply", text(plan), "--data-dir", text(&data)];
@@ -168,7 +170,7 @@ fn apply(dir: &Path, plan: &Path, id: usize) {
     }
 }
 
-/// These nodes end at once, and their directories are gone.
+/// Kills these nodes at once, and removes their data directories.
 fn lose(cluster: &mut Cluster, ids: &[usize]) {
     ids.iter().for_each(|id| cluster.nodes[id - 1].strike());
     for id in ids {
@@ -211,7 +213,7 @@ fn one_node_of_three_goes_on_with_everything_and_the_cluster_grows_again() {
     write(&cluster.nodes[0], 2);
     check(&cluster.nodes[0], 2);
 
-    // One that was thought to be lost comes back, and must not be listened to.
+    // A node that was declared lost comes back, and must be rejected.
     std::fs::rename(dir.join("kept"), dir.join("data-2")).expect("it was kept");
     for _ in 0..2 {
         let lost = &mut cluster.nodes[1];
@@ -313,7 +315,7 @@ fn of_two_nodes_that_are_left_the_one_with_more_goes_on_and_the_other_begins_ane
     wait_until("every range has five voters", || {
         for range in ["2", "3"] {
             let words = ["range", "add-replica", range];
-            ask(&dir, &cluster.nodes[0], &words); // refused once it has them all
+            ask(&dir, &cluster.nodes[0], &words); // refused once the range has all its replicas
         }
         have_voters(&cluster, RANGES, 5)
     });

@@ -1,4 +1,4 @@
-//! Ordinary use of the gateway by clients that others wrote: redis-cli, redis-py and the Rust crate.
+//! Tests ordinary use of the gateway by third-party clients: redis-cli, redis-py and the Rust crate.
 
 use flotilla::gateway::resp::RespOptions;
 use flotilla::gateway::resp::testing::{Gateway, MemoryService};
@@ -20,7 +20,7 @@ fn gateway(password: Option<&str>) -> Gateway {
     Gateway::start(service, options).expect("a free port")
 }
 
-/// Runs a program with this input; what it prints.
+/// Runs a program with `input`, and returns its output.
 fn run(program: &str, arguments: &[&str], input: &str) -> String {
     let mut process = Command::new(program)
         .args(arguments)
@@ -149,7 +149,7 @@ fn the_rust_crate_works_on_a_cluster() {
     }
 }
 
-/// What a tool shows first of a server, and what redis-py makes of it.
+/// A redis-py script that sends the queries with which tools first inspect a server.
 const QUESTIONS: &str = "
 import redis, sys
 r = redis.Redis(port=int(sys.argv[1]), decode_responses=True)
@@ -204,13 +204,13 @@ fn a_reset_leaves_the_connection_open() {
         assert_eq!(String::from_utf8_lossy(&reply), expected);
     };
     ask("AUTH secret\r\n", "+OK\r\n");
-    // pace: longer than strangers may take.
+    // pace: wait longer than the authentication timeout.
     thread::sleep(Duration::from_millis(500));
     ask(
         "RESET\r\nGET a\r\n",
         "+RESET\r\n-NOAUTH Authentication required.\r\n",
     );
-    // pace: the same.
+    // pace: wait longer than the authentication timeout again.
     thread::sleep(Duration::from_millis(500));
     ask("AUTH secret\r\nGET a\r\n", "+OK\r\n$-1\r\n");
 }

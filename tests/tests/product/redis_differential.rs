@@ -1,6 +1,8 @@
-//! The gateway against a real redis-server: the same commands to both, the replies compared byte by byte, but for the
-//! exceptions in `redis_exceptions.toml`. Seeds are printed; `FLOTILLA_SEED=n` repeats a run, `FLOTILLA_RESP=host:port`
-//! runs it against a cluster (with flushing allowed) instead of the in-memory service.
+//! Compares the gateway with a real redis-server. Both receive the same commands, and their replies must be
+//! identical, except as listed in `redis_exceptions.toml`.
+//!
+//! Seeds are printed, and `FLOTILLA_SEED=n` repeats a run. `FLOTILLA_RESP=host:port` tests a cluster, which
+//! must allow flushing, instead of the in-memory service.
 
 use flotilla::gateway::resp::RespOptions;
 use flotilla::gateway::resp::testing::{Gateway, MemoryService};
@@ -17,7 +19,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 type Words = Vec<Vec<u8>>;
 
-/// Random commands per protocol version.
+/// The number of random commands per protocol version.
 const COMMANDS: usize = 30_000;
 const SEED: u64 = 20_261_123;
 
@@ -50,7 +52,7 @@ fn random_commands_get_the_replies_that_redis_gives() {
     }
 }
 
-/// Commands that meet keys which just expired.
+/// Commands to run on keys that have just expired.
 const AFTER_EXPIRY: [&str; 13] = [
     "INCR counter",
     "APPEND appended x",
@@ -210,7 +212,7 @@ fn redis_benchmark_runs_clean() {
     );
 }
 
-/// CPU time of this process (user and kernel), in hundredths of a second.
+/// Returns the user and kernel CPU time of this process, in hundredths of a second.
 fn cpu_ticks() -> u64 {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("Linux");
     let fields: Vec<&str> = stat
@@ -240,7 +242,8 @@ fn one_command_cannot_write_over_several_tags() {
     }
 }
 
-/// What tools and clients ask first, or about single keys. Nothing of it depends on the server.
+/// Commands that tools and clients send first, or to inspect single keys. Their replies do not depend on the
+/// server.
 const QUESTIONS: &str = "
     ACL WHOAMI / ACL USERS / ACL CAT / ACL CAT nosuch / ACL / ACL WHOAMI x / CLUSTER INFO / CLUSTER KEYSLOT a / CLUSTER / READONLY
     MODULE LIST / SLOWLOG RESET / SLOWLOG GET / SLOWLOG GET 5 / SLOWLOG GET x / SLOWLOG LEN / LATENCY LATEST / LATENCY RESET
@@ -288,14 +291,16 @@ fn questions_about_the_server_are_answered_as_in_redis() {
 
 #[test]
 fn commands_are_described_as_in_redis() {
-    /// What comes last is left out: tips, key specifications and subcommands.
+    /// The last three fields of a command's info, which Flotilla leaves empty: tips, key specifications and
+    /// subcommands.
     const LEFT_OUT: &[u8] = b"*0\r\n*0\r\n*0\r\n";
     let (redis, ours) = (Redis::start(), Ours::start());
     let mut pair = Pair::connect(&redis, &ours);
     pair.ours.send(&[words(&["COMMAND", "LIST"])]);
     let names = elements(&pair.ours.reply());
     assert!(names.len() > 70, "{} commands", names.len());
-    // One that only we have, and two whose subcommands name a key at the same place.
+    // Skip one command that only Flotilla has, and two whose subcommands all have their key at the same
+    // position.
     let others: [&[u8]; 3] = [b"flotilla.scan", b"memory", b"object"];
     for name in names.into_iter().filter(|name| !others.contains(&&name[..])) {
         let [theirs, ours] = pair.ask(&vec![b"COMMAND".to_vec(), b"INFO".to_vec(), name]);
@@ -309,7 +314,7 @@ fn commands_are_described_as_in_redis() {
     }
 }
 
-/// What two connections, `a` and `b`, say in turn.
+/// A script of commands for two connections, `a` and `b`.
 const CONVERSATION: &str = "
     a EXEC / a DISCARD / a UNWATCH / a MULTI / a MULTI / a EXEC / a MULTI / a WATCH {t}1 / a DISCARD
     a MULTI / a SET {t}1 x / a GET {t}1 / b GET {t}1 / a INCR {t}1 / a STRLEN {t}1 / a PING / a PING me / a EXEC / b GET {t}1
@@ -345,8 +350,9 @@ fn transactions_answer_as_in_redis() {
     }
 }
 
-/// Random commands of transactions, on two connections. Nothing that exists is removed outside of a transaction: a key that
-/// was absent when it was watched and is absent again is the one thing on which we differ.
+/// Sends random transaction commands on two connections. No existing key is deleted outside a transaction,
+/// because Flotilla differs from Redis in one case: a key that was absent when it was watched, and is absent
+/// again.
 #[test]
 fn random_transactions_answer_as_in_redis() {
     const ROUNDS: usize = 6_000;
@@ -412,7 +418,8 @@ fn a_transaction_stays_in_one_range() {
     }
 }
 
-/// A redis-server of our own; ended with this value. On a socket in its own directory: a port could be another's.
+/// A redis-server process, which is killed when dropped. It listens on a Unix socket in its own directory,
+/// because a port could belong to another process.
 struct Redis {
     process: Child,
     directory: tempfile::TempDir,
@@ -458,10 +465,10 @@ impl Redis {
     }
 }
 
-/// The name of redis's socket in its directory.
+/// The name of the redis-server's socket in its directory.
 const SOCKET: &str = "redis.socket";
 
-/// How long a reply may take.
+/// The timeout of a reply.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Drop for Redis {
@@ -471,7 +478,7 @@ impl Drop for Redis {
     }
 }
 
-/// Our gateway: over five ranges in memory, or wherever `FLOTILLA_RESP` says.
+/// The gateway under test: one over five in-memory ranges, or the one that `FLOTILLA_RESP` names.
 struct Ours {
     address: SocketAddr,
     _gateway: Option<Gateway>,
@@ -519,7 +526,7 @@ struct Pair {
     history: Vec<Words>,
     compared: usize,
     excepted: usize,
-    /// Our latest reply.
+    /// The gateway's latest reply.
     last: Vec<u8>,
 }
 
@@ -559,7 +566,7 @@ impl Pair {
         }
     }
 
-    /// Sends these commands to both at once and compares what comes back.
+    /// Sends `commands` to both servers as a pipeline, and compares the replies.
     fn both(&mut self, commands: &[Words]) {
         self.redis.send(commands);
         self.ours.send(commands);
@@ -571,7 +578,7 @@ impl Pair {
         }
     }
 
-    /// What both reply, whatever is excepted.
+    /// Returns the replies of both servers, without comparing them or applying exceptions.
     fn ask(&mut self, command: &Words) -> [Vec<u8>; 2] {
         [&mut self.redis, &mut self.ours].map(|client| {
             client.send(std::slice::from_ref(command));
@@ -611,7 +618,7 @@ impl Pair {
         )
     }
 
-    /// Compares everything that is stored, and whole walks with SCAN.
+    /// Compares all stored keys, and the results of complete SCAN iterations.
     fn compare_walks(&mut self) {
         self.both(&[words(&["KEYS", "*"])]);
         for options in [
@@ -629,14 +636,14 @@ impl Pair {
     }
 }
 
-/// The elements of an array of bulk strings, sorted.
+/// Returns the elements of an array of bulk strings, sorted.
 fn sorted(reply: &[u8]) -> Vec<Vec<u8>> {
     let mut elements = elements(reply);
     elements.sort();
     elements
 }
 
-/// The bulk strings of a flat array.
+/// Returns the bulk strings of a flat array.
 fn elements(reply: &[u8]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     let mut rest = &reply[line_end(reply)..];
@@ -674,7 +681,7 @@ fn line_end(bytes: &[u8]) -> usize {
         .map_or(bytes.len(), |at| at + 2)
 }
 
-/// A raw client: no library that would read replies its own way.
+/// A raw client, which avoids a library's own interpretation of replies.
 struct Client {
     stream: Box<dyn Stream>,
     buffer: Vec<u8>,
@@ -704,7 +711,7 @@ impl Client {
         self.stream.write_all(&bytes).expect("the server reads");
     }
 
-    /// The bytes of the next reply.
+    /// Returns the bytes of the next reply.
     fn reply(&mut self) -> Vec<u8> {
         loop {
             if let Some(end) = reply_end(&self.buffer, 0) {
@@ -719,7 +726,7 @@ impl Client {
         }
     }
 
-    /// All keys that SCAN gives with these options.
+    /// Returns all keys that SCAN finds with `options`.
     fn walk(&mut self, options: &[&str]) -> BTreeSet<Vec<u8>> {
         let (mut keys, mut cursor) = (BTreeSet::new(), "0".to_owned());
         loop {
@@ -741,7 +748,7 @@ impl Client {
     }
 }
 
-/// Where the reply that begins here ends, if it has arrived whole.
+/// Returns the end of the reply that begins at `start`, if it is complete.
 fn reply_end(bytes: &[u8], start: usize) -> Option<usize> {
     let rest = &bytes[start..];
     let length = rest.windows(2).position(|pair| pair == b"\r\n")?;
@@ -789,10 +796,11 @@ fn deadline_in(milliseconds: u64) -> u64 {
     u64::try_from(now).expect("before the year 500 million") + milliseconds
 }
 
-/// Random commands, most of them valid.
+/// A generator of random commands, most of them valid.
 struct Generator {
     seed: u64,
-    /// Lifetimes (thousands of seconds) handed out: each once, so that GT and LT do not hang on milliseconds.
+    /// The lifetimes used so far, in thousands of seconds. Each is used once, so that GT and LT do not depend
+    /// on milliseconds.
     lifetimes: BTreeSet<u64>,
     now: u64,
 }
@@ -800,7 +808,8 @@ struct Generator {
 impl Generator {
     fn new(seed: u64) -> Generator {
         Generator {
-            // Seeds that follow each other give unrelated sequences; 0 would give nothing but zeros.
+            // Mix the seed, so that consecutive seeds give unrelated sequences. A state of 0 would produce
+            // only zeros.
             seed: (seed ^ 0x9E37_79B9_7F4A_7C15).wrapping_mul(0xBF58_476D_1CE4_E5B9) | 1,
             lifetimes: BTreeSet::new(),
             now: deadline_in(0) / 1000,
@@ -826,7 +835,7 @@ impl Generator {
         self.below(count) == 0
     }
 
-    /// The next command; now and then mutilated.
+    /// Returns the next command, which is occasionally malformed.
     fn command(&mut self) -> Words {
         let mut command = self.valid_command();
         match self.below(60) {
@@ -839,7 +848,8 @@ impl Generator {
             3 => command[0] = String::from_utf8_lossy(&command[0]).to_lowercase().into_bytes(),
             _ => {}
         }
-        // Exceptions that change state or are not compared would only hide what follows.
+        // Avoid excepted commands that change state or are not compared, because they would hide later
+        // differences.
         let name = command
             .first()
             .map(|name| name.to_ascii_lowercase())
@@ -885,7 +895,7 @@ impl Generator {
             .to_vec()
     }
 
-    /// A command that may be part of a transaction; now and then one that spoils it.
+    /// Returns a command for a transaction, and occasionally one that makes it fail.
     fn step(&mut self, may_remove: bool) -> Words {
         let name = match may_remove {
             true if self.one_in(4) => self.pick(&["DEL", "GETDEL", "RENAME", "RENAMENX", "UNLINK"]),
@@ -920,7 +930,8 @@ impl Generator {
                 .map(|_| self.next().to_le_bytes()[0])
                 .collect(),
             1 => self.next().to_string().into_bytes(),
-            // No exponents: APPEND could make them so large that the documented difference shows.
+            // Avoid exponents, because APPEND could make them large enough to expose the documented
+            // difference.
             2 => self.decimal(),
             _ => self
                 .pick(&[
@@ -970,7 +981,7 @@ impl Generator {
         }
     }
 
-    /// A lifetime that no other command has: thousands of seconds.
+    /// Returns a lifetime that no other command has used, in thousands of seconds.
     fn thousands(&mut self) -> u64 {
         loop {
             let lifetime = self.next() % 1_000_000 + 1;
@@ -980,7 +991,7 @@ impl Generator {
         }
     }
 
-    /// An amount of time as this option or command wants it: in milliseconds or not, since 1970 or not.
+    /// Returns a time argument, in seconds or milliseconds, and relative or since 1970.
     fn amount(&mut self, milliseconds: bool, absolute: bool) -> Vec<u8> {
         let seconds = match self.below(12) {
             0 => {
@@ -1064,7 +1075,7 @@ impl Generator {
         command
     }
 
-    /// Also copies, whose keys share a tag as those of BITOP do.
+    /// Returns a bit command or a COPY, whose keys share a tag like those of BITOP.
     fn bits(&mut self) -> Words {
         let name = self.pick(&["GETBIT", "SETBIT", "BITCOUNT", "BITPOS", "BITOP", "COPY"]);
         let mut command = vec![name.into()];

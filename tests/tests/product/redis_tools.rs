@@ -1,11 +1,12 @@
-//! redis-cli, redis-benchmark and redis-py against three real processes: what depends on there being a cluster.
-//! What each command means is checked by the differential test, what each client needs by `redis_clients.rs`.
+//! Tests redis-cli, redis-benchmark and redis-py against three real processes, for behaviour that needs a
+//! cluster. The differential test checks the meaning of each command, and `redis_clients.rs` checks what each
+//! client needs.
 
 use flotilla_tests::cluster::Cluster;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-/// Runs a tool to its end; what it printed, with its exit status checked.
+/// Runs a tool, checks its exit status, and returns its output.
 fn tool(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program)
         .args(arguments)
@@ -77,7 +78,7 @@ fn redis_benchmark_runs_clean(port: u16) {
     assert_eq!(complaint, None, "{report}");
 }
 
-/// All nodes at once are given large values as fast as they take them.
+/// Writes large values through all nodes at once, as fast as they accept them, and checks that none is lost.
 fn an_import_loses_no_row(ports: &[u16]) {
     const ROWS: usize = 100;
     let value = "v".repeat(100_000);
@@ -106,7 +107,8 @@ fn an_import_loses_no_row(ports: &[u16]) {
     assert_eq!(keys.lines().count(), ROWS * ports.len());
 }
 
-/// A pipeline over all ranges through a node that leads a third of them, and a scan over all of them.
+/// A script that sends a pipeline to all ranges through a node that leads a third of them, and then scans
+/// them all.
 const REDIS_PY: &str = r#"
 import sys, redis
 r = redis.Redis(port=int(sys.argv[1]), decode_responses=True)

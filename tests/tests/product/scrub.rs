@@ -1,5 +1,5 @@
-//! A real node whose file decays while it runs: the scrubber ends it with code 71 and says why, although no client reads
-//! what is damaged; before that, passes over the sound file are counted.
+//! Corrupts a real node's file while it runs. The scrubber must make the node exit with code 71 and a reason,
+//! although no client reads the damaged data. Before that, its passes over the intact file must be counted.
 
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::fs::OpenOptions;
@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Longer than a memtable may be, so that a checkpoint brings some of it to the state file.
+/// The number of keys. They exceed a memtable, so that a checkpoint writes some of them to the state file.
 const KEYS: usize = 3_000;
 const VALUE_BYTES: usize = 1_000;
 

@@ -1,5 +1,6 @@
-//! A client that asks for it learns what became of every write, though nodes are killed and ranges split: each takes effect once,
-//! and none is left unknown. Beside it a client that does not ask, which shows that there was something to find out.
+//! Tests exactly-once writes while nodes are killed and ranges split. Each write must take effect once, and
+//! none may have an unknown outcome. A second client without this option shows that unknown outcomes did
+//! occur.
 
 use flotilla_client::{Client, ClientOptions, Condition, Error, SplitOrder, Swapped, Tls};
 use flotilla_tests::cluster::Cluster;
@@ -8,15 +9,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// Keys, each written by one task.
+/// The number of writer tasks, each with its own key.
 const WRITERS: usize = 6;
-/// Rounds of a kill and a split, until the others met so many unknown outcomes.
+/// The number of unknown outcomes that the ordinary clients must see. Rounds of a kill and a split repeat
+/// until then.
 const UNKNOWN_WANTED: u64 = 5;
 const ROUNDS_MAX: usize = 25;
-/// Longer than any election.
+/// The request timeout, which is longer than any election.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Counts up in a key, by the version that it wrote last, until it is told to stop. How far it came.
+/// Increments a key with compare-and-set on its last version until `stop` is set. Returns the final count.
 async fn count(client: Client, key: String, stop: Arc<AtomicBool>) -> Result<u64, Error> {
     let (mut count, mut version) = (0, None);
     while !stop.load(Ordering::Relaxed) {
@@ -27,14 +29,14 @@ async fn count(client: Client, key: String, stop: Arc<AtomicBool>) -> Result<u64
             .await?
         {
             Swapped::Yes(now) => (count, version) = (count + 1, Some(now)),
-            // Nobody else writes the key: the write was done before, and this is a second one.
+            // No other client writes the key, so this write has already taken effect and was applied again.
             Swapped::No(found) => panic!("{key}: write {value} finds version {found:?}, not {version:?}"),
         }
     }
     Ok(count)
 }
 
-/// Writes a key without caring what becomes of it. How often nobody knew.
+/// Writes a key repeatedly with an ordinary client, and counts the unknown outcomes in `unknown`.
 async fn put(client: Client, key: String, stop: Arc<AtomicBool>, unknown: Arc<AtomicU64>) {
     while !stop.load(Ordering::Relaxed) {
         if client.put(key.as_bytes(), b"value").await == Err(Error::Unknown) {
@@ -79,13 +81,13 @@ fn key(writer: usize) -> String {
     format!("{:02x}:counter", writer * 40)
 }
 
-/// Splits the range of a writer's key right before it.
+/// Splits a range directly before a writer's key.
 fn split(clients: &Clients, client: &Client, writer: usize) {
     let order = SplitOrder {
         keys: vec![key(writer).into_bytes()],
         ..SplitOrder::default()
     };
-    // It may meet the kill: then the next round splits.
+    // The split may fail because of the kill. The next round then splits the range.
     let _ = clients.runtime.block_on(client.split(&order));
 }
 

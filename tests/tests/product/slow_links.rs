@@ -6,7 +6,7 @@ use flotilla_tests::cluster::{Cluster, Links, Node, WAIT_TIMEOUT, ask, wait_unti
 use flotilla_tests::proxy::Faults;
 use std::time::{Duration, Instant};
 
-/// The position of the slow node.
+/// The index of the slow node.
 const SLOW: usize = 2;
 const MBIT: u64 = 125_000;
 
@@ -118,7 +118,7 @@ impl Scenario {
         cluster.nodes[SLOW].spawn();
         let line_time = Duration::from_secs(self.missing_bytes() / self.bytes_per_second);
         while !self.has_caught_up(&cluster.nodes[SLOW]) && begin.elapsed() < 4 * line_time + WAIT_TIMEOUT {
-            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by PATIENCE
+            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by a timeout
         }
         let ratio = (sent() - before) as f64 / self.missing_bytes() as f64;
         println!(

@@ -1,5 +1,6 @@
-//! A node that was down while the others cut their logs comes back by snapshots: real processes, small logs, kill -9 in
-//! the middle of the installs. Afterwards the stores are opened side by side and hold the same keys and values.
+//! Tests that a node catches up through snapshots after the others have truncated their logs. It uses real
+//! processes, small logs, and kill -9 during the installs. Afterwards all stores must hold the same keys and
+//! values.
 
 use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use multiraft::{GroupId, NodeId};
@@ -10,13 +11,13 @@ use std::time::{Duration, Instant};
 use store_redb::{ClusterId, Identity, Options, Store};
 
 const RANGES: usize = 4;
-/// Keys that live at any time; they are written over and over.
+/// The number of keys, which are overwritten in every round.
 const KEYS: usize = 800;
 const VALUE_BYTES: usize = 4096;
-/// Each round writes 3 MiB.
+/// The number of rounds, each of which writes 3 MiB.
 const ROUNDS: usize = 8;
 
-/// Logs of which next to nothing is kept, checkpoints all the time, and snapshots that take a while.
+/// Flags for keeping almost no log, for frequent checkpoints, and for slow snapshots.
 const SMALL: [&str; 10] = [
     "--storage-ring-bytes",
     "32MiB",
@@ -34,7 +35,7 @@ fn key(number: usize) -> String {
     format!("{:02x}:{number}", number * 7 % 256)
 }
 
-/// Writes these keys once; the value names the round.
+/// Writes each of `keys` once, with a value that names the round.
 fn write(port: u16, round: usize, keys: Range<usize>) {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");
@@ -55,7 +56,7 @@ fn write_round(port: u16, round: usize) {
     write(port, round, 0..KEYS);
 }
 
-/// Keys that the node knew and that go while it is down: they must not come back.
+/// Deletes some keys that the node holds while it is down. They must not come back.
 fn delete_some(port: u16) {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");
@@ -82,7 +83,7 @@ fn wait_until_quiet(cluster: &Cluster) {
 
 type Content = BTreeMap<GroupId, BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// All ranges' keys and values, as a stopped node's file holds them.
+/// Returns the keys and values of all ranges in a stopped node's file.
 fn content(directory: &Path, cluster: ClusterId, node: u64) -> Content {
     let identity = Identity {
         cluster,
@@ -91,7 +92,7 @@ fn content(directory: &Path, cluster: ClusterId, node: u64) -> Content {
     let path = directory.join(format!("data-{node}")).join("state.redb");
     let opened = Store::open(&path, identity, Options::small(1)).expect("a stopped node's file opens");
     let state = opened.store.state(0);
-    // The meta group is written to while the nodes stop one by one: it hears who leads instead.
+    // Skip the meta group, which still records the new leaders while the nodes stop one by one.
     let ranges = opened.groups.iter().filter(|found| found.group != GroupId::META);
     let content = ranges.map(|found| {
         let mut rows = BTreeMap::new();
@@ -127,7 +128,7 @@ fn a_node_that_was_down_past_the_log_comes_back_by_snapshots_with_the_same_data(
         used >> 20
     );
 
-    // Down again in the middle, twice: once at its first snapshot, once between two.
+    // Kill the node twice during its catch-up: at its first snapshot, and between two snapshots.
     let installed = |node: &Node| node.metric("flotilla_raft_snapshots_installed_total");
     let wanted = |cluster: &Cluster| {
         let each = cluster.nodes[..2].iter();
@@ -148,7 +149,8 @@ fn a_node_that_was_down_past_the_log_comes_back_by_snapshots_with_the_same_data(
     write_round(port, ROUNDS);
     delete_some(port);
     cluster.wait_ready();
-    // Without node 1, every write needs node 3: when it has acknowledged one in each range, it holds all before.
+    // Without node 1, every write needs node 3. Once it has acknowledged a write in each range, it holds all
+    // earlier ones.
     assert_eq!(cluster.nodes[0].stop().code(), Some(0));
     write(cluster.nodes[2].resp_port, ROUNDS + 1, 0..50);
     cluster.nodes[0].spawn();

@@ -1,5 +1,5 @@
-//! A loaded cluster splits by itself: ranges that grow too large, and ranges that are used too much where a key divides their
-//! load. The clients are real ones of Redis, and none of them is ever told of it.
+//! Tests that a cluster under load splits ranges by itself: those that grow too large, and busy ones whose
+//! load a key can divide. The clients are real Redis clients, and must see no error.
 
 use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
 use redis::{Connection, RedisResult};
@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 const RANGES: usize = 4;
-/// Keys that one request writes: a busy machine answers few.
+/// The number of keys per request. It is large because a busy machine answers few requests.
 const AT_ONCE: u64 = 64;
-/// Of the first range: ten times what a range may hold.
+/// The number of keys in the first range, which is ten times what a range may hold.
 const KEYS: u64 = 10 * 1024;
 
-/// Clients that each work on a range of their own, on all nodes.
+/// Clients on all nodes, each of which works on its own range.
 struct Clients {
     stop: Arc<AtomicBool>,
     answered: Arc<AtomicU64>,
@@ -32,7 +32,7 @@ impl Clients {
         }
     }
 
-    /// Repeats a request until all clients are told to stop, or until it fails.
+    /// Starts a client that repeats a request until all clients are stopped, or until it fails.
     fn start(&mut self, node: &Node, ask: impl Fn(&mut Connection, u64) -> RedisResult<()> + Send + 'static) {
         let (stop, answered) = (Arc::clone(&self.stop), Arc::clone(&self.answered));
         let address = format!("redis://127.0.0.1:{}/", node.resp_port);
@@ -49,7 +49,8 @@ impl Clients {
         }));
     }
 
-    /// Whoever was told of an error fails the test.
+    /// Stops the clients, and returns the number of answered requests. Fails the test if any client saw an
+    /// error.
     fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
@@ -69,7 +70,7 @@ fn get(connection: &mut Connection, key: String) -> RedisResult<()> {
     Ok(())
 }
 
-/// The items of a command's JSON.
+/// Returns the items of a command's JSON output.
 fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();
     let output = Command::new(flotilla())
@@ -100,7 +101,7 @@ fn items(cluster: &Cluster, line: &str) -> Vec<Value> {
     found["items"].as_array().expect("a list").clone()
 }
 
-/// Leaders stay where splits put them.
+/// Pauses balancing, so that leaders stay where splits put them.
 fn pause_balancing(cluster: &Cluster) {
     wait_until("the meta group takes orders", || {
         let told = ask(cluster.dir.path(), &cluster.nodes[0], &["balance", "pause"]);
@@ -159,7 +160,7 @@ fn a_loaded_cluster_splits_by_size_and_by_load_and_says_why_it_does_not() {
     assert!(largest < Some(2 << 20), "{largest:?}");
 }
 
-/// Nodes that lead the ranges of these keys, as one of them knows.
+/// Returns the nodes that lead the ranges of `keys`, as one node reports them.
 fn leaders(cluster: &Cluster, keys: &str) -> BTreeSet<u64> {
     let found = items(cluster, &format!("range locate {keys}"));
     found
@@ -185,7 +186,7 @@ fn ordinary_keys_are_soon_led_by_all_nodes_of_a_new_cluster() {
     };
     let kinds = ["session", "user", "order", "job"];
     write(&kinds);
-    // Where it is split depends on how many had come by then.
+    // The split points depend on how many keys had been written by then.
     let some = kinds.map(|kind| [100, 300, 500, 700, 900].map(|key| format!("{kind}:{key}")));
     wait_until("each node leads some of them", || {
         leaders(&cluster, &some.concat().join(" ")).len() == 3
@@ -205,7 +206,7 @@ fn ordinary_keys_are_soon_led_by_all_nodes_of_a_new_cluster() {
     });
 }
 
-/// What was done is in the journal, what was not is shown with the range.
+/// Checks that completed splits are in the journal, and that a range that was not split shows the reason.
 fn check_reasons(cluster: &Cluster) {
     wait_until("the meta group has heard of both", || {
         let splits = items(cluster, "ops ls");

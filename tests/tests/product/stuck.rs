@@ -1,4 +1,5 @@
-//! Ranges that stay frozen and replicas that were removed while their node was down, with real processes.
+//! Tests with real processes that no range stays frozen, and that replicas removed while their node was down
+//! are destroyed.
 
 use flotilla_tests::cluster::{Cluster, ask, wait_until};
 use serde_json::Value;

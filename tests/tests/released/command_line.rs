@@ -1,5 +1,5 @@
-//! Commands, arguments, flags, defaults, variables and keys of the configuration file, as `-h` and the table of options
-//! show them; exit codes and their words.
+//! Checks that the releases' commands, arguments, flags, defaults, variables and configuration keys still
+//! exist, according to `-h` and the table of options. Also checks exit codes and their names.
 
 use super::dev::run;
 use super::surface::{RELEASES, quoted, require_none, sections};
@@ -7,7 +7,7 @@ use flotilla::exit::Code;
 use flotilla::options::TABLE;
 use std::path::Path;
 
-/// What `-h` says of each argument and flag: one line for each, with single blanks.
+/// Returns the `-h` text of each argument and flag, as one line with single spaces.
 fn entries(help: &str) -> Vec<String> {
     let mut entries: Vec<String> = Vec::new();
     for line in help.lines() {
@@ -25,7 +25,8 @@ fn entries(help: &str) -> Vec<String> {
     entries
 }
 
-/// The texts in brackets behind a flag's name. Variables are shown with their value, which is empty here.
+/// Returns the bracketed remarks after a flag's name. Variables are shown with their value, which is empty
+/// here.
 fn remarks(text: &str) -> Vec<String> {
     let inside = text.split(" [").skip(1).filter_map(|part| part.split_once(']'));
     inside
@@ -33,7 +34,7 @@ fn remarks(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether a remark still holds: a list of possible values may have grown.
+/// Returns `true` if an old remark still holds. A list of possible values may have grown.
 fn holds(old: &str, now: &[String]) -> bool {
     let values = |text: &str| -> Option<Vec<String>> {
         let list = text.strip_prefix("possible values: ")?;
@@ -48,7 +49,7 @@ fn holds(old: &str, now: &[String]) -> bool {
     }
 }
 
-/// What is wrong with one line of the list, given what `-h` says.
+/// Returns a complaint if the `-h` output does not match one line of the release's list.
 fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
     let (head, old) = quoted(line)?;
     // A value that had to follow `=` may also follow a blank.

@@ -9,10 +9,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-/// Seconds since 1970 until which the certificates hold that were unpacked. `dev` makes new ones where there are none.
+/// The Unix time until which the unpacked certificates are valid. `dev` creates new ones if there are none.
 const CERTIFICATES_HOLD: Duration = Duration::from_secs(1_860_000_000);
 
-/// The node files of c145072 are nearly all holes, which `tar` makes again: 6 TiB of them take 16 MiB.
+/// Unpacks a release's sample clusters. The node files of 0.1.0 are sparse, and `tar` restores their holes,
+/// so 6 TiB take 16 MiB.
 fn unpack(release: Release, folder: &Path) {
     let archive =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{}/data.tar.xz", release.commit));
@@ -91,7 +92,7 @@ fn opens_whole(release: Release, name: &str) {
         .collect();
     for start in ["first", "second"] {
         let dev = Dev::start(folder.path(), &options);
-        // Node 4 of e9c6b76's clusters has left.
+        // Node 4 of the 0.1.1 clusters has left.
         (0..3).for_each(|node| require_all(dev.resp_port + node, &rows));
         assert_eq!(dev.stop().code(), Some(0), "{start} start");
     }

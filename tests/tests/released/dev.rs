@@ -1,4 +1,4 @@
-//! `flotilla dev` in a directory of its own, on ports of its own.
+//! Runs `flotilla dev` in its own directory and on its own ports.
 
 use flotilla_tests::cluster::flotilla;
 use std::io::{BufRead, BufReader};
@@ -9,14 +9,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// A cluster in one process.
 pub(super) struct Dev {
     child: Child,
-    /// Where the first node serves Redis clients; the others follow.
+    /// The Redis port of the first node. The other nodes use the following ports.
     pub(super) resp_port: u16,
-    /// Health and metrics of the first node.
+    /// The HTTP port of the first node, for health and metrics.
     pub(super) http_port: u16,
 }
 
 impl Dev {
-    /// Starts it in `folder` and waits until it is ready. Ports that are taken end it at once; others are tried then.
+    /// Starts the cluster in `folder`, and waits until it is ready. If it exits because a port is taken,
+    /// other ports are tried.
     pub(super) fn start(folder: &Path, more: &[&str]) -> Dev {
         static STARTED: AtomicUsize = AtomicUsize::new(0);
         let begin = std::process::id() as usize * 97 + STARTED.fetch_add(1, Ordering::Relaxed) * 1000;
@@ -27,7 +28,8 @@ impl Dev {
             .expect("one of twenty sets of ports is free")
     }
 
-    /// Nodes take every tenth port from `base` for QUIC, the ones behind those for HTTP.
+    /// Tries to start the cluster. Nodes use every tenth port from `base` for QUIC, and the next port for
+    /// HTTP.
     fn start_on(base: u16, folder: &Path, more: &[&str]) -> Option<Dev> {
         let (http_port, resp_port) = (base + 1, base + 40);
         let mut child = Command::new(flotilla())
@@ -55,7 +57,7 @@ impl Dev {
         })
     }
 
-    /// Ends it with SIGTERM; how it ended.
+    /// Stops the cluster with SIGTERM, and returns its exit status.
     pub(super) fn stop(mut self) -> ExitStatus {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("SIGTERM is delivered");
@@ -65,7 +67,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        let _ = self.child.kill(); // an error: it was stopped
+        let _ = self.child.kill(); // fails if it was already stopped
         let _ = self.child.wait();
     }
 }

@@ -1,5 +1,5 @@
-//! What a running cluster serves: Redis commands and their errors, HTTP routes, metrics; and with the commands of `json`, all of
-//! it on one `flotilla dev`.
+//! Checks that a running cluster still serves the releases' Redis commands and errors, HTTP routes and
+//! metrics. These checks and those of `json` share one `flotilla dev`.
 
 use super::dev::{Dev, run};
 use super::json;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-/// The head and the body of an answer to `GET path`.
+/// Returns the header and the body of the response to `GET path`.
 fn fetch(port: u16, path: &str) -> (String, String) {
     let mut stream = connect(port);
     let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -21,7 +21,8 @@ fn fetch(port: u16, path: &str) -> (String, String) {
     (head.to_lowercase(), body.to_owned())
 }
 
-/// Routes that answer otherwise than they did. Those that there were not may have come.
+/// Returns the routes that respond differently than in the release. Routes that did not exist then may have
+/// been added.
 fn missing_routes(release: Release, port: u16) -> Vec<String> {
     let routes = release.section("HTTP").filter(|line| line.starts_with("* `/"));
     let is_lost = |line: &&str| {
@@ -43,7 +44,7 @@ fn missing_routes(release: Release, port: u16) -> Vec<String> {
     missing
 }
 
-/// Types and labels of all metrics on a page.
+/// Returns the type and the labels of each metric on a page.
 fn metrics(page: &str) -> BTreeMap<String, (String, BTreeSet<String>)> {
     let mut found: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
     let mut name = "";
@@ -91,7 +92,7 @@ fn words(value: &Value) -> Vec<String> {
     }
 }
 
-/// A command as the list writes it, from what `COMMAND INFO` answers.
+/// Formats the reply of `COMMAND INFO` as the release's list describes a command.
 fn described(info: &Value) -> Option<String> {
     let fields = info.as_sequence()?;
     let of = |at: usize| fields.get(at).map(words).unwrap_or_default();
@@ -133,7 +134,7 @@ fn connect(port: u16) -> TcpStream {
     TcpStream::connect(("127.0.0.1", port)).expect("a running node listens")
 }
 
-/// The first line of the answer to a command, sent as a client sends it.
+/// Sends a command as a client does, and returns the first line of the reply.
 fn first_line(mut stream: &TcpStream, command: &str) -> String {
     let words: Vec<&str> = command.split(' ').collect();
     let words_sent = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
@@ -155,7 +156,8 @@ fn missing_errors(release: Release, port: u16) -> Vec<String> {
             true => first_line(&shared, command),
             false => first_line(&connect(port), command),
         };
-        // The keys that follow were an example, and are the client's own now; and commands may come.
+        // Ignore the example keys at the end of the error, because it now names the client's own. Commands
+        // may also have been added.
         let promised = format!("-{}", error.split(": {user7}").next().unwrap_or(error));
         let has_come = error.starts_with("ERR unknown command") && !now.starts_with("-ERR unknown command");
         let is_lost = !has_come && !now.starts_with(&promised);
@@ -164,7 +166,7 @@ fn missing_errors(release: Release, port: u16) -> Vec<String> {
     pairs.filter_map(complaint).collect()
 }
 
-/// Names of fields that an answer lacks.
+/// Returns the names of the release's fields that replies lack now.
 fn missing_fields(release: Release, connection: &mut redis::Connection) -> Vec<String> {
     let mut missing = Vec::new();
     for (head, command) in [

@@ -1,4 +1,5 @@
-//! What the commands print: paths and types of their JSON, columns of their tables, exit codes; the files that `dev` makes.
+//! Checks the commands' output against a release: the paths and types of their JSON, the columns of their
+//! tables, and their exit codes. Also checks the files that `dev` creates.
 
 use super::dev::run;
 use super::surface::{Release, quoted};
@@ -7,10 +8,11 @@ use std::path::Path;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-/// How long a command may need until it shows everything: loads and audits come with time.
+/// The time that a command may need until it shows all fields, because load statistics and audits appear only
+/// later.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Files of the release that the cluster did not make.
+/// Returns the release's files that the cluster did not create.
 pub(super) fn missing_files(release: Release, folder: &Path) -> Vec<String> {
     let files = release.section("Files").filter_map(quoted).map(|(file, _)| file);
     let missing = files.filter(|file| !folder.join(file).exists());
@@ -19,7 +21,7 @@ pub(super) fn missing_files(release: Release, folder: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Every path of a value with the type of what is there, as the list writes them.
+/// Collects every path in a JSON value with its type, in the notation of the release's list.
 fn paths(at: &str, value: &Value, found: &mut Vec<String>) {
     let dot = if at.is_empty() { "" } else { "." };
     match value {
@@ -42,7 +44,7 @@ fn paths(at: &str, value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Whether an old path is there. What was empty or null then may hold something now.
+/// Returns `true` if an old path still exists. A value that was empty or null may have contents now.
 fn has(now: &[String], old: &str) -> bool {
     let (name, kind) = old.rsplit_once(':').expect("a path has a type");
     match kind {
@@ -54,7 +56,7 @@ fn has(now: &[String], old: &str) -> bool {
     }
 }
 
-/// The paths in one line of the list that an answer lacks.
+/// Returns the paths in one line of the list that the output lacks.
 fn lost(line: &str, answer: &[u8]) -> Vec<String> {
     let value = serde_json::from_slice(answer).unwrap_or(Value::Null);
     let mut now = Vec::new();
@@ -63,7 +65,7 @@ fn lost(line: &str, answer: &[u8]) -> Vec<String> {
     old.filter(|old| !has(&now, old)).map(str::to_owned).collect()
 }
 
-/// Whether a table has these columns, in this order; others may stand between them.
+/// Returns `true` if a table has `columns` in this order, possibly with others between them.
 fn has_columns(output: &Output, columns: &str) -> bool {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.lines().any(|line| {
@@ -72,7 +74,7 @@ fn has_columns(output: &Output, columns: &str) -> bool {
     })
 }
 
-/// What one command lacks of what the list says below it.
+/// Runs one command, and returns the items listed for it that its output lacks.
 fn look(folder: &Path, command: &str, exit: &str, promises: &[&str]) -> Vec<String> {
     let output = run(folder, command);
     let code = output.status.code().expect("it ends by itself");
@@ -86,7 +88,7 @@ fn look(folder: &Path, command: &str, exit: &str, promises: &[&str]) -> Vec<Stri
     lost.map(|lost| format!("`{command}`: no {lost}")).collect()
 }
 
-/// What an answer lacks of one line below its command.
+/// Returns the parts of one line of a command's list that its output lacks.
 fn broken(folder: &Path, command: &str, output: &Output, promise: &str) -> Vec<String> {
     let unless = |holds: bool, what: &str| Vec::from_iter((!holds).then(|| what.to_owned()));
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -114,7 +116,7 @@ fn broken(folder: &Path, command: &str, output: &Output, promise: &str) -> Vec<S
     }
 }
 
-/// Everything that the commands on the list no longer print.
+/// Returns everything that the listed commands printed in the release, and do not print in this build.
 pub(super) fn missing_output(release: Release, folder: &Path) -> Vec<String> {
     let lines: Vec<&str> = release
         .section("JSON of commands")
@@ -129,7 +131,7 @@ pub(super) fn missing_output(release: Release, folder: &Path) -> Vec<String> {
         let (begin, may_repeat) = (Instant::now(), !command.starts_with("kv"));
         let mut lost = look(folder, command, exit, &promises);
         while !lost.is_empty() && may_repeat && begin.elapsed() < WAIT_TIMEOUT {
-            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by PATIENCE
+            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by WAIT_TIMEOUT
             lost = look(folder, command, exit, &promises);
         }
         missing.extend(lost);

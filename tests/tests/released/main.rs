@@ -1,9 +1,10 @@
-//! Checks this build against what the releases c145072 and e9c6b76 promised: their surface, programs that use
-//! their crates, and the data of their clusters. The files are in `tests/released` and are never changed.
+//! Checks this build against what the releases 0.1.0 (c145072) and 0.1.1 (e9c6b76) promised: their
+//! interfaces, programs that use their crates, and the data of their clusters. The files are in
+//! `tests/released` and are never changed.
 //!
 //! Additions are allowed, except for members of exhaustive types. A test names each thing that is missing or
-//! different. A compile error in the `items` modules or in `program.rs` means that a public item changed in a way
-//! that breaks other programs. Keep the old form, and mark it as deprecated if there is a better one.
+//! different. A compile error in the `items` modules or in `program.rs` means that a public item changed in a
+//! way that breaks other programs. Keep the old form, and mark it as deprecated if there is a better one.
 
 mod command_line;
 mod data;
@@ -14,7 +15,7 @@ mod native;
 mod program;
 mod surface;
 
-/// Uses every public item that the crates had at c145072. It is only compiled.
+/// Uses every public item that the crates had in 0.1.0. It is only compiled.
 #[allow(clippy::all, dead_code, deprecated, elided_lifetimes_in_paths, unused)]
 #[allow(unused_qualifications)]
 #[path = "../../released/c145072/items.rs"]

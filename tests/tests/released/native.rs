@@ -1,5 +1,6 @@
-//! The words of the native protocol and of the nodes among themselves: numbers of variants and the order of fields are what
-//! older programs read and write, so that new ones may only come behind them. Read from the sources: `postcard` knows no names.
+//! Checks the messages of the native protocol and of the protocol between nodes. Older programs depend on the
+//! numbers of variants and the order of fields, so new ones may only be appended. The check reads the source
+//! code, because `postcard` encodes no names.
 
 use super::surface::{RELEASES, quoted, require_none, sections};
 use std::path::Path;
@@ -9,7 +10,7 @@ fn source(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The variants (`Name`) or public fields (`name:Type`) of a type, in order.
+/// Returns the variants (`Name`) or public fields (`name:Type`) of a type, in order.
 fn parts(source: &str, kind: &str, name: &str) -> Vec<String> {
     let is_head = |line: &str| {
         let rest = line.strip_prefix(&format!("pub {kind} {name}"));
@@ -29,7 +30,7 @@ fn parts(source: &str, kind: &str, name: &str) -> Vec<String> {
     parts.map(one).collect()
 }
 
-/// What the list says of a type, if its parts no longer begin so.
+/// Returns a complaint if a type's variants or fields do not start with those in the release's list.
 fn complaint(source: &str, line: &str) -> Option<String> {
     let (kind, rest) = line.strip_prefix("* ")?.split_once(' ')?;
     let (name, old) = quoted(rest)?;

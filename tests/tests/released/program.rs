@@ -1,5 +1,6 @@
-//! A program outside: it implements every trait of the crates with the methods that were demanded at c145072, and makes every value
-//! that such programs have to make. A new method without a body of its own, or a new field, would end its days. Only compiled.
+//! An external program, which is only compiled. It implements every trait of the crates with the methods that
+//! 0.1.0 required, and constructs every value that such a program needs. A new method without a default body,
+//! or a new field, would break it.
 #![allow(dead_code, deprecated)]
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Whoever implements something.
+/// The type that implements all the traits.
 #[derive(Debug)]
 struct Outsider;
 

@@ -1,4 +1,4 @@
-//! The releases, and the list of what each one offered (`surface.md`), by sections and bullets.
+//! The releases, and access to the sections and bullets of the list of what each one offered (`surface.md`).
 
 /// A release whose programs and data must keep working.
 #[derive(Clone, Copy)]
@@ -52,12 +52,12 @@ pub(super) fn sections(heading: &'static str) -> impl Iterator<Item = &'static s
         .flat_map(move |release| release.section(heading))
 }
 
-/// The text in the first pair of backticks, and what follows it.
+/// Returns the text in the first pair of backticks, and the text after it.
 pub(super) fn quoted(line: &str) -> Option<(&str, &str)> {
     line.split_once('`')?.1.split_once('`')
 }
 
-/// Fails with everything that is missing at once.
+/// Fails the test with a list of everything that is missing, if anything is.
 pub(super) fn require_none(missing: &[String]) {
     assert!(
         missing.is_empty(),

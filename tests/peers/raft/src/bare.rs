@@ -1,5 +1,5 @@
-//! Ours without host, threads and handles: three workers that take turns in a loop. What the public handle costs is the
-//! difference to this.
+//! Benchmarks multiraft without its host, threads and handles, as three workers that take turns in a loop.
+//! The difference from this baseline is the cost of the public handle.
 
 use crate::MEMBERS;
 use crate::drive::{self, Mark, Plan};
@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// One node's way to the others, and the way of its log's completions.
+/// One node's network, which also delivers its log's completions.
 #[derive(Clone)]
 struct Link {
     node: NodeId,
@@ -45,7 +45,7 @@ impl CompletionSink for Link {
     }
 }
 
-/// Writers whose request was answered.
+/// The writers whose requests were answered.
 #[derive(Default)]
 struct Answered(Mutex<Vec<u64>>);
 
@@ -100,7 +100,7 @@ impl Node {
     }
 }
 
-/// Writes for as long as planned; groups are led by the node whose turn it is.
+/// Writes for the planned time, and returns the measurements. The nodes lead the groups in rotation.
 pub fn measure(plan: &Plan) -> Value {
     let clock = HostClock::new();
     let (inboxes, senders): (Vec<_>, Vec<_>) = (0..MEMBERS)

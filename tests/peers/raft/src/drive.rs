@@ -1,4 +1,4 @@
-//! The load and the measuring, the same for every contender.
+//! The load generator and the measurements, which all implementations share.
 
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// What is measured.
+/// The parameters of a measurement.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub groups: usize,
@@ -18,26 +18,26 @@ pub struct Plan {
     pub heartbeat: Duration,
     /// openraft 0.10's `broadcast_submitted_on_append`.
     pub eager: bool,
-    /// Ours: a thread per worker, not a task on the runtime.
+    /// Whether multiraft runs each worker on its own thread, instead of as a task on the runtime.
     pub own_threads: bool,
 }
 
 impl Plan {
-    /// The same for all contenders.
+    /// Returns the shortest and longest election timeout, which are the same for all implementations.
     pub fn election_timeouts(&self) -> (Duration, Duration) {
         (self.heartbeat * 20, self.heartbeat * 40)
     }
 }
 
-/// A contender: groups of three members in this process.
+/// A Raft implementation under test, with groups of three members in this process.
 pub trait Cluster: Sized + Send + Sync + 'static {
     /// Starts and forms all groups. Every group has a leader when it returns.
     fn start(plan: &Plan) -> impl Future<Output = Self> + Send;
-    /// Replicates `batch` commands in one request; returns when the leader has applied them.
+    /// Replicates `batch` commands in one request, and returns when the leader has applied them.
     fn write(&self, group: usize, batch: usize) -> impl Future<Output = ()> + Send;
 }
 
-/// CPU time and wall time at once.
+/// A reading of both CPU time and wall time.
 pub struct Mark {
     cpu: Duration,
     at: Instant,
@@ -54,7 +54,7 @@ impl Mark {
         }
     }
 
-    /// CPU time and wall time since then, in seconds.
+    /// Returns the CPU time and the wall time since the mark, in seconds.
     pub fn elapsed(&self) -> (f64, f64) {
         let now = Mark::now();
         (
@@ -64,7 +64,7 @@ impl Mark {
     }
 }
 
-/// Writes per second and CPU per write.
+/// Returns the writes per second and the CPU time per write.
 pub fn rates(writes: u64, (cpu, wall): (f64, f64)) -> Value {
     json!({
         "ops_per_second": writes as f64 / wall,
@@ -73,12 +73,12 @@ pub fn rates(writes: u64, (cpu, wall): (f64, f64)) -> Value {
     })
 }
 
-/// A counter that shares its cache line with nobody.
+/// A counter on its own cache line.
 #[repr(align(128))]
 #[derive(Default)]
 struct Counter(AtomicU64);
 
-/// Forms the groups, leaves them alone, writes to them.
+/// Forms the groups, measures them while idle if the plan asks for it, and then measures writes.
 pub async fn measure<C: Cluster>(plan: Plan) -> Value {
     let before = resident_bytes();
     let cluster = Arc::new(C::start(&plan).await);
@@ -89,10 +89,10 @@ pub async fn measure<C: Cluster>(plan: Plan) -> Value {
     let bytes_per_replica = (resident_bytes() as f64 - before as f64) / replicas;
     let mut idle = Value::Null;
     if !plan.idle.is_zero() {
-        // pace: nothing happens, so that idle costs settle
+        // pace: let the idle cost settle before it is measured
         tokio::time::sleep(Duration::from_secs(2)).await;
         let mark = Mark::now();
-        // pace: as long as was asked for
+        // pace: the measured idle period
         tokio::time::sleep(plan.idle).await;
         let (cpu, wall) = mark.elapsed();
         idle = json!(cpu / wall);
@@ -125,10 +125,10 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan) -> Value {
             .map(|counter| counter.0.load(Ordering::Relaxed))
             .sum::<u64>()
     };
-    // pace: nobody measures yet
+    // pace: the warm-up period
     tokio::time::sleep(plan.seconds / 5).await;
     let (mark, before) = (Mark::now(), total());
-    // pace: as long as was asked for
+    // pace: the measured period
     tokio::time::sleep(plan.seconds).await;
     let line = rates(total() - before, mark.elapsed());
     is_over.store(true, Ordering::Relaxed);

@@ -1,6 +1,8 @@
-//! `raft-bench`: one measurement of one Raft implementation, as one line of JSON. Three members in this process, logs in
-//! memory, a network that is a function call, a state machine that counts, commands of eight bytes. `tests/peers/raft.sh`
-//! runs it in alternation for all contenders; it draws no conclusions itself.
+//! `raft-bench`: measures one Raft implementation once, and prints the result as one line of JSON.
+//!
+//! Each group has three members in this process. Logs are in memory, the network is a function call, the
+//! state machine counts, and commands have eight bytes. `tests/peers/raft.sh` runs the implementations in
+//! alternation. This program does not compare the results.
 
 mod bare;
 mod drive;
@@ -13,48 +15,48 @@ use clap::{Parser, ValueEnum};
 use drive::{Cluster, Plan};
 use std::time::Duration;
 
-/// How many members every group has.
+/// The number of members of each group.
 const MEMBERS: usize = 3;
-/// Entries of a group after which its log is cut (openraft: a snapshot is built first).
+/// The number of entries after which a group's log is truncated. openraft builds a snapshot first.
 const ENTRIES_PER_CUT: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum System {
     /// multiraft, through its public handle.
     Ours,
-    /// multiraft's workers without host, threads and handles: what the handle's cost is measured against.
+    /// multiraft's workers without host, threads and handles, as the baseline for the handle's cost.
     Bare,
-    /// The same, with a thread per worker, not a task on the runtime.
+    /// multiraft through its public handle, with a thread per worker instead of a task on the runtime.
     OursThreads,
     Openraft09,
     Openraft10,
-    /// With `broadcast_submitted_on_append`.
+    /// openraft 0.10 with `broadcast_submitted_on_append`.
     Openraft10Eager,
 }
 
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Who is measured.
+    /// Implementation to measure.
     system: System,
-    /// Threads of the runtime that clients and members share; 1 is a current-thread runtime.
+    /// Number of runtime threads that clients and members share. 1 selects a current-thread runtime.
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// Groups of three members.
+    /// Number of groups, each with three members.
     #[arg(long, default_value_t = 1)]
     groups: usize,
-    /// Clients, each with one outstanding request, spread over the groups.
+    /// Number of clients, spread over the groups. Each has one request outstanding.
     #[arg(long, default_value_t = 1)]
     writers: usize,
     /// Commands per request.
     #[arg(long, default_value_t = 1)]
     batch: usize,
-    /// Measured for so long, after a fifth of it unmeasured.
+    /// Seconds to measure, after a warm-up of a fifth of that time.
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
-    /// Before the writes: nothing happens for so many seconds, and that is measured too.
+    /// Seconds to measure the idle cost before the writes start.
     #[arg(long, default_value_t = 0.0)]
     idle: f64,
-    /// Between heartbeats, in milliseconds; election timeouts are 20 to 40 times as long.
+    /// Heartbeat interval in milliseconds. Election timeouts are 20 to 40 times as long.
     #[arg(long, default_value_t = 50)]
     heartbeat: u64,
 }
@@ -79,7 +81,7 @@ fn main() {
     }
 }
 
-/// Ends the process with the line: nobody waits for a thousand groups to shut down.
+/// Runs the measurement, prints it and exits at once, to avoid waiting for a thousand groups to shut down.
 fn measure<C: Cluster>(threads: usize, plan: Plan) {
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
@@ -90,7 +92,8 @@ fn measure<C: Cluster>(threads: usize, plan: Plan) {
     }
     let runtime = builder.enable_all().build().expect("a runtime");
     let line = runtime.block_on(async move {
-        let driven = tokio::spawn(drive::measure::<C>(plan)); // off the thread that only blocks, if there are others
+        // runs on a worker thread, if the runtime has any
+        let driven = tokio::spawn(drive::measure::<C>(plan));
         driven.await.expect("the driver does not panic")
     });
     println!("{line}");

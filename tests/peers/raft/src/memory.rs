@@ -1,4 +1,5 @@
-//! Our contender's log in memory, durable at once, and its state machine that counts: as lean as those of the others.
+//! An in-memory log that is durable at once, and a counting state machine, for multiraft. Both are as lean as
+//! those for the other implementations.
 
 use crate::ENTRIES_PER_CUT;
 use bytes::Bytes;
@@ -9,10 +10,12 @@ use multiraft::{
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// One worker's log. Asks for a checkpoint after as many entries as openraft asks for a snapshot.
+/// One worker's log. It requests a checkpoint after the same number of entries after which openraft takes a
+/// snapshot.
 pub struct MemLog {
     sink: Arc<dyn CompletionSink>,
-    /// By group: they are numbered from 1. As they were handed over, in runs that others share.
+    /// The log of each group, in the order of their IDs, which start at 1. Entries stay in the shared batches
+    /// in which they were submitted.
     logs: Vec<VecDeque<Entries>>,
     entries_since_cut: u64,
     cuts: u64,
@@ -33,7 +36,7 @@ fn last(run: Option<&Entries>) -> Option<Index> {
     run.and_then(|run| run.last()).map(|entry| entry.id.index)
 }
 
-/// Removes the entries at and after `first`: a new leader's take their place.
+/// Removes the entries at and after `first`, which a new leader's entries replace.
 fn cut(log: &mut VecDeque<Entries>, first: Index) {
     while last(log.back()) >= Some(first) {
         let run = log.pop_back().unwrap_or_default();
@@ -157,7 +160,7 @@ impl StateMachine for Count {
 
     fn open(&mut self, _group: GroupId, _descriptor: &Bytes, _applied: EntryId) {}
 
-    /// No snapshots are taken here: the hosts have no [`multiraft::Snapshots`].
+    /// Never called, because the hosts have no [`multiraft::Snapshots`].
     fn install(&mut self, _group: GroupId, _descriptor: &Bytes, _snapshot: EntryId) {
         unreachable!("nobody sends snapshots");
     }

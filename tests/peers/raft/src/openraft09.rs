@@ -1,5 +1,5 @@
-//! openraft 0.9 with a log, a state machine and a network as lean as ours. It has no way to write several commands in one
-//! request: a batch is one write after the other.
+//! openraft 0.9 with a log, a state machine and a network as lean as those for multiraft. It cannot write
+//! several commands in one request, so a batch is written one command at a time.
 
 use crate::drive::{Cluster, Plan};
 use crate::{ENTRIES_PER_CUT, MEMBERS};
@@ -29,7 +29,7 @@ type Member = Raft<Types>;
 type Id = LogId<u64>;
 type Stored<T> = Result<T, StorageError<u64>>;
 
-/// A member's log. Clones are the same log.
+/// A member's log. Clones share the same log.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Entries>>);
 
@@ -47,12 +47,12 @@ impl Log {
 }
 
 impl Entries {
-    /// The index of the first entry.
+    /// Returns the index of the first entry.
     fn first(&self) -> u64 {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    /// Places of the entries from this index on.
+    /// Returns the position in `entries` at which the entries from `index` on start.
     fn place(&self, index: u64) -> usize {
         let place = usize::try_from(index.saturating_sub(self.first())).expect("less than what is in memory");
         place.min(self.entries.len())
@@ -130,7 +130,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// Counts commands. Clones are the same machine: one of them builds snapshots.
+/// A state machine that counts commands. Clones share their state, and one of them builds snapshots.
 #[derive(Clone, Default)]
 struct Machine(Arc<Mutex<State>>);
 
@@ -227,13 +227,13 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-/// The members of one group, as they come up.
+/// The members of one group, set once all have started.
 type Peers = Arc<OnceLock<Vec<Member>>>;
 
 #[derive(Clone)]
 struct Network(Peers);
 
-/// A way to one member: a function call.
+/// A connection to one member, implemented as a function call.
 struct Link {
     peers: Peers,
     target: usize,
@@ -302,7 +302,7 @@ pub struct Nodes {
 
 struct Group {
     rafts: Vec<Member>,
-    /// Its place in `rafts`, as far as known.
+    /// The presumed leader's index in `rafts`.
     leader: AtomicUsize,
 }
 
@@ -349,7 +349,7 @@ async fn form(leader: usize, config: &Arc<Config>) -> Group {
 }
 
 impl Group {
-    /// Not the leader any more, or not yet.
+    /// Finds the current leader, after a write went to a member that does not lead.
     async fn look(&self) {
         // pace: leaders change rarely
         tokio::time::sleep(Duration::from_millis(10)).await;

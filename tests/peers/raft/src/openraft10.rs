@@ -1,4 +1,4 @@
-//! openraft 0.10 with a log, a state machine and a network as lean as ours.
+//! openraft 0.10 with a log, a state machine and a network as lean as those for multiraft.
 
 use crate::drive::{Cluster, Plan};
 use crate::{ENTRIES_PER_CUT, MEMBERS};
@@ -29,7 +29,7 @@ openraft10::declare_raft_types!(pub Types: D = u64, R = u64, Node = EmptyNode);
 
 type Member = Raft<Types, Machine>;
 
-/// A member's log. Clones are the same log.
+/// A member's log. Clones share the same log.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Entries>>);
 
@@ -47,7 +47,7 @@ impl Log {
 }
 
 impl Entries {
-    /// The index of the first entry.
+    /// Returns the index of the first entry.
     fn first(&self) -> u64 {
         self.purged.as_ref().map_or(0, |purged| purged.index + 1)
     }
@@ -56,7 +56,7 @@ impl Entries {
         self.entries.back().map(|entry| entry.log_id).or(self.purged)
     }
 
-    /// Places of the entries from this index on.
+    /// Returns the position in `entries` at which the entries from `index` on start.
     fn place(&self, index: u64) -> usize {
         let place = usize::try_from(index.saturating_sub(self.first())).expect("less than what is in memory");
         place.min(self.entries.len())
@@ -133,7 +133,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// Counts commands. Clones are the same machine: one of them builds snapshots.
+/// A state machine that counts commands. Clones share their state, and one of them builds snapshots.
 #[derive(Clone, Default)]
 struct Machine(Arc<Mutex<State>>);
 
@@ -226,13 +226,13 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-/// The members of one group, as they come up.
+/// The members of one group, set once all have started.
 type Peers = Arc<OnceLock<Vec<Member>>>;
 
 #[derive(Clone)]
 struct Network(Peers);
 
-/// A way to one member: a function call.
+/// A connection to one member, implemented as a function call.
 struct Link {
     peers: Peers,
     target: usize,
@@ -304,7 +304,7 @@ pub struct Nodes {
 
 struct Group {
     rafts: Vec<Member>,
-    /// Its place in `rafts`, as far as known.
+    /// The presumed leader's index in `rafts`.
     leader: AtomicUsize,
 }
 
@@ -367,7 +367,7 @@ impl Group {
         written == batch
     }
 
-    /// Not the leader any more, or not yet.
+    /// Finds the current leader, after a write went to a member that does not lead.
     async fn look(&self) {
         // pace: leaders change rarely
         tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,4 +1,4 @@
-//! Ours, through the public handle: three hosts of one worker each, all groups on all of them.
+//! multiraft through its public handle: three hosts with one worker each, and all groups on all hosts.
 
 use crate::MEMBERS;
 use crate::drive::{Cluster, Plan};
@@ -25,11 +25,11 @@ pub struct Nodes {
 
 struct Group {
     rafts: Vec<Raft>,
-    /// Its place in `rafts`, as far as known.
+    /// The presumed leader's index in `rafts`.
     leader: AtomicUsize,
 }
 
-/// One node's way to the others: a function call.
+/// One node's network, implemented as a function call.
 struct Link {
     node: NodeId,
     intakes: Arc<[Intake]>,
@@ -45,12 +45,12 @@ impl RaftNetwork for Link {
     }
 }
 
-/// Nodes and replicas are numbered from 1.
+/// Returns a node's index. Nodes and replicas are numbered from 1.
 pub fn place(node: NodeId) -> usize {
     usize::try_from(node.0 - 1).expect("three nodes")
 }
 
-/// How each replica behaves.
+/// Returns the options for each worker and its replicas.
 pub fn options(plan: &Plan, seed: u64) -> WorkerOptions {
     let (election_timeout_min, election_timeout_max) = plan.election_timeouts();
     WorkerOptions {
@@ -67,7 +67,7 @@ pub fn options(plan: &Plan, seed: u64) -> WorkerOptions {
     }
 }
 
-/// The replica of `group` on `node` begins to exist.
+/// Returns the request that creates the replica of `group` on `node`.
 pub fn birth(group: usize, node: u64) -> Control {
     Control::Create(Box::new(Birth {
         group: group_id(group),

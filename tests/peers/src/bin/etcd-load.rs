@@ -1,5 +1,6 @@
-//! Closed-loop load on etcd with its native client: one client is one outstanding request; a few connections are shared.
-//! The same shape and the same figures as `flotilla bench`, so that the two can stand in one table.
+//! A closed-loop load generator for etcd, using its native client. Each client has one request outstanding,
+//! and the clients share a few connections. The workload and the output match `flotilla bench`, so that the
+//! results can be compared.
 
 use clap::Parser;
 use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, Identity, TlsOptions};
@@ -11,42 +12,42 @@ use std::time::{Duration, Instant};
 
 #[derive(Parser, Clone)]
 struct Arguments {
-    /// Addresses of the members, comma-separated; clients are spread over them.
+    /// Comma-separated addresses of the members. Clients are spread over them.
     #[arg(long, value_delimiter = ',')]
     endpoints: Vec<String>,
-    /// Mutual TLS: a folder with ca.crt, client.crt and client.key.
+    /// Folder with ca.crt, client.crt and client.key, for mutual TLS.
     #[arg(long)]
     certs: Option<PathBuf>,
-    /// Outstanding requests.
+    /// Number of outstanding requests.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Connections they share.
+    /// Number of connections that the clients share.
     #[arg(long, default_value_t = 8)]
     connections: usize,
-    /// put or get (linearizable).
+    /// Operation: `put`, or `get` (linearizable).
     #[arg(long, default_value = "put")]
     op: String,
-    /// Keys, spread over the prefixes 00..ff.
+    /// Number of keys, spread over the prefixes 00..ff.
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// Bytes of a value.
+    /// Size of a value in bytes.
     #[arg(long, default_value_t = 256)]
     value_size: usize,
-    /// Seconds measured.
+    /// Seconds to measure.
     #[arg(long, default_value_t = 10)]
     duration: u64,
-    /// Seconds before that.
+    /// Seconds to warm up before measuring.
     #[arg(long, default_value_t = 2)]
     warmup: u64,
 }
 
-/// The key numbered `number`: a two-hex-digit prefix from a mixed hash, then the number.
+/// Returns the key for `number`: two hexadecimal digits from its hash, followed by the number.
 fn key(number: u64) -> String {
     let mixed = number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 56;
     format!("{mixed:02x}:{number:010}")
 }
 
-/// A small generator of key numbers (SplitMix64).
+/// Returns the next random number (SplitMix64).
 fn draw(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let z = (*state ^ (*state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -77,7 +78,7 @@ async fn one_client(mut client: Client, arguments: Arguments, seed: u64, begin: 
     (histogram, errors)
 }
 
-/// Our certificates for both sides; None: no TLS.
+/// Returns the options for mutual TLS with the given certificates, or `None` without TLS.
 fn options(arguments: &Arguments) -> Result<Option<ConnectOptions>, Box<dyn Error>> {
     let Some(folder) = &arguments.certs else {
         return Ok(None);
@@ -104,10 +105,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             tokio::spawn(one_client(client, arguments.clone(), number as u64, begin))
         })
         .collect();
-    // pace: the CPU time of the measured seconds only
+    // pace: exclude the warm-up from the CPU time
     tokio::time::sleep(Duration::from_secs(arguments.warmup)).await;
     let cpu = cpu_time();
-    // pace: see above
+    // pace: the measured period
     tokio::time::sleep(Duration::from_secs(arguments.duration)).await;
     let cpu = cpu_time() - cpu;
     let (mut total, mut errors) = (Histogram::<u64>::new(3)?, 0);

@@ -1,8 +1,11 @@
-//! What the physics of one client's write costs here: client -> A over QUIC, A -> B over QUIC, B writes 4 KiB with
-//! `RWF_DSYNC`, and back. Three processes, mutual TLS 1.3 with the cluster's own certificates, one stream per hop that
-//! stays open, no batching, no queue, one thread per process: nothing that replicates a write can be faster.
+//! Measures the lower bound for the latency of one replicated write on this machine.
 //!
-//! `path-probe client --certs DIR --file DIR/probe` starts A and B itself and prints one JSON line.
+//! A client sends a request to A over QUIC, A passes it to B over QUIC, B writes 4 KiB with `RWF_DSYNC`, and
+//! the answer travels back. The three processes use mutual TLS 1.3 with the cluster's own certificates. Each
+//! has one thread, and each hop has one stream that stays open. There is no batching and no queue, so no
+//! system that replicates a write can be faster.
+//!
+//! `path-probe client --certs DIR --file DIR/probe` starts A and B itself, and prints one line of JSON.
 
 use clap::{Parser, Subcommand};
 use flotilla_peers::{cpu_time, figures};
@@ -26,12 +29,12 @@ use std::time::{Duration, Instant};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Bytes of a request: a 256-byte put with its key and headers.
+/// The size of a request in bytes: a 256-byte put with its key and headers.
 const REQUEST: usize = 300;
-/// Bytes of an answer.
+/// The size of an answer in bytes.
 const ANSWER: usize = 16;
 const BLOCK: usize = 4096;
-/// The file is as large as a small ring and written round and round.
+/// The number of blocks in the file, which has the size of a small ring and is written cyclically.
 const BLOCKS: u64 = 4096;
 const ALPN: &[u8] = b"flotilla-probe";
 
@@ -43,29 +46,29 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Role {
-    /// Measures.
+    /// Start A and B, and measure the latency.
     Client {
-        /// ca.crt, client.*, node-1.* and node-2.*
+        /// Folder with `ca.crt`, `client.*`, `node-1.*` and `node-2.*`.
         #[arg(long)]
         certs: PathBuf,
-        /// What B writes; made anew.
+        /// File that B writes. It is created anew.
         #[arg(long)]
         file: PathBuf,
-        /// Seconds measured.
+        /// Seconds to measure.
         #[arg(long, default_value_t = 5.0)]
         duration: f64,
-        /// Seconds before that.
+        /// Seconds to warm up before measuring.
         #[arg(long, default_value_t = 1.0)]
         warmup: f64,
     },
-    /// Passes requests on to B and answers back.
+    /// Forward requests to B, and return its answers.
     A {
         #[arg(long)]
         certs: PathBuf,
         #[arg(long)]
         next: SocketAddr,
     },
-    /// Writes.
+    /// Write one block for each request.
     B {
         #[arg(long)]
         certs: PathBuf,
@@ -87,7 +90,8 @@ async fn main() -> Outcome<()> {
     }
 }
 
-/// A child that says on its first line where it listens, and dies with its parent's interest in it.
+/// A child process that prints its listening address as its first line. It is killed when this value is
+/// dropped.
 struct Part {
     child: Child,
     address: SocketAddr,
@@ -181,7 +185,7 @@ async fn dial(certs: &Path, name: &str, to: SocketAddr) -> Outcome<(SendStream, 
     Ok((send, receive, connection))
 }
 
-/// Says where it listens and takes one connection with one stream.
+/// Prints the listening address, and accepts one connection with one stream.
 async fn accept(certs: &Path, name: &str) -> Outcome<(SendStream, RecvStream, Connection)> {
     let (chain, key) = identity(certs, name)?;
     let provider = Arc::new(aws_lc_rs::default_provider());

@@ -19,7 +19,7 @@ const BULK_BYTES: usize = 100_000;
 const RESPONSE_MAX: Duration = Duration::from_secs(15);
 /// The link that holds a write back is repaired after this time at the latest, because it times out after five seconds.
 const HELD_MAX: Duration = Duration::from_millis(4_500);
-/// How often a scene is set up again if the later write fails.
+/// The number of attempts to set up the scenario, in case the later write fails.
 const ATTEMPTS: usize = 4;
 
 impl Nemesis {
@@ -81,8 +81,8 @@ impl Nemesis {
         harm.struck = false;
     }
 
-    /// Returns a range, and the places of a follower, its leader, and the other follower. The link between the first two
-    /// can be cut alone.
+    /// Returns a range, and the indexes of a follower, its leader, and the other follower. The link between
+    /// the first two can be cut alone.
     fn pick_range(&mut self, harm: &Harm) -> Option<(Range, [usize; 3])> {
         let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
         let ranges = list_ranges(self.cluster.dir.path(), &nodes).ok()?;
@@ -103,7 +103,7 @@ impl Nemesis {
         let nodes = &self.cluster.nodes;
         let transfer = |to: usize| {
             let line = format!("range transfer-leader {} --to {}", range.id, nodes[to].id);
-            // If another order is in the way, the scene is harmless, and the check still holds.
+            // If another operation blocks the transfer, the scenario is harmless, and the check still holds.
             let _ = say(self.cluster.dir.path(), &nodes[other], &line);
         };
         let mut connection = connect(nodes[door].resp_port, RESPONSE_MAX)?;

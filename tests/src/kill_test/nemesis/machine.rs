@@ -1,4 +1,5 @@
-//! What machines do to processes: wall clocks are set, calls to the system fail now and then, descriptors run out.
+//! Faults of the machine: wrong wall clocks, occasionally failing system calls, and exhausted file
+//! descriptors.
 
 use super::links::read_patiently;
 use super::{Harm, Nemesis};
@@ -17,23 +18,23 @@ fn prlimit(_: Option<Pid>, _: Resource, _: Rlimit) -> rustix::io::Result<Rlimit>
     Err(rustix::io::Errno::NOSYS)
 }
 
-/// Milliseconds that a clock may be set forward or back.
+/// The amounts by which a clock may be set forward or back, in milliseconds.
 const STEPS: [u64; 4] = [300, 3_000, 60_000, 3_600_000];
 /// Milliseconds that a clock may be ahead when all nodes start: a plausible four minutes, or a year.
 const STEPS_AT_START: [i64; 2] = [240_000, 31_536_000_000];
 /// The time to live of keys that must survive such a start: longer than the start, and shorter than any of the steps.
 const SURVIVOR_SECONDS: u64 = 200;
-/// Connections to each node that want to be accepted while that fails.
+/// The number of connections opened to each node while accepts fail.
 const GUESTS: usize = 8;
 
-/// A process that may open nothing more, and how much it might before.
+/// A process that cannot open any more descriptors, and its previous limit.
 pub(super) struct Full {
     process: Pid,
     limit: Rlimit,
 }
 
 impl Nemesis {
-    /// One clock, or all alike.
+    /// Sets the clock of one node, or of all nodes by the same amount.
     pub(super) fn set_clocks(&mut self, harm: &Harm) {
         let step = self.rng.pick(&STEPS).cast_signed();
         let ahead = if self.rng.chance(500) { step } else { -step };
@@ -109,7 +110,7 @@ impl Nemesis {
             .collect();
     }
 
-    /// Everything works again, and shows the right time.
+    /// Removes all injected failures, and corrects all clocks.
     pub(super) fn put_right(&mut self) {
         self.guests.clear();
         for node in &self.cluster.nodes {
@@ -121,12 +122,12 @@ impl Nemesis {
             });
         }
         if let Some(full) = self.full.take() {
-            // It may have ended; then that is what is told of it.
+            // The process may have exited, which is reported elsewhere.
             let _ = prlimit(Some(full.process), Resource::Nofile, full.limit);
         }
     }
 
-    /// Calls that were answered wrongly or failed, of all nodes.
+    /// Returns the number of calls on all nodes that failed or returned a wrong time.
     pub(super) fn wronged(&self) -> u64 {
         let nodes = self.cluster.nodes.iter();
         let met = nodes
@@ -134,7 +135,7 @@ impl Nemesis {
         met.flatten().sum()
     }
 
-    /// On one node, or on all of them alike.
+    /// Enables a fault on one node, or equally on all.
     fn make_wrong(&mut self, harm: &Harm, wrong: Wrong, how: i64) {
         let count = if self.rng.chance(300) { harm.nodes.len() } else { 1 };
         for &at in &harm.nodes[..count] {

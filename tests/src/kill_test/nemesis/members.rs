@@ -1,5 +1,5 @@
-//! What becomes of members: a node is drained, restarted and undrained; one dies while replicas move to and from it; one loses its disk for
-//! good, and another node comes in its place.
+//! Faults that involve membership. A node is drained, restarted and undrained. A node is killed while
+//! replicas move to and from it. A node loses its disk permanently, and a new node replaces it.
 
 use super::{Harm, Nemesis};
 use crate::cluster::{Node, get, run};
@@ -10,24 +10,24 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// Moves that a node dies beside, each way.
+/// The number of moves in each direction during which a node is killed.
 const MOVES: usize = 2;
-/// Small ranges move fast: so often it is tried to be faster.
+/// The number of attempts to kill a node before its moves finish, because small ranges move fast.
 const ATTEMPTS: usize = 4;
-/// Other nodes must have the replicas of a lost one by then, and the newcomer some.
+/// The time within which a lost node's replicas must be replaced, and the new node must have some.
 const REPLACED_MAX: Duration = Duration::from_secs(60);
-/// A drained node must lead nothing by then.
+/// The time within which a drained node must have given up all leaderships.
 const DRAINED_MAX: &str = "20s";
 
 /// A node that lost its disk.
 pub(super) struct Lost {
     id: usize,
-    /// Where the newcomer is.
+    /// The index of the node that replaces it.
     at: usize,
 }
 
 impl Nemesis {
-    /// It leads nothing until it is undrained, though it is restarted.
+    /// Drains a node and restarts it. It must lead no range until it is undrained.
     pub(super) fn drain(&mut self, harm: &mut Harm) {
         let at = harm.nodes[0];
         let id = self.cluster.nodes[at].id;
@@ -36,7 +36,7 @@ impl Nemesis {
         self.restart(at);
     }
 
-    /// The drained node may lead again.
+    /// Checks that the drained node leads no range, and undrains it.
     pub(super) fn undrain(&mut self) {
         let Some(at) = self.drained.take() else {
             return;
@@ -47,7 +47,7 @@ impl Nemesis {
         self.insist(at, &format!("node undrain {id}"));
     }
 
-    /// kill -9 of one node, or of the one that leads the meta group, to and from which replicas move.
+    /// Kills a node while replicas move to and from it. With `leads_meta`, it is the meta group's leader.
     pub(super) fn kill_beside_moves(&mut self, harm: &mut Harm, leads_meta: bool) {
         for _ in 0..ATTEMPTS {
             if leads_meta && let Some(leader) = self.meta_members().first() {
@@ -56,7 +56,7 @@ impl Nemesis {
             let at = harm.nodes[0];
             let begun = self.begin_moves(at);
             let soon = self.while_between(Duration::ZERO, Duration::from_millis(100));
-            std::thread::sleep(soon); // pace: somewhere in the moves
+            std::thread::sleep(soon); // pace: kill it at a random point of the moves
             self.kill(harm, 1);
             if self.is_any_under_way(at, &begun) {
                 return;
@@ -68,7 +68,7 @@ impl Nemesis {
         harm.struck = false;
     }
 
-    /// Has replicas move from this node and to it; the operations.
+    /// Starts replica moves from and to the node at index `at`. Returns the IDs of the operations.
     fn begin_moves(&self, at: usize) -> BTreeSet<u64> {
         let (dir, door) = (self.cluster.dir.path(), self.service(at));
         let id = self.cluster.nodes[at].id as u64;
@@ -90,7 +90,7 @@ impl Nemesis {
         from.chain(to.filter_map(begin).take(MOVES)).collect()
     }
 
-    /// Whether one of these operations has not ended, as another node hears from the meta group.
+    /// Returns `true` if one of `operations` is still running, as another node reports it.
     fn is_any_under_way(&self, at: usize, operations: &BTreeSet<u64>) -> bool {
         let begin = Instant::now();
         while begin.elapsed() < UP_MAX {
@@ -103,7 +103,8 @@ impl Nemesis {
         false
     }
 
-    /// The process is gone and its disk, too. A node with an id that was never used begins on the same machine, and the old one is taken out.
+    /// Kills a node and deletes its disk. A node with an unused ID starts on the same machine, and the old
+    /// one is removed from the cluster.
     pub(super) fn lose_disk(&mut self, harm: &mut Harm) {
         // Only links between founders can be cut one by one, so a majority of the founders stays.
         if harm
@@ -117,7 +118,7 @@ impl Nemesis {
         }
         let at = harm.nodes[0];
         self.kill(harm, 1);
-        harm.down = 0; // it does not come back
+        harm.down = 0; // the old node is not restarted
         for folder in self.disks(at).all() {
             if folder.exists() {
                 fs::remove_dir_all(folder).expect("a lost disk");
@@ -129,7 +130,7 @@ impl Nemesis {
         self.insist(at, &format!("node replace {lost}"));
     }
 
-    /// A new node joins where another one was: with the same ports, behind the same gate.
+    /// Lets a new node join at index `at`, with the ports and the gate of the previous one.
     fn join_at(&mut self, at: usize) {
         self.newest += 1;
         let (id, dir) = (self.newest, self.cluster.dir.path());
@@ -157,7 +158,7 @@ impl Nemesis {
         self.wait(at, "was not ready after it was to join", is_ready);
     }
 
-    /// The lost node has left, and the newcomer has replicas; else that is noted as a failure.
+    /// Waits until the lost node has left and the new one has replicas. Otherwise records a failure.
     pub(super) fn finish_replacement(&mut self) {
         let Some(Lost { id, at }) = self.lost.take() else {
             return;
@@ -179,7 +180,8 @@ impl Nemesis {
         }
     }
 
-    /// Places of the nodes with a replica of the meta group, the leader first; all if nobody knows.
+    /// Returns the indexes of the nodes with a replica of the meta group, the leader first. Returns all nodes
+    /// if none can list them.
     pub(super) fn meta_members(&self) -> Vec<usize> {
         let nodes = &self.cluster.nodes;
         let known = nodes
@@ -192,7 +194,8 @@ impl Nemesis {
         }
     }
 
-    /// Gives an order until it is taken. If it never is, that is noted as a failure: every other node runs.
+    /// Repeats a command until it is accepted. Records a failure if it never is, because all other nodes are
+    /// running.
     pub(super) fn insist(&mut self, at: usize, line: &str) -> bool {
         let begin = Instant::now();
         loop {
@@ -208,7 +211,7 @@ impl Nemesis {
         }
     }
 
-    /// A node that takes orders about this one.
+    /// Returns another node through which to send admin requests about the node at index `at`.
     fn service(&self, at: usize) -> &Node {
         let nodes = &self.cluster.nodes;
         &nodes[(at + 1) % nodes.len()]

@@ -1,18 +1,20 @@
-//! The network between the nodes, also those that joined later. The nodes that the cluster began with reach each other through a proxy for
-//! each pair. Whoever joins is told, and tells, one address for all: that of a gate before each node. So a cut between it and another node
-//! may part more nodes than that pair, never fewer.
+//! The network between the nodes, including those that joined later.
+//!
+//! The initial nodes reach each other through a proxy for each pair. A node that joins later uses one
+//! advertised address for each node, which belongs to a proxy in front of that node (its gate). So a cut
+//! between such a node and another one may separate more nodes than that pair, but never fewer.
 
 use crate::cluster::{Links, Node};
 use crate::proxy::{Direction, Faults, Proxy};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// A proxy before each node, by place, for nodes that joined later.
+/// The proxy in front of each node, by index, for traffic with nodes that joined later.
 #[derive(Debug, Default)]
 pub(in crate::kill_test) struct Gates(RefCell<Vec<Proxy>>);
 
 impl Gates {
-    /// Has the node tell whoever joins that it is behind its gate. Once for each node, in their order.
+    /// Starts a gate for the node, and makes the node advertise it. Call this once for each node, in order.
     pub(in crate::kill_test) fn equip(&self, node: &mut Node, seed: u64) {
         let upstream = ([127, 0, 0, 1], node.quic_port).into();
         let gate = Proxy::start(upstream, seed.wrapping_add(u64::from(node.quic_port)));
@@ -21,11 +23,11 @@ impl Gates {
     }
 }
 
-/// See the module.
+/// All proxies between the nodes of the cluster.
 pub(super) struct Network {
     links: Links,
     gates: Vec<Proxy>,
-    /// Places of nodes that joined later.
+    /// The indexes of the nodes that joined later.
     joined: BTreeSet<usize>,
 }
 
@@ -38,22 +40,22 @@ impl Network {
         }
     }
 
-    /// Where others reach the node at this place, if they are told so when they join.
+    /// Returns the address of the gate of the node at index `at`.
     pub(super) fn gate(&self, at: usize) -> String {
         self.gates[at].address().to_string()
     }
 
-    /// Now a node is at this place that has joined.
+    /// Records that the node at index `at` is one that joined later.
     pub(super) fn joins(&mut self, at: usize) {
         self.joined.insert(at);
     }
 
-    /// Returns whether the node at this place joined later, so that its links cannot be cut one by one.
+    /// Returns `true` if the node at index `at` joined later, so that its links cannot be cut one by one.
     pub(super) fn has_joined(&self, at: usize) -> bool {
         self.joined.contains(&at)
     }
 
-    /// What happens from now on to whatever `from` sends to `to`.
+    /// Applies `faults` to everything that `from` sends to `to` from now on.
     pub(super) fn set(&self, from: usize, to: usize, faults: &Faults) {
         self.links.set(from, to, faults);
         if self.joined.contains(&from) || self.joined.contains(&to) {
@@ -62,19 +64,19 @@ impl Network {
         }
     }
 
-    /// The same for all pairs.
+    /// Applies `faults` to all links in both directions.
     pub(super) fn set_all(&self, faults: &Faults) {
         self.links.set_all(faults);
         self.gates.iter().for_each(|gate| gate.set_both(faults.clone()));
     }
 
-    /// No faults any more.
+    /// Removes all faults.
     pub(super) fn heal(&self) {
         self.links.heal();
         self.gates.iter().for_each(Proxy::heal);
     }
 
-    /// Packets that met a fault since the beginning: lost, cut or late.
+    /// Returns the total number of packets that were lost, cut or delayed.
     pub(super) fn harmed(&self) -> u64 {
         let harmed = |gate: &Proxy| {
             let counts = gate.counts();

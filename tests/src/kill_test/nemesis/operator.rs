@@ -1,5 +1,6 @@
-//! What operators do while clients work. Planned stops, one by one and of all nodes in turn; and two wrong moves, which the
-//! product must refuse by name: a data directory that is older than what the others know of the node, and an empty one.
+//! Operator actions under load: planned stops of one node or of all in turn, and two mistakes that the
+//! product must reject with a clear message. One is a data directory that is older than the node's peers
+//! remember, and the other is an empty one.
 
 use super::{Harm, Nemesis};
 use crate::cluster::{Node, ask, get};
@@ -10,16 +11,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The exit code for a data directory that is not the node's (docs/operations.md).
+/// The exit code for a wrong data directory (docs/reference/exit-codes.md).
 const WRONG_DISK: i32 = 72;
 
-/// Where the data directories of a node are.
+/// The paths of a node's data directories.
 pub(super) struct Disks {
-    /// The one that the node uses.
+    /// The directory that the node uses.
     data: PathBuf,
-    /// A copy of it, made after the node's last planned stop.
+    /// A copy of the directory, made after the node's last planned stop.
     old: PathBuf,
-    /// The right one, while the node is given another.
+    /// The current directory, set aside while the node runs on another one.
     kept: PathBuf,
 }
 
@@ -30,18 +31,19 @@ impl Disks {
 }
 
 impl Nemesis {
-    /// Stays down until the fault is healed.
+    /// Stops one node cleanly. It stays down until the fault is healed.
     pub(super) fn stop_one(&mut self, harm: &mut Harm) {
         self.stop(harm.nodes[0]);
         harm.down = 1;
     }
 
-    /// As operators bring a new version: the next node when the last one is ready.
+    /// Restarts each node once the previous one is ready, as in a rolling upgrade.
     pub(super) fn roll(&mut self, harm: &Harm) {
         harm.nodes.iter().for_each(|at| self.restart(*at));
     }
 
-    /// The older disk must end the node's process, and the right one is taken in afterwards.
+    /// Starts a node on an old copy of its disk, which must make it exit. It must be accepted again with its
+    /// current disk.
     pub(super) fn restore_old_disk(&mut self, harm: &mut Harm) {
         let at = harm.nodes[0];
         let Disks { data, old, kept } = self.disks(at);
@@ -57,8 +59,8 @@ impl Nemesis {
         fs::rename(&kept, &data).expect("the right one is put back");
     }
 
-    /// Without a disk, and told of nobody, it serves nothing and begins nothing, for the others call it. So until the fault is
-    /// healed.
+    /// Starts a node with an empty disk and no peers configured, until the fault is healed. It must neither
+    /// serve nor found a cluster, because the other nodes contact it.
     pub(super) fn empty_disk(&mut self, harm: &Harm) {
         let at = harm.nodes[0];
         self.stop(at);
@@ -82,7 +84,7 @@ impl Nemesis {
         }
     }
 
-    /// The node whose disk was emptied gets it back.
+    /// Restores the disk of the node that runs with an empty one.
     pub(super) fn refill_disk(&mut self) {
         let Some((at, (flag, others))) = self.emptied.take() else {
             return;
@@ -102,7 +104,7 @@ impl Nemesis {
         self.wait(at, "was not ready after a planned stop", ready);
     }
 
-    /// Keeps a copy of what the node leaves.
+    /// Stops a node, and keeps a copy of its data directory.
     fn stop(&mut self, at: usize) {
         self.end(at);
         let Disks { data, old, .. } = self.disks(at);
@@ -113,7 +115,7 @@ impl Nemesis {
         assert!(copied.expect("cp runs").success(), "the disk is copied");
     }
 
-    /// SIGTERM must end a node with code 0, whatever its clients ask for meanwhile.
+    /// Stops a node with SIGTERM. It must exit with code 0, whatever its clients are doing.
     fn end(&mut self, at: usize) {
         let node = &mut self.cluster.nodes[at];
         let why = match node.stop_within(STOP_MAX) {
@@ -134,7 +136,7 @@ impl Nemesis {
         }
     }
 
-    /// Until the node is so; if it never is, that is noted as a failure, in these words.
+    /// Waits until `is_so` holds for the node. If it never does, records a failure with the text `otherwise`.
     pub(super) fn wait(&mut self, at: usize, otherwise: &str, is_so: impl Fn(&Node) -> bool) {
         let (begin, node) = (Instant::now(), &self.cluster.nodes[at]);
         while !is_so(node) {
@@ -147,7 +149,8 @@ impl Nemesis {
     }
 }
 
-/// None: the process ended by itself, with the code for a wrong disk, and said why.
+/// Checks that the process exits with the code for a wrong disk and logs the reason. Otherwise returns a
+/// description of the failure.
 fn is_refused(node: &mut Node) -> Option<String> {
     let begin = Instant::now();
     let status = loop {

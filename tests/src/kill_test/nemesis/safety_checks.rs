@@ -1,5 +1,5 @@
-//! Tests the checks that protect operators from taking a majority away: that of `node drain` when several orders arrive
-//! at once, and that of `node safe-to-stop` while another fault holds.
+//! Tests the checks that keep operators from taking away a majority: that of `node drain` when several
+//! requests arrive at once, and that of `node safe-to-stop` during another fault.
 
 use super::{Harm, Nemesis};
 use crate::cluster::Node;
@@ -17,8 +17,8 @@ fn is_unmoved(range: &Range, others: &[Range]) -> bool {
 }
 
 impl Nemesis {
-    /// Runs one command for each of these places at the same time, each through the node that `door` selects. Returns
-    /// the places whose command succeeded.
+    /// Runs one command for each node index in `places` at the same time, each through the node that `door`
+    /// selects. Returns the indexes whose command succeeded.
     fn order_at_once(
         &mut self,
         places: &[usize],
@@ -64,8 +64,8 @@ impl Nemesis {
             .collect()
     }
 
-    /// Orders all nodes to drain at once. The drains that are accepted must leave every range a majority of nodes that
-    /// are not drained.
+    /// Asks all nodes to drain at once. The drains that are accepted must leave every range a majority of
+    /// nodes that are not drained.
     pub(super) fn drain_all_at_once(&mut self, harm: &Harm) {
         let before = self.ranges_now();
         let accepted = self.order_at_once(&harm.nodes, "node drain", |at| at);
@@ -87,7 +87,7 @@ impl Nemesis {
                 range.id, range.voters
             ));
         }
-        // An order whose outcome is unknown may have taken effect, too.
+        // A request whose outcome is unknown may have taken effect too.
         let undrained = self.order_at_once(&harm.nodes, "node undrain", |at| at);
         for at in harm.nodes.iter().filter(|at| !undrained.contains(at)) {
             self.insist(*at, &format!("node undrain {}", self.cluster.nodes[*at].id));

@@ -1,4 +1,5 @@
-//! Every request that a living process took is answered exactly once: refused, done or unknown, but not forgotten.
+//! Checks that a running process answers every request that it accepted exactly once. The answer may be
+//! refused, done or unknown.
 
 use super::{Verdict, require};
 use crate::sim::clock::Nanos;
@@ -7,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "every request is answered once";
 
-/// Who waits where since when.
+/// The unanswered requests, with their node and arrival time, and the answered ones.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     waiting: BTreeMap<u64, (NodeId, Nanos)>,

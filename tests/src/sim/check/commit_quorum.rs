@@ -1,5 +1,5 @@
-//! I5, the ground of it: at the moment an entry is first taken as committed, a majority of every half of the membership in
-//! force holds it durably (Raft §5.3, §6), as the disks themselves say.
+//! Checks the basis of I5: when an entry is first considered committed, a majority of each half of the
+//! membership in force holds it durably (Raft §5.3, §6). The check reads the disks themselves.
 
 use super::{Verdict, View, require};
 use crate::sim::disk::Held;
@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "I5 commit needs a durable majority";
 
-/// Counts who holds what was committed.
+/// The checker that counts the durable copies of committed entries.
 #[derive(Debug, Default)]
 pub(super) struct CommitQuorum {
     /// Every membership that some replica ever wrote.
     written: BTreeMap<GroupId, Vec<Membership>>,
-    /// What each replica had in force when it was last seen.
+    /// The membership that each replica had in force when it was last observed.
     before: BTreeMap<ReplicaId, Membership>,
 }
 
@@ -29,15 +29,18 @@ impl CommitQuorum {
         }
     }
 
-    /// A replica was seen, and what it had committed was checked.
+    /// Records a replica's membership, after its commits were checked.
     pub(super) fn on_seen(&mut self, status: &Status) {
         if self.before.get(&status.id) != Some(&status.membership) {
             self.before.insert(status.id, status.membership.clone());
         }
     }
 
-    /// `status` is of the replica that says so. A leader commits by the membership that it has in force, which it may
-    /// have changed in the same turn. Another may have led until a moment ago, by a membership that was replaced since.
+    /// Checks that a majority holds `top` durably. `status` belongs to the replica that reports the commit.
+    ///
+    /// A leader commits under the membership that it has in force, which it may have changed in the same
+    /// turn. Any other replica may have led until a moment ago, under a membership that has since been
+    /// replaced.
     pub(super) fn on_committed(
         &mut self,
         view: &View,

@@ -1,5 +1,5 @@
-//! I5: a committed entry never changes, on any replica; and leader completeness: whoever leads a term holds every entry
-//! that was committed in an earlier one (Raft §5.4).
+//! Checks I5: a committed entry never changes on any replica. Also checks leader completeness: the leader of
+//! a term holds every entry that was committed in an earlier term (Raft §5.4).
 
 use super::{Verdict, View, require, show};
 use crate::sim::disk::Held;
@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 const NAME: &str = "I5 committed entries stay";
 const COMPLETENESS: &str = "I5 leader completeness";
 
-/// The one log of each group that may ever be committed.
+/// The committed log of each group, which all replicas must agree with.
 #[derive(Debug, Default)]
 pub(super) struct Committed {
     logs: BTreeMap<GroupId, Vec<Agreed>>,
-    /// Up to where each replica's commits were compared in its present life.
+    /// The index up to which each replica's commits were compared since it last started.
     known: BTreeMap<(NodeId, GroupId), Index>,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct Committed {
 #[derive(Clone, Copy, Debug)]
 struct Agreed {
     id: EntryId,
-    /// In which term it was committed: its leader commits nothing but by an entry of its own term.
+    /// The term in which the entry was committed. A leader commits only through an entry of its own term.
     in_term: Term,
 }
 
@@ -30,7 +30,7 @@ fn at(index: Index) -> usize {
 }
 
 impl Committed {
-    /// A group begins to exist after what its parent committed.
+    /// Starts the log of a group that a split created at the group's base entry.
     pub(super) fn on_born(&mut self, birth: &Birth) {
         if birth.split.is_some() {
             let begun = Agreed {
@@ -41,7 +41,8 @@ impl Committed {
         }
     }
 
-    /// Compares what the replica newly takes as committed. Returns the top entry when no replica knew it before.
+    /// Compares the entries that the replica newly considers committed. Returns the last of them if no
+    /// replica had committed it before.
     pub(super) fn on_status(
         &mut self,
         view: &View,
@@ -66,8 +67,8 @@ impl Committed {
             compare(agreed, node, group, index, held)?;
         }
         let top = agreed.last().map_or(EntryId::ZERO, |entry| entry.id);
-        // A leader commits by an entry of its own term (I7). Should its report be missed because it stepped down in the
-        // same turn, the term of whoever tells is not lower.
+        // A leader commits through an entry of its own term (I7). If its report was missed because it stepped
+        // down in the same turn, the reporting replica's term is at least as high.
         let in_term = if status.role == RoleKind::Leader {
             top.term
         } else {
@@ -79,7 +80,7 @@ impl Committed {
         Ok((agreed.len() > before).then_some(top))
     }
 
-    /// A replica replaces entries: none that it knows to be committed.
+    /// Checks that a write replaces no entry that the replica knows to be committed.
     pub(super) fn on_written(&mut self, node: NodeId, write: &GroupWrite) -> Verdict {
         let known = self.known.get(&(node, write.group)).copied().unwrap_or_default();
         let Some(agreed) = self.logs.get(&write.group) else {
@@ -97,7 +98,7 @@ impl Committed {
         Ok(())
     }
 
-    /// A snapshot takes a log's place: what it reflects was committed.
+    /// Checks that a snapshot that replaces a log ends at a committed entry.
     pub(super) fn on_install(&mut self, node: NodeId, group: GroupId, snapshot: EntryId) -> Verdict {
         let agreed = self.logs.get(&group).map_or(&[][..], Vec::as_slice);
         let committed = agreed.get(at(snapshot.index) - 1).map(|entry| entry.id);
@@ -106,7 +107,7 @@ impl Committed {
         })
     }
 
-    /// A new leader: its log holds what earlier terms committed.
+    /// Checks that a new leader's log holds everything that earlier terms committed.
     pub(super) fn on_elected(&self, view: &View, node: NodeId, group: GroupId, status: &Status) -> Verdict {
         let term = status.hard_state.term;
         let Some(agreed) = self.logs.get(&group) else {

@@ -1,5 +1,5 @@
-//! Durability: after everything healed, every acknowledged write is in the state that every member has reached
-//! (Raft §5.4.3 for the state, and the promise to clients that acknowledged means kept).
+//! Checks durability: after all faults have healed, every acknowledged write is in the state that every
+//! member has reached (see Raft §5.4.3).
 
 use super::linearizable::Linearizable;
 use super::state_machine::StateMachineSafety;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 const NAME: &str = "acknowledged writes stay";
 
-/// These nodes have everything that the group has.
+/// Checks that `nodes` have applied every entry that any replica of the group has applied.
 pub(super) fn is_reached(machines: &StateMachineSafety, group: GroupId, nodes: &[NodeId]) -> Verdict {
     let last = machines.last(group);
     for node in nodes {

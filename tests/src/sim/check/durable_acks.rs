@@ -1,5 +1,5 @@
-//! I8: an acknowledgement names only what is durable on the acknowledging disk when it leaves (Raft §5.3, Fig. 2
-//! "persistent state"), and in a term that is durable too.
+//! Checks I8: when an acknowledgement is sent, the entries that it names and its term are durable on the
+//! sender's disk (Raft §5.3, Fig. 2, "persistent state").
 
 use super::{Verdict, View, require};
 use multiraft::wire::GroupMessage;
@@ -20,8 +20,9 @@ pub(super) fn on_sent(view: &View, node: NodeId, message: &GroupMessage) -> Verd
     }
     let durable = view.durable(node, group, |log| (log.last().index, log.hard_state.term));
     let (last, term) = durable.unwrap_or_default();
-    // A child begins with what its parent's split makes of it. That is applied only where it is durable, and makes the same child again
-    // after a crash: whoever has applied it has the child's base, even before the record of its birth is on the disk.
+    // A child starts with the state that its parent's split creates. The split is applied only where it is
+    // durable, and it creates the same child again after a crash. So a node that has applied it holds the
+    // child's base entry, even before the record of the child's creation is on disk.
     let is_split_off = view.accepted(node, group, |log| log.truncated) == Some(SplitChild::BASE);
     let is_held = index <= last || is_split_off && index == SplitChild::BASE.index;
     require(is_held && envelope.term <= term, NAME, || {

@@ -1,5 +1,5 @@
-//! Election safety: at most one replica leads a group in a term (Raft §5.2). Seen in what replicas believe and in what
-//! they say: only a leader appends and beats.
+//! Checks election safety: at most one replica leads a group in a term (Raft §5.2). The check observes both
+//! the roles of replicas and their messages, because only a leader sends appends and heartbeats.
 
 use super::{Verdict, require};
 use multiraft::wire::GroupMessage;
@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "election safety";
 
-/// Who leads which group in which term.
+/// The leader of each group in each term.
 #[derive(Debug, Default)]
 pub(super) struct ElectionSafety {
     leaders: BTreeMap<(GroupId, Term), ReplicaId>,
-    /// Leaderships seen in a replica's state, not only in what it said.
+    /// Leaderships observed in a replica's status, not only in its messages.
     shown: BTreeSet<(GroupId, Term)>,
 }
 
 impl ElectionSafety {
-    /// True the first time a replica is seen to lead in its term.
+    /// Returns `true` the first time that a replica is observed as the leader of its term.
     pub(super) fn is_new(&mut self, group: GroupId, status: &Status) -> bool {
         status.role == RoleKind::Leader && self.shown.insert((group, status.hard_state.term))
     }

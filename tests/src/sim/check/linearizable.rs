@@ -1,8 +1,12 @@
-//! Linearizability of what clients see, per key. A key is an append-only list and every write is unique, so the order of
-//! writes is no secret: it is the list. What remains to be checked is real time (Herlihy and Wing 1990): an operation
-//! takes its place after everything that had finished before it was called. Reads show a prefix of the list and nothing
-//! else; a refused write is in no list; a write is in the list at most once. A read that may be old shows everything that
-//! was committed so long before it reached its node, by the true clock: what any replica had applied by then.
+//! Checks that the results that clients see are linearizable, per key.
+//!
+//! A key is an append-only list and every write is unique, so the list itself gives the order of the writes.
+//! That leaves real time to check (Herlihy and Wing 1990): an operation takes effect after every operation
+//! that had finished before it was called. A read returns a prefix of the list. A refused write is in no
+//! list, and any other write is in its list at most once.
+//!
+//! A read with a staleness bound must include everything that any replica had applied that long before the
+//! read reached its node, by the true clock.
 
 use super::{End, Finished, Verdict, require, show_list};
 use crate::sim::clock::Nanos;
@@ -15,12 +19,12 @@ const STALENESS: &str = "bounded staleness";
 const REFUSED: &str = "refused means without effect";
 const ONCE: &str = "a write takes effect once";
 
-/// What a client asked for.
+/// The kind of a client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sim) enum Kind {
     /// Append this request's number to the key's list.
     Write,
-    /// Show the list.
+    /// Read the key's list.
     Read,
 }
 
@@ -28,11 +32,11 @@ pub(in crate::sim) enum Kind {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sim) struct Call {
     pub(in crate::sim) number: u64,
-    /// Whom its client takes for the key's.
+    /// The group that the client believes to own the key.
     pub(in crate::sim) group: GroupId,
     pub(in crate::sim) key: u8,
     pub(in crate::sim) kind: Kind,
-    /// Of a read: how old its answer may be, at most, by the true clock.
+    /// For a read, the maximum staleness of its answer, by the true clock.
     pub(in crate::sim) age_max: Option<Nanos>,
 }
 
@@ -40,9 +44,9 @@ pub(in crate::sim) struct Call {
 #[derive(Debug)]
 struct Open {
     call: Call,
-    /// The longest list anyone had seen when it was called.
+    /// The length of the longest list that any client had seen when the request was made.
     floor: u64,
-    /// When it reached its node.
+    /// The time at which the request reached its node.
     arrived: Nanos,
 }
 
@@ -51,7 +55,7 @@ struct Open {
 struct Agreed {
     /// The list after each of its writes; the first is the empty one.
     prefixes: Vec<List>,
-    /// When each of them was first some replica's state.
+    /// The time at which each prefix first became the state of some replica.
     since: Vec<Nanos>,
     /// The longest list that a finished request has seen.
     seen: u64,
@@ -68,7 +72,7 @@ impl Default for Agreed {
 }
 
 impl Agreed {
-    /// How long the list was at this time.
+    /// Returns the length that the list had at `time`.
     fn len_at(&self, time: Nanos) -> u64 {
         (self.since.partition_point(|since| *since <= time) as u64).saturating_sub(1)
     }
@@ -79,18 +83,18 @@ impl Agreed {
 pub(in crate::sim) struct Linearizable {
     keys: BTreeMap<u8, Agreed>,
     open: BTreeMap<u64, Open>,
-    /// Where each applied write stands in its list.
+    /// The position of each applied write in its list.
     places: BTreeMap<u64, u64>,
-    /// Applied more than once.
+    /// A write that was applied more than once.
     twice: Option<u64>,
     refused: BTreeSet<u64>,
     pub(super) acknowledged: BTreeSet<u64>,
-    /// Answers that were older than what a linearizable read would have shown.
+    /// The number of answers that were older than a linearizable read would have been.
     pub(in crate::sim) old: u64,
 }
 
 impl Linearizable {
-    /// An entry was applied for the first time anywhere: it belongs to the agreed lists.
+    /// Adds an entry to the agreed lists when the first replica applies it.
     pub(super) fn on_applied(&mut self, now: Nanos, applied: &Applied) {
         let Some(command) = applied.command else {
             return;
@@ -119,7 +123,7 @@ impl Linearizable {
 
     pub(super) fn on_finished(&mut self, finished: &Finished) -> Verdict {
         let Some(open) = self.open.remove(&finished.number) else {
-            return Ok(()); // its client gave up: the outcome stays unknown to it
+            return Ok(()); // the client gave up, so it never learns the outcome
         };
         match finished.end {
             End::Heard(Heard::Seen(list)) => self.on_answered(&open, list, finished),
@@ -174,7 +178,7 @@ impl Linearizable {
         })
     }
 
-    /// What was refused is nowhere, and nothing took effect twice.
+    /// Checks that no refused write was applied, and that no write took effect twice.
     pub(super) fn at_end(&self) -> Verdict {
         let found = self
             .refused

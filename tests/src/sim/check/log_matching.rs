@@ -1,5 +1,6 @@
-//! I2 and log matching: indexes are contiguous and terms never fall; two logs that hold an entry of the same index and
-//! term hold the same command there and the same entry before it (Raft §5.3), hence the same entries up to there.
+//! Checks I2 and log matching. Indexes are contiguous and terms never decrease. Two logs that hold an entry
+//! with the same index and term hold the same command there and the same preceding entry (Raft §5.3), so they
+//! are equal up to that index.
 
 use super::{Verdict, View, require};
 use crate::sim::rng::fold;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 
 const NAME: &str = "I2 log matching";
 
-/// What every entry that anyone ever wrote or sent is made of, and what it follows.
+/// The contents and the predecessor of every entry that any replica has written or sent.
 #[derive(Debug, Default)]
 pub(super) struct LogMatching {
     entries: BTreeMap<(GroupId, EntryId), (u64, EntryId)>,

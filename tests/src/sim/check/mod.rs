@@ -1,5 +1,7 @@
-//! The checkers: each watches one property, sees everything every node does, and never influences it.
-//! This file only tells them what happened, and keeps the first violation.
+//! The simulator's checkers. Each checks one property, observes everything that the nodes do, and never
+//! influences them.
+//!
+//! This module only passes events on to the checkers, and keeps the first violation.
 
 mod answers;
 mod commit_quorum;
@@ -30,7 +32,7 @@ use std::fmt;
 pub struct Violation {
     /// The property's name, as the checker's file gives it.
     pub invariant: &'static str,
-    /// What was seen.
+    /// A description of the observed violation.
     pub text: String,
 }
 
@@ -40,10 +42,10 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a checker says.
+/// The result of a check.
 type Verdict = Result<(), Violation>;
 
-/// `Err` with the text, unless the property holds.
+/// Returns a violation of `invariant` with `text`, unless `holds` is true.
 fn require(holds: bool, invariant: &'static str, text: impl FnOnce() -> String) -> Verdict {
     if holds {
         return Ok(());
@@ -54,18 +56,18 @@ fn require(holds: bool, invariant: &'static str, text: impl FnOnce() -> String) 
     })
 }
 
-/// A replica of a group on a node: the one that is born there first, or one that came after others were removed. Ids
-/// are not node numbers, so that a mix-up shows.
+/// Returns the ID of a group's replica on `node`. `incarnation` is 0 for the first replica there, and higher
+/// for later ones. Replica IDs differ from node IDs, so that a mix-up is detected.
 pub(super) fn replica_of(group: GroupId, node: NodeId, incarnation: u64) -> ReplicaId {
     ReplicaId(group.0 * 100_000 + incarnation * 10 + node.0)
 }
 
-/// The node that a replica lives on.
+/// Returns the node that hosts a replica.
 pub(super) fn node_of(replica: ReplicaId) -> NodeId {
     NodeId(replica.0 % 10)
 }
 
-/// The books of all nodes, by node and worker: what a crash at this moment would leave.
+/// The ledgers of all nodes, by node and worker. They show the state that a crash at this moment would leave.
 #[derive(Debug)]
 pub(super) struct View {
     ledgers: Vec<Vec<Ledger>>,
@@ -80,7 +82,7 @@ impl View {
         &self.ledgers[super::trouble::at(node)]
     }
 
-    /// Of the worker that has the group.
+    /// Returns the ledger of the worker that hosts the group.
     fn ledger(&self, node: NodeId, group: GroupId) -> &Ledger {
         let workers = self.ledgers(node);
         let (last, others) = workers.split_last().expect("a node has workers");
@@ -88,7 +90,7 @@ impl View {
         others.find(|ledger| ledger.lock().has(group)).unwrap_or(last)
     }
 
-    /// How many workers of a node have the group.
+    /// Returns the number of workers of a node that host the group.
     fn workers(&self, node: NodeId, group: GroupId) -> usize {
         let workers = self.ledgers(node).iter();
         workers
@@ -96,18 +98,18 @@ impl View {
             .count()
     }
 
-    /// Looks at a group's durable log; None before its birth is durable.
+    /// Calls `look` with a group's durable log. Returns `None` until the replica's creation is durable.
     fn durable<T>(&self, node: NodeId, group: GroupId, look: impl FnOnce(&GroupLog) -> T) -> Option<T> {
         self.ledger(node, group).lock().durable.get(&group).map(look)
     }
 
-    /// Looks at the log as the replica believes it to be.
+    /// Calls `look` with the log as the replica sees it, including writes that are not durable yet.
     fn accepted<T>(&self, node: NodeId, group: GroupId, look: impl FnOnce(&GroupLog) -> T) -> Option<T> {
         self.ledger(node, group).lock().accepted.get(&group).map(look)
     }
 }
 
-/// How a client's request ended, as far as the client knows.
+/// A finished request, with the outcome that its client saw.
 #[derive(Clone, Debug)]
 pub(super) struct Finished {
     pub(super) number: u64,
@@ -115,7 +117,7 @@ pub(super) struct Finished {
     pub(super) end: End,
 }
 
-/// What a client knows of its request in the end.
+/// The outcome of a request as its client sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum End {
     Heard(Heard),
@@ -140,7 +142,7 @@ pub(super) struct Checkers {
     answers: answers::Answers,
     /// The first property that did not hold.
     pub(super) found: Option<Violation>,
-    /// Nothing is promised any more, to anybody.
+    /// Whether checking has stopped, because no guarantee applies to the rest of the run.
     pub(super) is_over: bool,
 }
 
@@ -172,17 +174,18 @@ impl Checkers {
         }
     }
 
-    /// The world itself saw a property fail.
+    /// Records a violation that the world detected, rather than a checker.
     pub(super) fn fail(&mut self, invariant: &'static str, text: String) {
         self.keep(Err(Violation { invariant, text }));
     }
 
-    /// True while a living process owes an answer.
+    /// Returns `true` while a running process has an unanswered request.
     pub(super) fn is_someone_waiting(&self) -> bool {
         self.answers.is_someone_waiting()
     }
 
-    /// A replica handed a write to its disk; `after` is the entry its first one follows.
+    /// Checks a write that a replica submitted to its disk. `after` is the entry that precedes the write's
+    /// first entry.
     pub(super) fn on_written(&mut self, node: NodeId, write: &GroupWrite, after: EntryId) {
         let verdict = self
             .one_vote
@@ -193,7 +196,7 @@ impl Checkers {
         self.keep(verdict);
     }
 
-    /// A message left a node.
+    /// Checks a message that a node sent.
     pub(super) fn on_sent(&mut self, node: NodeId, message: &GroupMessage) {
         let verdict = self
             .one_vote
@@ -204,13 +207,13 @@ impl Checkers {
         self.keep(verdict);
     }
 
-    /// A replica asked to drop the log up to here.
+    /// Checks a replica's request to truncate its log up to `index`.
     pub(super) fn on_truncated(&mut self, node: NodeId, group: GroupId, index: Index) {
         let verdict = self.positions.on_truncated(&self.view, node, group, index);
         self.keep(verdict);
     }
 
-    /// A turn ended: this is a replica's state. Returns true when a new leader was seen.
+    /// Checks a replica's status at the end of a turn. Returns `true` if the replica is a new leader.
     pub(super) fn on_status(&mut self, node: NodeId, group: GroupId, status: &Status) -> bool {
         let elected = self.election_safety.is_new(group, status);
         let verdict = self.check_status(node, group, status, elected);
@@ -229,7 +232,8 @@ impl Checkers {
         }
         if let Some(top) = committed.on_status(view, node, group, status)? {
             if !self.ranges.is_over(group) {
-                self.commit_quorum.on_committed(view, group, status, top)?; // else some replicas may be gone
+                // otherwise some replicas may be gone
+                self.commit_quorum.on_committed(view, group, status, top)?;
             }
             own_term::on_committed(group, status, top)?;
         }
@@ -237,13 +241,13 @@ impl Checkers {
         Ok(())
     }
 
-    /// A replica begins to exist on a node's disk.
+    /// Records that a replica was created on a node's disk.
     pub(super) fn on_born(&mut self, node: NodeId, birth: &Birth) {
         self.committed.on_born(birth);
         self.ranges.on_born(node, birth);
     }
 
-    /// A replica's state took a step.
+    /// Checks one step of a replica's state machine.
     pub(super) fn on_step(&mut self, node: NodeId, now: Nanos, step: &Step) {
         let verdict = self.check_step(node, now, step);
         self.keep(verdict);
@@ -282,45 +286,45 @@ impl Checkers {
         }
     }
 
-    /// Everything that a node's turn did was seen.
+    /// Runs the checks that need all effects of a node's turn.
     pub(super) fn on_looked(&mut self, node: NodeId) {
         let verdict = self.ranges.on_looked(&self.view, node);
         self.keep(verdict);
     }
 
-    /// A group's range, as far as anyone applied.
+    /// Returns a group's range as of the last entry that any replica applied.
     pub(super) fn range(&self, group: GroupId) -> &RangeDescriptor {
         self.ranges.latest(group)
     }
 
-    /// Groups that were merged away since the last look.
+    /// Returns the groups that were merged away since the last call.
     pub(super) fn take_absorbed(&mut self) -> Vec<GroupId> {
         self.ranges.take_absorbed()
     }
 
-    /// How often a merge was given up.
+    /// Returns the number of merges that were abandoned.
     pub(super) fn thawed(&self) -> u64 {
         self.ranges.thawed
     }
 
-    /// A range that serves nothing, and for whom.
+    /// Returns some frozen range and the neighbour that it is to merge into.
     pub(super) fn frozen(&self) -> Option<(GroupId, GroupId)> {
         self.ranges.frozen()
     }
 
-    /// The group that has a key, as far as anyone applied.
+    /// Returns the group that owns a key, as of the last entries that any replica applied.
     pub(super) fn group_of(&self, key: u8) -> GroupId {
         self.ranges.group_of(key)
     }
 
-    /// A replica submitted a snapshot, to take the place of its log and state.
+    /// Checks a snapshot that a replica submitted to replace its log and state.
     pub(super) fn on_install(&mut self, node: NodeId, group: GroupId, snapshot: EntryId) {
         self.positions.on_install(node, group);
         let verdict = self.committed.on_install(node, group, snapshot);
         self.keep(verdict);
     }
 
-    /// A replica ended: the next one there begins anew.
+    /// Forgets a destroyed replica, so that the group's next replica on this node starts afresh.
     pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
         self.state_machine.on_buried(node, group);
         self.ranges.on_buried(node, group);
@@ -328,7 +332,7 @@ impl Checkers {
         self.committed.on_buried(node, group);
     }
 
-    /// A node lost its memory.
+    /// Forgets the volatile state of a node that crashed.
     pub(super) fn on_crashed(&mut self, node: NodeId) {
         self.one_vote.on_crashed(node);
         self.state_machine.on_crashed(node);
@@ -338,23 +342,23 @@ impl Checkers {
         self.answers.on_crashed(node);
     }
 
-    /// Reads that were answered from an older state, as they allowed.
+    /// Returns the number of reads that returned stale data within their bound.
     pub(super) fn old_reads(&self) -> u64 {
         self.linearizable.old
     }
 
-    /// A client called.
+    /// Records that a client sent a request.
     pub(super) fn on_called(&mut self, call: Call) {
         self.linearizable.on_called(call);
     }
 
-    /// A node took a client's request.
+    /// Records that a node accepted a client's request.
     pub(super) fn on_arrived(&mut self, node: NodeId, number: u64, now: Nanos) {
         self.linearizable.on_arrived(number, now);
         self.answers.on_arrived(node, number, now);
     }
 
-    /// Records that a process, given as its node and life, routes a client's request.
+    /// Records that a process, given as its node and incarnation, routes a client's request.
     pub(super) fn on_routed(&mut self, process: (NodeId, u64), call: Call) {
         self.write_order.on_routed(process, call);
     }
@@ -364,19 +368,20 @@ impl Checkers {
         self.write_order.on_abandoned(number);
     }
 
-    /// A node answered a request, whether the client still waits or not.
+    /// Records that a node answered a request, whether or not the client still waits.
     pub(super) fn on_answered(&mut self, number: u64) {
         let verdict = self.answers.on_answered(number);
         self.keep(verdict);
     }
 
-    /// A client heard the answer.
+    /// Checks the outcome that a client saw.
     pub(super) fn on_finished(&mut self, finished: &Finished) {
         let verdict = self.linearizable.on_finished(finished);
         self.keep(verdict);
     }
 
-    /// The run is over and every node is up: nobody may still wait, every member must have everything.
+    /// Runs the final checks once every node is up. No request may be unanswered, and every member must have
+    /// applied everything.
     pub(super) fn at_end(&mut self, homes: &[(GroupId, Vec<NodeId>)]) {
         let mut verdict = self.answers.at_end();
         for (group, nodes) in homes {
@@ -388,17 +393,17 @@ impl Checkers {
         self.keep(verdict);
     }
 
-    /// The last position that any replica of the group applied.
+    /// Returns the last index that any replica of the group applied.
     pub(super) fn last_applied(&self, group: GroupId) -> Index {
         self.state_machine.last(group)
     }
 
-    /// The last position that a node applied.
+    /// Returns the last index of the group that `node` applied.
     pub(super) fn applied(&self, node: NodeId, group: GroupId) -> Index {
         self.state_machine.applied(node, group)
     }
 
-    /// True when all these nodes applied what any node has.
+    /// Returns `true` if all `nodes` have applied every entry that any node has applied.
     pub(super) fn all_applied(&self, group: GroupId, nodes: &[NodeId]) -> bool {
         let last = self.state_machine.last(group);
         nodes
@@ -409,7 +414,7 @@ impl Checkers {
 
 pub(super) use linearizable::{Call, Kind};
 
-/// For messages: an entry or where it would be.
+/// Formats the contents of a log position for a message.
 fn show(held: Option<Held>) -> String {
     match held {
         None | Some(Held::Absent) => "nothing".to_owned(),
@@ -418,7 +423,7 @@ fn show(held: Option<Held>) -> String {
     }
 }
 
-/// For messages: a list as a read saw it.
+/// Formats the list that a read returned for a message.
 fn show_list(list: List) -> String {
     format!("{} writes, hash {:016x}", list.len, list.hash)
 }

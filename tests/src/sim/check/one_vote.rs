@@ -1,5 +1,6 @@
-//! I1: a replica votes for at most one candidate per term, and its vote is durable before it leaves (Raft §5.2, §5.4).
-//! A candidate's own vote counts: it asks for others only once it is durable. Survives restarts.
+//! Checks I1: a replica votes for at most one candidate per term, even across restarts, and its vote is
+//! durable before it is sent (Raft §5.2, §5.4). This includes a candidate's own vote, which must be durable
+//! before the candidate requests others.
 
 use super::{Verdict, View, require};
 use crate::sim::disk::GroupLog;
@@ -30,7 +31,7 @@ impl OneVote {
         })
     }
 
-    /// What was written and not synced is as if it had never been.
+    /// Forgets the node's written votes, because a crash loses those that were not synced.
     pub(super) fn on_crashed(&mut self, node: NodeId) {
         self.written.retain(|(other, ..), _| *other != node);
     }

@@ -1,5 +1,6 @@
-//! The membership in force is the last one in the replica's own log, committed or not: it comes with its entry, goes when
-//! that is replaced, and a snapshot brings its own (Raft §6). Everything that counts majorities rests on it.
+//! Checks that the membership in force is the last one in the replica's own log, committed or not (Raft §6).
+//! It takes effect with its entry, and is reverted when that entry is replaced. A snapshot carries its own
+//! membership. Every count of a majority depends on this.
 
 use super::{Verdict, View, require};
 use multiraft::{GroupId, NodeId, Status};

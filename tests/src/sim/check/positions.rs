@@ -1,7 +1,10 @@
-//! I3 and I4: `truncated <= checkpointed <= applied <= min(committed, durable)`, `committed <= last`,
-//! `durable <= last`; committed and applied never fall while a process lives, and a restart starts from what was kept.
-//! The disk is the judge of what is durable and checkpointed, not the replica. From when a snapshot is submitted until
-//! the machine turns to it, the log is ahead of the state: only what is committed says something then.
+//! Checks I3 and I4: `truncated <= checkpointed <= applied <= min(committed, durable)`, `committed <=
+//! last` and `durable <= last`. The committed and applied indexes never decrease while a process runs, and a
+//! restart starts from the durable state.
+//!
+//! The durable and checkpointed indexes come from the disk, not from the replica. Between the submission of a
+//! snapshot and its installation in the state machine, the log is ahead of the state. Only the committed
+//! index is meaningful then.
 
 use super::{Verdict, View, require};
 use multiraft::{GroupId, Index, NodeId, SplitChild, Status};
@@ -9,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const NAME: &str = "I3 order of positions";
 
-/// What each replica said last in its present life.
+/// The positions that each replica last reported since it started.
 #[derive(Debug, Default)]
 pub(super) struct Positions {
     seen: BTreeMap<(NodeId, GroupId), (Index, Index)>,
@@ -50,10 +53,11 @@ impl Positions {
             format!("{node} {group}: the machine applied {machine}, {status:?}")
         })?;
         let durable = view.durable(node, group, |log| log.last().index);
-        // What a split made is as durable as the split, whose replay makes it again.
+        // The state that a split created is as durable as the split, because a replay creates it again.
         let begun = view.accepted(node, group, |log| log.truncated.index.min(SplitChild::BASE.index));
         let durable = durable.max(begun).unwrap_or_default();
-        // Entries that were replaced by a write on its way are still on the disk: it may hold more, never less.
+        // Entries that a write in flight replaces are still on the disk, so the disk may hold more, but never
+        // less.
         require(status.durable <= durable, NAME, || {
             format!(
                 "{node} {group}: believes {} durable, the disk holds {durable}",

@@ -1,9 +1,13 @@
-//! The ranges (H7): those of all groups, each as of the last entry that anybody applied, have every key once; a write takes
-//! effect where its key is; no two groups of a node have a key in common. Each change of a range raises its generation, which
-//! names one range, whoever looks. What a split announces comes to life, as it says and once.
+//! Checks the invariants of ranges (H7).
 //!
-//! A merge ends a group: when its left neighbour says that it has its keys, it must be frozen for just that, and it never goes on. Its
-//! replicas are nobody's from then on, however long they stay. Of a frozen range the members may change while its generation stays.
+//! The ranges of all groups, each as of the last entry that any replica applied, cover every key exactly
+//! once. A write takes effect in the range that owns its key. No two groups on a node share a key. Each
+//! change of a range raises its generation, and a generation identifies the same range on every replica. Each
+//! child that a split announces is created once, as announced.
+//!
+//! A merge deletes a group. When the left neighbour reports that it has absorbed the keys, the group must be
+//! frozen for that merge, and it never resumes. From then on its replicas own no keys, however long they
+//! remain. The members of a frozen range may change without a new generation.
 
 use super::{Verdict, View, require};
 use crate::sim::keys;
@@ -33,32 +37,33 @@ struct Announced {
     range: Range,
 }
 
-/// All that is known of ranges.
+/// The checker's model of all ranges.
 #[derive(Debug)]
 pub(super) struct Ranges {
-    /// As of the last entry that anybody applied.
+    /// Each group's range as of the last entry that any replica applied.
     latest: BTreeMap<GroupId, (Index, Range)>,
     generations: BTreeMap<(GroupId, u64), Range>,
-    /// What each replica with a state has.
+    /// The range of each initialized replica.
     held: BTreeMap<(NodeId, GroupId), Range>,
-    /// Up to where each replica has applied its log.
+    /// The applied index of each replica.
     applied: BTreeMap<(NodeId, GroupId), Index>,
-    /// Replicas that a restart threw back, and up to where: until then they have again what they had lost to others.
+    /// Replicas that a restart set back, with the index that they must reach again. Until then they may hold
+    /// keys that they had handed to other ranges.
     thrown_back: BTreeMap<(NodeId, GroupId), Index>,
     announced: BTreeMap<GroupId, Announced>,
-    /// Which neighbour each frozen range is frozen for.
+    /// The neighbour that each frozen range is to merge into.
     frozen: BTreeMap<GroupId, GroupId>,
-    /// Groups that were merged away, and who took their keys.
+    /// Groups that were merged away, with the group that absorbed each.
     over: BTreeMap<GroupId, GroupId>,
-    /// The keys that they had.
+    /// The ranges of the groups that were merged away.
     given: Vec<Range>,
-    /// Since the last look.
+    /// The groups merged away since the last call of `take_absorbed`.
     absorbed: Vec<GroupId>,
-    /// Up to which entry the merges of each group are known.
+    /// The index up to which the merges of each group have been checked.
     merged: BTreeMap<GroupId, Index>,
-    /// How often a merge was given up.
+    /// The number of merges that were abandoned.
     pub(super) thawed: u64,
-    /// Since the last look.
+    /// The replicas created since the last call of `on_looked`.
     births: Vec<(NodeId, Birth)>,
     changed: bool,
 }
@@ -84,12 +89,12 @@ impl Ranges {
         }
     }
 
-    /// A group's range as of the last entry that anybody applied.
+    /// Returns a group's range as of the last entry that any replica applied.
     pub(super) fn latest(&self, group: GroupId) -> &Range {
         &self.latest[&group].1
     }
 
-    /// The group whose range has a key by then.
+    /// Returns the group whose latest range contains `key`.
     pub(super) fn group_of(&self, key: u8) -> GroupId {
         let key = keys::name(key);
         let mut ranges = self.latest.values().map(|(_, range)| range);
@@ -97,7 +102,8 @@ impl Ranges {
         found.expect("every key is in one range").group
     }
 
-    /// An entry was applied for the first time anywhere.
+    /// Checks that a write takes effect in the range that owns its key. Called when the first replica applies
+    /// the entry.
     pub(super) fn on_applied(&self, applied: &Applied) -> Verdict {
         let Some(command) = applied.command else {
             return Ok(());
@@ -114,7 +120,7 @@ impl Ranges {
         })
     }
 
-    /// An entry split a range into these, the first of which keeps the group.
+    /// Records that entry `id` split a range into `ranges`. The first of them keeps the group.
     pub(super) fn on_split(&mut self, id: EntryId, ranges: &[RangeDescriptor]) -> Verdict {
         let parent = ranges[0].group;
         self.advance(parent, id.index, &Arc::new(ranges[0].clone()));
@@ -134,7 +140,7 @@ impl Ranges {
         Ok(())
     }
 
-    /// An entry of a merge had an effect. The first replica that applies it tells of all.
+    /// Checks a step of a merge. The first replica that applies the step stands for all replicas.
     pub(super) fn on_merge(
         &mut self,
         node: NodeId,
@@ -143,7 +149,8 @@ impl Ranges {
     ) -> Verdict {
         let known = self.merged.entry(group).or_default();
         if id.index <= *known {
-            // What it took may have gone to others since: it has it until it applies that, too.
+            // The absorbed keys may have moved to other ranges since. This replica holds them until it
+            // applies that change too.
             let latest = self.latest.get(&group).map_or(id.index, |latest| latest.0);
             if let Merging::Absorbed(_) = step
                 && latest > id.index
@@ -200,22 +207,23 @@ impl Ranges {
         Ok(())
     }
 
-    /// Groups that were merged away since the last look.
+    /// Returns the groups that were merged away since the last call.
     pub(super) fn take_absorbed(&mut self) -> Vec<GroupId> {
         std::mem::take(&mut self.absorbed)
     }
 
-    /// A range that serves nothing, and for whom.
+    /// Returns some frozen range and the neighbour that it is to merge into.
     pub(super) fn frozen(&self) -> Option<(GroupId, GroupId)> {
         self.frozen.iter().next().map(|(group, into)| (*group, *into))
     }
 
-    /// True once its neighbour has the group's keys.
+    /// Returns `true` once a neighbour has absorbed the group's keys.
     pub(super) fn is_over(&self, group: GroupId) -> bool {
         self.over.contains_key(&group)
     }
 
-    /// A replica's state is this now. After a restart or a snapshot nothing is said of what it was before.
+    /// Checks a replica's new state. After a restart or a snapshot, it is not compared with the previous
+    /// state.
     pub(super) fn on_state(&mut self, node: NodeId, state: &State, is_next: bool) -> Verdict {
         let State { group, range, .. } = state;
         let place = (node, *group);
@@ -255,12 +263,12 @@ impl Ranges {
         }
     }
 
-    /// A replica begins to exist.
+    /// Records that a replica was created.
     pub(super) fn on_born(&mut self, node: NodeId, birth: &Birth) {
         self.births.push((node, birth.clone()));
     }
 
-    /// Everything that a turn did was seen.
+    /// Runs the checks that need all effects of a node's turn.
     pub(super) fn on_looked(&mut self, view: &View, node: NodeId) -> Verdict {
         for (node, birth) in std::mem::take(&mut self.births) {
             self.check_birth(node, &birth)?;
@@ -313,7 +321,8 @@ impl Ranges {
         let held = held.map(|(_, range)| range);
         let mut held: Vec<&Range> = held.filter(|range| !range.span().is_empty()).collect();
         held.sort_by(|one, other| one.start.cmp(&other.start));
-        // A replica that lags may absorb keys of which its node has a newer range already, until it comes to the split that made that one.
+        // A lagging replica may absorb keys for which its node already has a newer range. The overlap lasts
+        // until the replica applies the split that created that range.
         let is_late = |pair: &&[&Range]| {
             let were_merged = self
                 .given

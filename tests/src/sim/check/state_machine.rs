@@ -1,5 +1,5 @@
-//! State machine safety: every replica applies the same command at an index, each once and in order, and has the same
-//! state after it (Raft §5.4.3). A restart continues from a state that some entry produced.
+//! Checks state machine safety: all replicas apply the same command at each index, once and in order, and
+//! have the same state afterwards (Raft §5.4.3). A restart continues from a state that some entry produced.
 
 use super::{Verdict, require};
 use crate::sim::machine::{Applied, Command, State};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const NAME: &str = "state machine safety";
 const ONCE: &str = "a replica begins once";
 
-/// The one history of each group that any replica may apply.
+/// The history of each group, which every replica must follow.
 #[derive(Debug, Default)]
 pub(super) struct StateMachineSafety {
     histories: BTreeMap<GroupId, Vec<Step>>,
@@ -20,12 +20,12 @@ pub(super) struct StateMachineSafety {
 struct Step {
     id: EntryId,
     command: Option<Command>,
-    /// Over the state after it, once somebody looked.
+    /// The checksum of the state after the entry, once a replica has reported it.
     checksum: Option<u64>,
 }
 
 impl StateMachineSafety {
-    /// True: nobody applied it before.
+    /// Returns `true` if no replica has applied this entry before.
     pub(super) fn is_first(&self, applied: &Applied) -> bool {
         applied.id.index > self.last(applied.group)
     }
@@ -56,8 +56,8 @@ impl StateMachineSafety {
         })
     }
 
-    /// A replica begins to exist, or goes on after a restart, with a state that the group has had: a newborn one with what its
-    /// split left to it.
+    /// Checks that a new or restarted replica starts with a state that its group has had. A new child starts
+    /// with the state from its split.
     pub(super) fn on_opened(&mut self, node: NodeId, state: &State) -> Verdict {
         let (group, applied) = (state.group, state.applied);
         let before = self.applied.insert((node, group), applied.index);
@@ -75,13 +75,13 @@ impl StateMachineSafety {
         self.on_state(node, state)
     }
 
-    /// A snapshot took the state's place.
+    /// Checks a state that was installed from a snapshot.
     pub(super) fn on_installed(&mut self, node: NodeId, state: &State) -> Verdict {
         self.applied.insert((node, state.group), state.applied.index);
         self.on_state(node, state)
     }
 
-    /// A replica's state after some entry: it is the one that all have there.
+    /// Checks that a replica's state after an entry equals that of all other replicas after the same entry.
     pub(super) fn on_state(&mut self, node: NodeId, state: &State) -> Verdict {
         let Some(at) = state.applied.index.0.checked_sub(1) else {
             return Ok(());
@@ -102,22 +102,22 @@ impl StateMachineSafety {
         })
     }
 
-    /// What a process had in memory is gone.
+    /// Forgets the applied indexes of a node that crashed.
     pub(super) fn on_crashed(&mut self, node: NodeId) {
         self.applied.retain(|(other, _), _| *other != node);
     }
 
-    /// Another replica begins here.
+    /// Forgets a destroyed replica, so that another one can start on this node.
     pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
         self.applied.remove(&(node, group));
     }
 
-    /// The last position a node applied.
+    /// Returns the last index of the group that `node` applied.
     pub(super) fn applied(&self, node: NodeId, group: GroupId) -> Index {
         self.applied.get(&(node, group)).copied().unwrap_or_default()
     }
 
-    /// The last position any node applied.
+    /// Returns the last index of the group that any node applied.
     pub(super) fn last(&self, group: GroupId) -> Index {
         Index(
             self.histories
@@ -126,7 +126,7 @@ impl StateMachineSafety {
         )
     }
 
-    /// Every write that took effect.
+    /// Returns every write that took effect.
     pub(super) fn writes(&self) -> impl Iterator<Item = Command> + '_ {
         let steps = self.histories.values().flatten();
         steps.filter_map(|step| step.command)

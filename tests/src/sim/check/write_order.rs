@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 const NAME: &str = "an abandoned write does not follow a later one";
 
-/// A process, as its node and life, and a key.
+/// A process, as its node and incarnation, and a key.
 type Origin = ((NodeId, u64), u8);
 
 #[derive(Debug)]
 struct Routed {
     origin: Origin,
-    /// Its position among all routed writes.
+    /// The write's position among all routed writes.
     position: usize,
     /// The number of writes that had been routed when this one was abandoned.
     abandoned: Option<usize>,

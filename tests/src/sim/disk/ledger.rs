@@ -1,6 +1,8 @@
-//! The logs of one worker's groups as the checkers and the world see them: as a crash now would leave them, and as their
-//! replicas believe them to be. Written from what is submitted and from what is told to be durable, whatever the disk is;
-//! a restart compares what it finds with it.
+//! The ledger: a record of one worker's logs for the checkers and the world.
+//!
+//! It holds each log twice: as a crash would leave it, and as its replica sees it. It is built from the
+//! submitted batches and the reports that they are durable, on any kind of disk. A restart compares the
+//! recovered logs with it.
 
 use multiraft::{
     BatchId, Birth, Entry, EntryId, FetchRequest, GroupId, GroupWrite, HardState, Index, Install, LogBatch,
@@ -16,29 +18,29 @@ pub(in crate::sim) struct GroupLog {
     pub(in crate::sim) hard_state: HardState,
     /// The log up to and including this entry is gone.
     pub(in crate::sim) truncated: EntryId,
-    /// As of `truncated`.
+    /// The membership as of `truncated`.
     membership: Membership,
     entries: VecDeque<Entry>,
-    /// Those of the entries that change the membership.
+    /// The indexes of the entries that change the membership.
     changes: VecDeque<Index>,
     pub(in crate::sim) commit: Index,
     /// The last entry that the durable state reflects.
     pub(in crate::sim) checkpointed: EntryId,
 }
 
-/// What a log says about a position.
+/// The contents of a log at one index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::sim) enum Held {
-    /// At or below the truncation: it was there.
+    /// The entry was removed by truncation.
     Truncated,
-    /// This entry.
+    /// The log holds this entry.
     Entry(EntryId),
-    /// Past the end.
+    /// The index is past the end of the log.
     Absent,
 }
 
 impl GroupLog {
-    /// Beside what was there before: a birth keeps what an earlier existence of the same replica promised.
+    /// Creates the log of a new replica. If `before` belongs to the same replica, its term and vote are kept.
     fn born(birth: &Birth, before: Option<&GroupLog>) -> GroupLog {
         let fresh = HardState {
             term: birth.base.term,
@@ -60,7 +62,7 @@ impl GroupLog {
         }
     }
 
-    /// As a restart found it.
+    /// Creates the log from the state that a restart recovered.
     fn found(found: &RestoredGroup) -> GroupLog {
         let restored = &found.restored;
         let mut log = GroupLog {
@@ -77,17 +79,17 @@ impl GroupLog {
         log
     }
 
-    /// False: it only keeps a vote; it has neither members nor state yet.
+    /// Returns `false` if the replica only stores a vote, and has neither members nor state yet.
     pub(in crate::sim) fn is_initialised(&self) -> bool {
         self.truncated != EntryId::ZERO || !self.membership.nodes.is_empty()
     }
 
-    /// The last entry, or what it followed.
+    /// Returns the last entry's ID, or `truncated` if the log is empty.
     pub(in crate::sim) fn last(&self) -> EntryId {
         self.entries.back().map_or(self.truncated, |entry| entry.id)
     }
 
-    /// The entry at a position.
+    /// Returns the log's contents at `index`.
     pub(in crate::sim) fn held(&self, index: Index) -> Held {
         if index < self.truncated.index {
             return Held::Truncated;
@@ -117,7 +119,7 @@ impl GroupLog {
         self.commit = self.commit.max(write.commit);
     }
 
-    /// A snapshot takes the place of log and state.
+    /// Replaces the log and the state with a snapshot.
     fn install(&mut self, install: &Install) {
         self.hard_state = install.hard_state;
         self.truncated = install.snapshot;
@@ -128,7 +130,7 @@ impl GroupLog {
         self.checkpointed = install.snapshot;
     }
 
-    /// The durable state reflects the log up to here.
+    /// Records that the durable state reflects the log up to `index`.
     pub(super) fn reflect(&mut self, index: Index) {
         if let Held::Entry(id) = self.held(index)
             && index > self.checkpointed.index
@@ -137,7 +139,7 @@ impl GroupLog {
         }
     }
 
-    /// The last membership, committed or not.
+    /// Returns the last membership, committed or not.
     pub(in crate::sim) fn membership(&self) -> &Membership {
         let last = self.changes.back().and_then(|index| self.get(*index));
         match last.map(|entry| &entry.payload) {
@@ -146,7 +148,7 @@ impl GroupLog {
         }
     }
 
-    /// The memberships of entries after `index`.
+    /// Returns the memberships in the entries after `index`.
     pub(in crate::sim) fn memberships_after(&self, index: Index) -> impl Iterator<Item = &Membership> {
         let later = self.entries.iter().filter(move |entry| entry.id.index > index);
         later.filter_map(|entry| match &entry.payload {
@@ -173,7 +175,7 @@ impl GroupLog {
         }
     }
 
-    /// What raft-core is given at a start.
+    /// Returns the state that raft-core receives at startup.
     pub(super) fn restored(&self) -> Restored {
         Restored {
             hard_state: self.hard_state,
@@ -186,7 +188,7 @@ impl GroupLog {
         }
     }
 
-    /// What a fetch is answered.
+    /// Returns the entries that a fetch request asks for.
     pub(super) fn read(&self, request: &FetchRequest) -> Vec<Entry> {
         let mut bytes = 0;
         let mut entries = Vec::new();
@@ -215,34 +217,34 @@ pub(in crate::sim) struct Noted {
     pub(in crate::sim) births: Vec<Birth>,
     pub(in crate::sim) installs: Vec<Install>,
     pub(in crate::sim) writes: Vec<GroupWrite>,
-    /// The entry that each write was put after.
+    /// The entry that precedes each write.
     pub(in crate::sim) after: Vec<EntryId>,
     pub(super) tombstones: Vec<Tombstone>,
 }
 
-/// What the worker asked for since the last look.
+/// The storage requests that the worker made since the last call of `take_news`.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct News {
     pub(in crate::sim) batches: Vec<Arc<Noted>>,
     pub(in crate::sim) truncations: Vec<(GroupId, Index)>,
-    /// Replicas without state that began to exist.
+    /// The number of uninitialized replicas that were created.
     pub(in crate::sim) made: u64,
 }
 
-/// The books of one worker.
+/// The contents of one worker's ledger.
 #[derive(Debug, Default)]
 pub(in crate::sim) struct Books {
     pub(in crate::sim) durable: BTreeMap<GroupId, GroupLog>,
-    /// Durable and submitted together: what the replicas believe their logs to be.
+    /// The logs as the replicas see them, with both durable and submitted writes.
     pub(in crate::sim) accepted: BTreeMap<GroupId, GroupLog>,
-    /// Submitted, in order, not durable.
+    /// The batches that are submitted but not durable, in order.
     pub(super) pending: VecDeque<Arc<Noted>>,
     news: News,
-    /// Batches that were ever durable, and starts.
+    /// The number of batches that ever became durable, plus the number of starts.
     pub(in crate::sim) records: u64,
 }
 
-/// The books, for everyone who looks or writes.
+/// A shared handle to one worker's ledger.
 #[derive(Clone, Debug, Default)]
 pub(in crate::sim) struct Ledger(Arc<Mutex<Books>>);
 
@@ -251,7 +253,7 @@ impl Ledger {
         self.0.lock().expect("one thread runs the world")
     }
 
-    /// Books of what is durable now.
+    /// Returns a new ledger that holds only the durable state.
     pub(in crate::sim) fn copy(&self) -> Ledger {
         let books = self.lock();
         Ledger(Arc::new(Mutex::new(Books {
@@ -262,8 +264,9 @@ impl Ledger {
         })))
     }
 
-    /// A start found this, by worker. Says what is missing of what was durable; what was only submitted may be there or not,
-    /// and may have replaced the rest.
+    /// Resets the ledgers to the logs that a start recovered, which `found` lists by worker. Returns a
+    /// description of any durable data that is missing. A write that was only submitted may or may not be
+    /// there, and may have replaced durable entries.
     pub(super) fn restart(ledgers: &[Ledger], found: &[Vec<RestoredGroup>]) -> Option<String> {
         let logs = |part: &Vec<RestoredGroup>| {
             let logs = part.iter().map(|group| (group.group, GroupLog::found(group)));
@@ -281,12 +284,12 @@ impl Ledger {
 }
 
 impl Books {
-    /// What was asked for since the last look.
+    /// Returns the storage requests since the last call.
     pub(in crate::sim) fn take_news(&mut self) -> News {
         std::mem::take(&mut self.news)
     }
 
-    /// What the worker wrote was looked at: those it removed are gone, to it.
+    /// Drops the replicas that the worker removed from `accepted`, after its writes were checked.
     pub(in crate::sim) fn settle(&mut self, news: &News) {
         for Tombstone { group, lowest } in news.batches.iter().flat_map(|batch| &batch.tombstones) {
             if self.accepted.get(group).is_some_and(|log| log.replica < *lowest) {
@@ -295,12 +298,13 @@ impl Books {
         }
     }
 
-    /// The group is, or was, with this worker.
+    /// Returns `true` if this worker hosts the group, or still has its durable log.
     pub(in crate::sim) fn has(&self, group: GroupId) -> bool {
         self.accepted.contains_key(&group) || self.durable.contains_key(&group)
     }
 
-    /// Every replica's birth is durable: a row, which says what a group has become, comes after.
+    /// Returns `true` if the creation of every replica is durable. A checkpoint may write a group's row only
+    /// after that.
     pub(super) fn are_all_born(&self) -> bool {
         let is_born = |(group, log): (&GroupId, &GroupLog)| {
             let durable = self.durable.get(group);
@@ -309,7 +313,7 @@ impl Books {
         self.accepted.iter().all(is_born)
     }
 
-    /// The term and vote that a crash now would leave.
+    /// Returns the term and vote that a crash now would leave.
     pub(in crate::sim) fn durable_hard_state(&self, group: GroupId) -> HardState {
         let nothing = HardState {
             term: Term(0),
@@ -318,7 +322,7 @@ impl Books {
         self.durable.get(&group).map_or(nothing, |log| log.hard_state)
     }
 
-    /// A batch is submitted.
+    /// Records a submitted batch.
     pub(super) fn note(&mut self, batch: &LogBatch) {
         for birth in &batch.births {
             let born = GroupLog::born(birth, self.accepted.get(&birth.group));
@@ -342,7 +346,7 @@ impl Books {
         self.news.batches.push(noted);
     }
 
-    /// Returns the entry that the write is put after.
+    /// Adds a write to the accepted log. Returns the entry that precedes it.
     fn accept(&mut self, write: &GroupWrite) -> EntryId {
         let log = self.accepted.get_mut(&write.group).expect("births come first");
         let first = write.entries.first();
@@ -355,7 +359,7 @@ impl Books {
         after
     }
 
-    /// The oldest batch is durable. Says of each of its installs whether it took place.
+    /// Makes the oldest batch durable. Returns it, and whether each of its installs took place.
     pub(super) fn persist(&mut self) -> (Arc<Noted>, Vec<bool>) {
         let batch = self.pending.pop_front().expect("what is durable was submitted");
         self.records += 1;
@@ -386,7 +390,7 @@ impl Books {
         is_news
     }
 
-    /// The log up to here is no longer needed.
+    /// Truncates the group's log up to `index`.
     pub(super) fn truncate(&mut self, group: GroupId, index: Index) {
         self.news.truncations.push((group, index));
         for logs in [&mut self.durable, &mut self.accepted] {
@@ -396,7 +400,7 @@ impl Books {
         }
     }
 
-    /// The process is gone, and what was not durable with it.
+    /// Discards everything that is not durable, as a crash does.
     pub(super) fn crash(&mut self) {
         self.pending.clear();
         self.news = News::default();
@@ -408,7 +412,7 @@ impl Books {
         self.crash();
     }
 
-    /// What is missing of what was durable, on whichever worker it is now.
+    /// Describes durable data that `found` lacks, whichever worker hosts the group after the restart.
     fn missing(&self, found: &BTreeMap<GroupId, &GroupLog>) -> Option<String> {
         let mut logs = self.durable.iter();
         logs.find_map(|(group, log)| self.lacks(*group, log, found.get(group).copied()))
@@ -430,7 +434,7 @@ impl Books {
         }
         let mut installs = pending().flat_map(|batch| &batch.installs);
         if installs.any(|install| install.group == group) {
-            return None; // nothing of the log need be left
+            return None; // the whole log may be gone
         }
         let writes = pending().flat_map(|batch| &batch.writes);
         let replaced = writes

@@ -1,6 +1,8 @@
-//! What lies under a simulated node: the seam between the world, which decides when things happen, and a medium, which
-//! says what they are. There are two: a model of a store, which is quick, and store-redb itself on a disk in memory.
-//! Whatever it is, the books of what was submitted and what is durable are kept here, for the checkers.
+//! The storage of a simulated node.
+//!
+//! The world decides when each storage operation completes, and a `Medium` carries it out. There are two
+//! media: a fast model of a store, and store-redb itself on an in-memory disk. For both, this module keeps a
+//! ledger of submitted and durable writes for the checkers.
 
 mod ledger;
 mod model;
@@ -23,15 +25,16 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A piece of a stream: small, so that streams break off in the middle.
+/// The size of one piece of a snapshot stream. It is small, so that streams can break off in the middle.
 const PIECE_BYTES: usize = 48;
 
-/// What takes time on a disk. It begins when something waits for it, and takes effect when it ends.
+/// A disk operation that takes time. It starts when something waits for it, and takes effect when it
+/// completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Work {
-    /// What was submitted becomes durable.
+    /// Submitted batches become durable.
     Sync,
-    /// What the workers froze becomes durable.
+    /// The state that the workers froze becomes durable.
     Checkpoint,
     /// Cold entries are read.
     Fetch,
@@ -43,44 +46,46 @@ pub(super) enum Work {
 
 /// A node's disk with the store on it. Survives its processes.
 pub(super) trait Medium: fmt::Debug {
-    /// A process of so many workers starts on what survived.
+    /// Opens the surviving data for a new process with `workers` workers.
     fn open(&mut self, workers: usize, sizes: Sizes) -> Found;
-    /// The disk as a power cut would leave it now, with these books.
+    /// Returns a copy of the disk as a power cut would leave it now. The copy uses `ledgers`.
     fn copy(&self, ledgers: &[Ledger], rng: &mut Rng) -> Box<dyn Medium>;
-    /// The process ended in the middle of whatever was under way; `survivors`: some of that may be there all the same.
+    /// Interrupts all work in progress. If `survivors` is true, some of that work may still reach the disk.
     fn crash(&mut self, rng: &mut Rng, survivors: bool);
-    /// What begins now because a worker asked for it, or because there is more of it than the last one took.
+    /// Returns the operations that start now, because a worker requested them or the previous one left work
+    /// over.
     fn begin(&mut self, worker: usize) -> Vec<Work>;
-    /// The step's time is over: it happens. False: it can not yet.
+    /// Completes an operation whose time has elapsed. Returns `false` if it cannot complete yet.
     fn end(&mut self, worker: usize, step: Work) -> bool;
-    /// What a worker hears next. Everything durable is in the books before it is told, and nothing later is.
+    /// Returns the next completion and its worker. The ledger holds a write as durable before its completion
+    /// is returned, and holds no later write as durable.
     fn tell(&mut self) -> Option<(usize, Completion)>;
-    /// Returns the figures of the store's sorted runs, if it has any.
+    /// Returns the statistics of the store's sorted runs, if it has any.
     fn run_stats(&self) -> Option<store_redb::RunStats> {
         None
     }
 }
 
-/// What a start found.
+/// The state that a start recovered from the disk.
 pub(super) struct Found {
-    /// By worker.
+    /// The recovered state of each worker.
     pub(super) parts: Vec<Part>,
-    /// The way in for snapshots.
+    /// The staging area for incoming snapshots.
     pub(super) staging: Arc<dyn SnapshotStaging>,
-    /// What was durable and is not there.
+    /// A description of durable data that was not recovered.
     pub(super) missing: Option<String>,
-    /// What the product's state machines tell of their ranges.
+    /// The view of ranges that the product's state machines update.
     pub(super) view: Option<View>,
 }
 
-/// One worker's part of a start.
+/// One worker's part of the recovered state.
 pub(super) struct Part {
     pub(super) restored: Vec<RestoredGroup>,
     pub(super) storage: Box<dyn RaftStorage>,
     pub(super) machine: Box<dyn Played>,
 }
 
-/// What a worker owns of its node's disk: everything it says is written down on its way.
+/// A worker's handle to its node's disk. It records every request in the ledger.
 pub(super) struct Log {
     ledger: Ledger,
     storage: Box<dyn RaftStorage>,
@@ -88,7 +93,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// `is_full`: nothing more is taken while it says so.
+    /// Creates the handle. While `is_full` is set, the log reports that it has no space.
     pub(super) fn new(ledger: Ledger, storage: Box<dyn RaftStorage>, is_full: Arc<AtomicBool>) -> Log {
         Log {
             ledger,

@@ -1,5 +1,7 @@
-//! The quick medium: a model of a store. Each worker has a log, rows and checkpoints of its own; what was not synced is
-//! lost in a crash, or, as real disks do, sometimes kept. The books are its disk: what they call durable is what it has.
+//! The fast medium: a model of a store.
+//!
+//! Each worker has its own log, rows and checkpoints. A crash loses unsynced writes, or sometimes keeps them,
+//! as real disks do. The model has no separate log, so the ledger's durable part is its disk.
 
 use super::super::bugs::Bug;
 use super::super::machine::Lists;
@@ -23,7 +25,7 @@ pub(in crate::sim) struct Model {
 }
 
 impl Model {
-    /// An empty disk, with these books, one for each worker.
+    /// Creates an empty disk, with one ledger for each worker.
     pub(in crate::sim) fn new(checkpoint_bytes: u64, bug: Option<Bug>, ledgers: &[Ledger]) -> Model {
         let lane = |ledger: &Ledger| Lane::new(checkpoint_bytes, bug, ledger.clone());
         Model {
@@ -34,7 +36,7 @@ impl Model {
 }
 
 impl Medium for Model {
-    /// Its workers are always as many.
+    /// Opens the model. The number of workers must never change.
     fn open(&mut self, workers: usize, sizes: Sizes) -> Found {
         assert_eq!(workers, self.lanes.len(), "each has a lane");
         self.staging = Staging::default();
@@ -92,25 +94,25 @@ impl Medium for Model {
     }
 }
 
-/// A batch on its way, as far as its worker must hear of it.
+/// A batch in flight, with the completion that its worker will receive.
 #[derive(Debug)]
 struct Waiting {
-    /// None: it was told already, too early.
+    /// The completion, or `None` if a seeded bug has already reported it.
     told: Option<Completion>,
     has_votes: bool,
     has_installs: bool,
 }
 
-/// What a checkpoint holds of a group.
+/// A group's data in a checkpoint.
 #[derive(Clone, Debug)]
 struct Row {
     membership: Membership,
     descriptor: Bytes,
-    /// None: no checkpoint yet.
+    /// The group's state, or `None` before its first checkpoint.
     state: Option<GroupState>,
 }
 
-/// A checkpoint on its way.
+/// A checkpoint in progress.
 #[derive(Debug)]
 struct Checkpoint {
     rows: Vec<GroupRow>,
@@ -125,19 +127,19 @@ struct Lane(Arc<Mutex<Contents>>);
 #[derive(Debug)]
 struct Contents {
     ledger: Ledger,
-    /// The lowest replica ids that may still be born.
+    /// The lowest replica ID that may still be created, by group.
     tombstones: BTreeMap<GroupId, ReplicaId>,
     rows: BTreeMap<GroupId, Row>,
-    /// Submitted, in order, not durable.
+    /// The batches that are submitted but not durable, in order.
     pending: VecDeque<Waiting>,
-    /// How many of them the running sync covers.
+    /// The number of pending batches that the running sync covers.
     syncing: usize,
-    /// How many of them are durable and not in the books.
+    /// The number of pending batches that are durable but not yet recorded so in the ledger.
     synced: usize,
     told: VecDeque<Completion>,
     checkpoint: Option<Checkpoint>,
     fetches: VecDeque<FetchRequest>,
-    /// Of the fetches, those that have not begun.
+    /// The number of fetches that have not started.
     asked: usize,
     bytes: u64,
     /// A worker asked for a checkpoint.
@@ -177,7 +179,7 @@ impl Lane {
         self.0.lock().expect("one thread runs the world")
     }
 
-    /// With what is durable.
+    /// Returns a copy that holds only the durable state.
     fn copy(&self, ledger: Ledger) -> Lane {
         let contents = self.lock();
         let copy = Lane::new(contents.checkpoint_bytes, contents.bug, ledger);
@@ -191,7 +193,7 @@ impl Lane {
 }
 
 impl Contents {
-    /// What is durable is all there is.
+    /// Returns the groups and rows that a start recovers from the durable state.
     fn open(&mut self) -> (Vec<RestoredGroup>, Tables) {
         let states = self.rows.iter();
         let states = states.filter_map(|(group, row)| Some((*group, row.state.clone()?)));
@@ -207,7 +209,8 @@ impl Contents {
         (groups.collect(), self.tables.clone())
     }
 
-    /// Everything on its way is lost, but for a few writes the disk had taken already.
+    /// Discards all work in flight. With `survivors`, a random prefix of the pending batches becomes durable
+    /// first.
     fn crash(&mut self, rng: &mut Rng, survivors: bool) {
         let kept = if survivors {
             rng.index(self.pending.len() + 1)
@@ -270,7 +273,7 @@ impl Contents {
         }
     }
 
-    /// Tells of what is not durable yet, and keeps the batches for the real sync.
+    /// Reports pending batches as durable if a seeded bug asks for it, and keeps them for the real sync.
     fn report_early(&mut self) {
         let only_entries = match self.bug {
             Some(Bug::DiskReportsEarly) => false,
@@ -289,7 +292,8 @@ impl Contents {
         }
     }
 
-    /// Only where everything before was told: completions stay in order.
+    /// Reports installs early, but only if all earlier batches were reported, so that completions stay in
+    /// order.
     fn report_installs_early(&mut self) {
         let ledger = self.ledger.clone();
         let books = ledger.lock();
@@ -316,7 +320,7 @@ impl Contents {
         self.told.pop_front()
     }
 
-    /// The oldest batch is durable.
+    /// Makes the oldest batch durable.
     fn persist(&mut self) {
         let (batch, installed) = self.ledger.lock().persist();
         for birth in &batch.births {
@@ -362,7 +366,8 @@ impl Contents {
         }
     }
 
-    /// Every group whose state moved since its last row has one now, and it names what the frozen state reflects.
+    /// Asserts that every group whose state changed since its last row has a new row, which names the last
+    /// entry in the frozen state.
     fn check_rows(&self, rows: &[GroupRow], image: &Image) {
         let books = self.ledger.lock();
         for (group, state) in image {
@@ -370,7 +375,7 @@ impl Contents {
             let before = books.durable.get(group);
             let before = before.map_or(EntryId::ZERO, |log| log.checkpointed);
             if before.index > state.head.applied.index {
-                continue; // a snapshot was installed that the machine has not heard of
+                continue; // the state machine has not been notified of an installed snapshot yet
             }
             assert_eq!(
                 state.head.applied,
@@ -380,7 +385,7 @@ impl Contents {
         }
     }
 
-    /// The running checkpoint is durable.
+    /// Makes the running checkpoint durable.
     fn end_checkpoint(&mut self) {
         let Some(Checkpoint { rows, mut image, .. }) = self.checkpoint.take() else {
             return;
@@ -390,10 +395,10 @@ impl Contents {
         for row in rows {
             let log = books.durable.get_mut(&row.group);
             let Some(log) = log.filter(|log| log.replica == row.replica) else {
-                continue; // it ended meanwhile
+                continue; // the replica was destroyed in the meantime
             };
             if row.applied.index < log.checkpointed.index {
-                continue; // a snapshot overtook it
+                continue; // a newer snapshot was installed
             }
             log.checkpointed = row.applied;
             told.push((row.group, row.life, row.applied.index));
@@ -410,7 +415,7 @@ impl Contents {
         }
     }
 
-    /// The oldest fetch is read.
+    /// Completes the oldest fetch.
     fn end_fetch(&mut self) {
         let Some(request) = self.fetches.pop_front() else {
             return;
@@ -452,7 +457,7 @@ impl RaftStorage for Lane {
         contents.asked += 1;
     }
 
-    /// The books did it.
+    /// Does nothing, because the ledger has already truncated the log.
     fn truncate(&mut self, _group: GroupId, _index: Index) {}
 
     fn want_checkpoint(&mut self) {
@@ -502,7 +507,7 @@ impl RaftStorage for Lane {
         lowest.is_none_or(|lowest| replica >= *lowest)
     }
 
-    /// No group of this model is split.
+    /// Always returns `true`, because the model's groups never split.
     fn is_settled(&self, _group: GroupId) -> bool {
         true
     }
@@ -529,7 +534,7 @@ fn claim_less(rows: &mut [GroupRow], books: &Books, image: &mut Image) {
     }
 }
 
-/// Reads a group's state. It was opened at one moment: what is checkpointed meanwhile does not show.
+/// Reads a group's state as of the moment when the reader was opened. Later checkpoints do not affect it.
 #[derive(Debug)]
 struct Reader {
     lane: Lane,

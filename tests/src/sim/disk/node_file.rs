@@ -1,8 +1,11 @@
-//! The true medium: store-redb's own steps on a disk in memory. Records, checkpoints, recovery, the staging of snapshots,
-//! truncation, births, tombstones, loads, merges, sweeps and conversions are production code;
-//! the world says when a step ends, and a crash cuts those under
-//! way at any of their calls. What was not synced is then lost, torn or kept, in any order.
-//! Steps follow each other: what goes on beside a running checkpoint is left to the store's own tests.
+//! The real medium: store-redb, run step by step on an in-memory disk.
+//!
+//! Records, checkpoints, recovery, snapshot staging, truncation, replica creation, tombstones, loads, merges,
+//! sweeps and conversions are production code. The world decides when a step completes. A crash interrupts
+//! the steps in progress at any of their disk calls, and unsynced data is then lost, torn or kept, in any
+//! order.
+//!
+//! Steps run one at a time. The store's own tests cover work that is concurrent with a checkpoint.
 
 use super::super::bugs::Bug;
 use super::super::product::Product;
@@ -19,16 +22,17 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use store_redb::testing::{Moment, Random, Remains, SimDisk, downgrade};
 use store_redb::{ClusterId, ExitReason, Identity, Options, RunStats, Store, WorkerStorage, divide};
 
-/// Rows that a transaction deletes at once: few, so that deletions take several.
+/// The number of rows that one transaction deletes. It is small, so that a deletion takes several
+/// transactions.
 const SLICE_ROWS: usize = 8;
 
-/// In permille of starts: the process ends once more before it is up.
+/// The share of starts, in permille, in which the process crashes again during recovery.
 const CRASHES_AT_START: u64 = 60;
 
-/// In permille of crashes: the system lives on, and with it what it cached.
+/// The share of crashes, in permille, that kill only the process, so that the page cache survives.
 const KILLS: u64 = 400;
 
-/// In permille of starts: the rows are in format 2, and the store converts them while it runs.
+/// The share of starts, in permille, that find the rows in format 2. The store converts them while it runs.
 const DOWNGRADES: u64 = 200;
 
 /// The sizes of the cache that a process may have. The smaller one holds hardly a block, so most reads need a load.
@@ -43,22 +47,22 @@ pub(in crate::sim) struct Sizes {
     pub(in crate::sim) checkpoint_bytes: u64,
 }
 
-/// A node's disk, and while its process lives, the open store.
+/// A node's disk and, while its process runs, the open store.
 #[derive(Debug)]
 pub(in crate::sim) struct NodeFile {
     disk: Arc<SimDisk>,
     store: Option<Store>,
     node: NodeId,
-    /// Of its process.
+    /// The number of workers of the current process.
     workers: usize,
     sizes: Sizes,
     bug: Option<Bug>,
-    /// At least one for each worker.
+    /// The ledgers, at least one for each worker.
     ledgers: Vec<Ledger>,
     desk: Desk,
     is_syncing: bool,
     is_checkpointing: bool,
-    /// The loads whose end is scheduled.
+    /// The number of loads whose completion is scheduled.
     loading: usize,
     tidying: Tidying,
     rng: Rng,
@@ -72,18 +76,18 @@ enum Tidying {
     Scheduled,
 }
 
-/// What the store told, and what the workers asked for.
+/// The shared record of the store's completions and the workers' requests.
 #[derive(Clone, Debug, Default)]
 struct Desk(Arc<Mutex<Notes>>);
 
 #[derive(Debug, Default)]
 struct Notes {
     told: VecDeque<(usize, Completion)>,
-    /// Fetches that have not begun.
+    /// The number of fetches that have not started.
     asked: usize,
-    /// Workers that froze for the next checkpoint.
+    /// The number of workers that have frozen their state for the next checkpoint.
     frozen: usize,
-    /// Bytes of entries since a checkpoint was wanted.
+    /// The bytes of entries written since the last request for a checkpoint.
     bytes: u64,
 }
 
@@ -93,7 +97,7 @@ impl Desk {
     }
 }
 
-/// Where the store tells one worker what it did.
+/// The sink through which the store reports completions to one worker.
 struct Sink {
     desk: Desk,
     worker: usize,
@@ -110,7 +114,7 @@ fn fatal(reason: ExitReason, message: String) -> ! {
 }
 
 impl NodeFile {
-    /// An empty disk, with these books, one for each worker that there may ever be.
+    /// Creates an empty disk. `ledgers` holds one ledger for each worker that the node may ever have.
     pub(in crate::sim) fn new(
         node: NodeId,
         sizes: Sizes,
@@ -152,7 +156,7 @@ impl NodeFile {
         }
     }
 
-    /// Opens the file, now and then after a start that was cut short.
+    /// Opens the store, occasionally after an attempt that a crash interrupts.
     fn recover(&mut self) -> (Store, Vec<RestoredGroup>) {
         let identity = Identity {
             cluster: ClusterId([7; 16]),
@@ -172,10 +176,10 @@ impl NodeFile {
         }
     }
 
-    /// The disk is what the crash left.
+    /// Replaces the disk with the state that the crash left.
     fn survive(&mut self, cut: Cut) {
         let remains = cut.end(&self.disk);
-        self.disk.cut_power(); // whoever still has it open need not tidy up
+        self.disk.cut_power(); // so that handles that are still open skip their cleanup
         let mut random = Random::new(self.rng.next());
         self.disk = Arc::new(match self.rng.chance(KILLS) {
             true => remains.kill(&mut random),
@@ -183,7 +187,7 @@ impl NodeFile {
         });
     }
 
-    /// Something was submitted that is not durable.
+    /// Returns `true` if a submitted batch is not durable yet.
     fn has_work(&self) -> bool {
         self.ledgers
             .iter()
@@ -243,7 +247,8 @@ impl Medium for NodeFile {
         })
     }
 
-    /// What was under way is carried out on a disk that is given up: some moment of it is when the crash came.
+    /// Runs the work in progress on the old disk, and picks a random moment of that work as the time of the
+    /// crash.
     fn crash(&mut self, rng: &mut Rng, survivors: bool) {
         let Some(store) = self.store.take() else {
             return;
@@ -349,7 +354,7 @@ impl Medium for NodeFile {
     }
 }
 
-/// Looks at a disk while something happens on it, and keeps what a crash at some moment would have left.
+/// Observes the calls to a disk, and keeps the state that a crash at a random one of them would have left.
 struct Cut(Arc<Mutex<Kept>>);
 
 struct Kept {
@@ -359,7 +364,7 @@ struct Kept {
 }
 
 impl Kept {
-    /// Every moment is as likely to be kept in the end.
+    /// Considers one moment. Reservoir sampling gives every moment the same chance of being kept.
     fn see(&mut self, remains: impl FnOnce() -> Remains) {
         self.seen += 1;
         if self.rng.below(self.seen) == 0 {
@@ -386,12 +391,12 @@ impl Cut {
     fn end(self, disk: &SimDisk) -> Remains {
         disk.unwatch();
         let mut kept = self.0.lock().expect("one thread runs the world");
-        kept.see(|| disk.remains()); // after everything
+        kept.see(|| disk.remains()); // the moment after the last call
         kept.remains.take().expect("one was seen")
     }
 }
 
-/// A worker's log; what it asks for is noted for the world.
+/// A worker's log, which records the worker's requests for the world.
 struct StoredLog {
     log: WorkerStorage,
     desk: Desk,

@@ -1,5 +1,5 @@
-//! The rows of a modelled disk: what a worker's state machine holds in memory, what was frozen, what checkpoints hold;
-//! and snapshots of them, read and staged.
+//! The rows of a modelled disk: the in-memory state of a worker's state machine, its frozen copies and its
+//! checkpoints. Also reads and stages snapshots of those rows.
 
 use super::super::machine::{Head, List, Rows};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ pub(super) struct GroupState {
 }
 
 impl GroupState {
-    /// As a snapshot carries it.
+    /// Encodes the state for a snapshot.
     pub(super) fn encode(&self) -> Bytes {
         let Head {
             applied,
@@ -35,7 +35,8 @@ impl GroupState {
             .into()
     }
 
-    /// Whole words only: a stream that lost a piece is none.
+    /// Decodes a snapshot. Returns `None` unless it consists of whole words and rows, as when a stream lost a
+    /// piece.
     fn decode(bytes: &[u8]) -> Option<GroupState> {
         let (words, []) = bytes.as_chunks() else {
             return None;
@@ -72,14 +73,14 @@ pub(super) struct Tables(Arc<Mutex<Written>>);
 struct Written {
     groups: Image,
     frozen: BTreeMap<CutId, Image>,
-    /// Installed on the disk; the worker has not heard yet.
+    /// States that the disk has installed, but that the worker has not been notified of yet.
     arrived: Image,
-    /// A bug: rows that are there stay.
+    /// Whether an install keeps the existing rows (`Bug::InstallMergesRows`).
     merges: bool,
 }
 
 impl Tables {
-    /// Rows as a checkpoint holds them.
+    /// Creates the tables from the rows of a checkpoint.
     pub(super) fn new(groups: Image, merges: bool) -> Tables {
         Tables(Arc::new(Mutex::new(Written {
             groups,
@@ -92,12 +93,12 @@ impl Tables {
         self.0.lock().expect("one thread runs the world")
     }
 
-    /// The disk has installed this.
+    /// Records a state that the disk has installed, for the state machine to pick up.
     pub(super) fn expect(&self, group: GroupId, state: GroupState) {
         self.lock().arrived.insert(group, state);
     }
 
-    /// The state that was frozen for `cut`.
+    /// Removes and returns the state that was frozen for `cut`.
     pub(super) fn take_frozen(&self, cut: CutId) -> Image {
         let frozen = self.lock().frozen.remove(&cut);
         frozen.expect("a machine freezes before its rows are handed over")
@@ -157,7 +158,7 @@ impl Rows for Tables {
     }
 }
 
-/// What one process has staged and not installed.
+/// The snapshots that one process has staged but not installed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Staging(Arc<Mutex<Stages>>);
 
@@ -172,12 +173,12 @@ impl Staging {
         self.0.lock().expect("one thread runs the world")
     }
 
-    /// What was staged under this name, which stays.
+    /// Returns a copy of a staged state.
     pub(super) fn peek(&self, staging: StagingId) -> GroupState {
         self.lock().states[&staging].clone()
     }
 
-    /// What was staged under this name, for the install that uses it up.
+    /// Removes a staged state and returns it for installation.
     pub(super) fn take(&self, staging: StagingId) -> GroupState {
         let state = self.lock().states.remove(&staging);
         state.expect("a snapshot is staged before it is installed")
@@ -219,7 +220,7 @@ impl SnapshotWriter for Writer {
     }
 }
 
-/// What was staged, until somebody takes it over.
+/// A staged snapshot that has not been handed over yet.
 #[derive(Debug)]
 struct Kept {
     staging: Staging,

@@ -1,4 +1,4 @@
-//! The commands that runbooks, the fifteen questions and the panels name, against a real cluster.
+//! Runs the commands that the runbooks, the dashboards' README and the panels mention against a real cluster.
 
 use super::{BOARDS, board, panels, read, run, text};
 use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, ask, flotilla};
@@ -11,7 +11,7 @@ fn in_prose(text: &str) -> impl Iterator<Item = String> {
     quoted.filter(|it| it.starts_with("flotilla ")).map(str::to_owned)
 }
 
-/// Those that change nothing.
+/// Returns the mentioned commands that change nothing.
 fn read_only() -> BTreeSet<String> {
     let (runbooks, readme) = (read("docs/operating/runbooks.md"), read("dashboards/README.md"));
     let blocks = runbooks
@@ -47,7 +47,8 @@ fn output(cluster: &Cluster, line: &str) -> Output {
     }
 }
 
-/// Each says something, and ends with one of these codes; on a busy machine maybe not at the first try.
+/// Checks that each read-only command prints something and exits with one of `codes`. Commands are retried,
+/// because the machine may be busy.
 pub(super) fn all_work(cluster: &Cluster, codes: &[i32]) {
     let works = |line: &str| {
         let begin = Instant::now();
@@ -67,7 +68,7 @@ pub(super) fn all_work(cluster: &Cluster, codes: &[i32]) {
     };
     let lines = read_only();
     assert!(lines.len() > 15, "{lines:?}");
-    // Side by side: with a node down, many wait for it.
+    // Run them in parallel, because many wait for a node that is down.
     std::thread::scope(|scope| {
         for line in &lines {
             scope.spawn(|| works(line));

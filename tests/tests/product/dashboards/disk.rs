@@ -1,4 +1,4 @@
-//! Small disks that can be filled: each a tmpfs in a mount namespace of the test's own, as in `full_disk.rs`.
+//! Small disks that a test can fill. Each is a tmpfs in the test's own mount namespace, as in `full_disk.rs`.
 
 use super::run;
 use flotilla_tests::cluster::{Node, flotilla, wait_until};
@@ -6,14 +6,16 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Set in the process that may mount.
+/// The environment variable that is set in the process that may mount.
 const INSIDE: &str = "FLOTILLA_TESTS_MAY_MOUNT";
-/// Ways to a mount namespace: of an ordinary user, and of root where users may not have one.
+/// The `unshare` flags to try: as an ordinary user, and as root on systems without user namespaces.
 const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--mount"]];
-/// Less than a node needs to go on, and more than a checkpoint under way takes: a write that fails would end it.
+/// The free bytes to leave. This is less than a node needs to accept writes, but more than a running
+/// checkpoint takes, because a failed write would make the node exit.
 const LEFT: f64 = 900_000.0;
 
-/// True in a process that may mount what nobody else sees. Otherwise runs the test in such a process, and fails if it fails there.
+/// Returns `true` if this process has a private mount namespace. Otherwise reruns the test in such a process,
+/// and fails if it fails there.
 pub(super) fn may_mount(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
@@ -28,7 +30,7 @@ pub(super) fn may_mount(test: &str) -> bool {
         tried.output().is_ok_and(|tried| tried.status.success())
     };
     let Some(way) = WAYS.into_iter().find(is_open) else {
-        // Not through the macros: what they print is seen only when a test fails.
+        // Bypass the print macros, whose output is shown only when a test fails.
         let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: no tmpfs can be mounted here");
         return false;
     };

@@ -1,11 +1,12 @@
-//! The boards as files: they are what their source makes, and have the form that keeps them from misleading.
+//! Checks the dashboard files: they match their generator's output, and follow the rules that keep them from
+//! misleading.
 
 use super::{BOARDS, board, items, metric_names, panels, path, read, run, text};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// What is wrong with a board; empty when nothing is.
+/// Returns the rule violations of a dashboard.
 fn lint(board: &Value) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut check = |holds: bool, what: &str| {
@@ -81,7 +82,8 @@ fn lint_panel(panel: &Value) -> Vec<&'static str> {
     wrong
 }
 
-/// A counter's own value means nothing: each must stand directly inside rate or increase.
+/// Returns `true` if every counter is directly inside `rate` or `increase`, because its raw value is
+/// meaningless.
 fn counters_are_rated(expression: &str) -> bool {
     metric_names(expression).into_iter().all(|(at, name)| {
         let counts = ["_total", "_bucket", "_sum", "_count"]
@@ -89,7 +91,7 @@ fn counters_are_rated(expression: &str) -> bool {
             .any(|end| name.ends_with(end));
         let before = &expression[..at];
         let is_rated = before.ends_with("rate(") || before.ends_with("increase(");
-        // Any damage since the start is too much.
+        // The scrub counter is exempt, because any damage since the start matters.
         !counts || is_rated || name == "flotilla_storage_scrub_errors_total"
     })
 }

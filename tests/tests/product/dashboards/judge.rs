@@ -1,4 +1,5 @@
-//! Holds what Prometheus answers against the lines of `scenes.txt`, whose head says how they are read.
+//! Compares the answers of Prometheus with the expectations in `scenes.txt`, whose header describes its
+//! format.
 
 use super::load::Load;
 use super::monitor::{Monitor, Sample, WINDOW, now};
@@ -9,9 +10,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// These depend on how busy the machine is. That they stay quiet is seen in the idle cluster.
+/// The alerts that depend on the machine's load. Only the idle scene checks that they stay quiet.
 const OF_THE_MACHINE: [&str; 3] = ["RequestsSlow", "LogWritesSlow", "ElectionsDoNotEnd"];
-/// Lines that are worked out from the first query of their panel, and are judged by it.
+/// The series that are derived from the first query of their panel, and are covered by its check.
 const DERIVED: [&str; 2] = ["median", "highest other"];
 const COLOURS: [&str; 6] = ["green", "orange", "red", "blue", "purple", "text"];
 
@@ -27,7 +28,7 @@ fn scenes() -> String {
 
 /// One query of a panel.
 pub(super) struct Query {
-    /// `board: panel / legend`; the first of a panel has no legend here.
+    /// The query's name, as `board: panel / legend`. A panel's first query has no legend in its name.
     pub(super) name: String,
     legend: String,
     pub(super) text: String,
@@ -59,13 +60,13 @@ pub(super) struct Judge<'a> {
     pub(super) monitor: &'a Monitor,
     pub(super) load: &'a Load,
     pub(super) queries: Vec<Query>,
-    /// Of nodes 1 to 3.
+    /// The `instance` labels of nodes 1 to 3.
     pub(super) instances: Vec<String>,
     pub(super) job: &'static str,
 }
 
 impl Judge<'_> {
-    /// Waits until the scene's first line holds, and then until each other one has.
+    /// Waits until the scene's first expectation holds, and then until each of the others has held.
     pub(super) fn scene(&self, name: &str) {
         let (scenes, begin) = (scenes(), Instant::now());
         let mut scenes = scenes.split("\n== ").map(str::lines);
@@ -88,7 +89,7 @@ impl Judge<'_> {
                     "{name}:\n{wrong}"
                 );
                 if !open.is_empty() {
-                    std::thread::sleep(Duration::from_millis(300)); // pace: between two looks
+                    std::thread::sleep(Duration::from_millis(300)); // pace: the polling interval
                 }
             }
         }
@@ -106,7 +107,7 @@ impl Judge<'_> {
         }
     }
 
-    /// As Grafana would send it, with this node chosen on the node's board.
+    /// Returns the query as Grafana would send it, with `node` selected on the node dashboard.
     pub(super) fn substituted(&self, query: &str, node: usize) -> String {
         query
             .replace("$job", self.job)
@@ -204,7 +205,7 @@ impl Judge<'_> {
         let (query, node) = (self.query(name), only.parse::<usize>().ok());
         let mut asked = self.substituted(&query.text, node.unwrap_or(1));
         if expected.starts_with("ever ") {
-            // A longer window, or an event between scrapes that failed would be missed for good.
+            // Use a longer window, because an event between failed scrapes would otherwise be missed.
             let rate = asked.replace(&format!("[{WINDOW:?}]"), "[1m]");
             asked = format!("max_over_time(({rate})[10m:1s])");
         }

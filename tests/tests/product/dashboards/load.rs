@@ -1,4 +1,5 @@
-//! A light load that knows its own rate, so that panels can be held against it: one client, which goes round the nodes.
+//! A light load that measures its own rate, for comparison with the panels. One client sends to the nodes in
+//! turn.
 
 use redis::{Connection, RedisResult};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -6,31 +7,32 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Keys of 2 bytes with values of 100, over all ranges: 6,528 bytes, on which `scenes.txt` counts.
+/// The number of keys, spread over all ranges. With keys of 2 bytes and values of 100 they take 6,528 bytes,
+/// which `scenes.txt` relies on.
 const KEYS: usize = 64;
-/// After each write, the key `00` is read so often.
+/// The number of reads of the key `00` after each write.
 const READS: usize = 3;
 
 #[derive(Default)]
 struct Shared {
-    /// When each write was answered, however.
+    /// The time at which each write was answered, successfully or not.
     writes: Mutex<Vec<Instant>>,
     nodes: AtomicUsize,
     stop: AtomicBool,
 }
 
-/// Ends when dropped.
+/// The load generator's thread, which stops when this is dropped.
 pub(super) struct Load(Arc<Shared>, Option<JoinHandle<()>>);
 
 impl Load {
-    /// It sends nothing yet.
+    /// Starts the load generator. It sends nothing until `send_to` is called.
     pub(super) fn new(ports: Vec<u16>) -> Load {
         let shared = Arc::new(Shared::default());
         let theirs = shared.clone();
         Load(shared, Some(std::thread::spawn(move || work(&theirs, &ports))))
     }
 
-    /// From now on it goes to the first so many nodes.
+    /// Directs the load at the first `nodes` nodes.
     pub(super) fn send_to(&self, nodes: usize) {
         self.0.nodes.store(nodes, Ordering::Relaxed);
     }

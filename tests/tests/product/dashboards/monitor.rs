@@ -1,4 +1,5 @@
-//! The real Prometheus and Alertmanager with the shipped files, in which only addresses and times are changed: minutes become seconds.
+//! Runs the real Prometheus and Alertmanager with the shipped files. Only addresses and times are changed, so
+//! that minutes become seconds.
 
 use super::{items, path, read, text};
 use flotilla_tests::cluster::{WAIT_TIMEOUT, free_ports};
@@ -8,7 +9,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Of all rates, in panels and rules.
+/// The window of all rates in panels and rules.
 pub(super) const WINDOW: Duration = Duration::from_secs(4);
 
 /// One series of an answer.
@@ -18,7 +19,7 @@ pub(super) struct Sample {
     pub(super) value: f64,
 }
 
-/// Both end when this is dropped.
+/// The Prometheus and Alertmanager processes, which are stopped when this is dropped.
 pub(super) struct Monitor {
     children: Vec<Child>,
     prometheus: u16,
@@ -114,7 +115,7 @@ impl Monitor {
         std::fs::rename(new, self.dir.path().join(name)).expect("renamed");
     }
 
-    /// These are the targets, within some seconds.
+    /// Sets the scrape targets. The change takes effect within a few seconds.
     pub(super) fn scrape(&self, http_ports: &[u16]) {
         let targets: Vec<String> = http_ports
             .iter()
@@ -123,7 +124,7 @@ impl Monitor {
         self.write("targets.json", &json!([{ "targets": targets }]).to_string());
     }
 
-    /// The `data` of an answer of Prometheus.
+    /// Calls the Prometheus API, and returns the `data` of the response.
     pub(super) fn api(&self, page: &str) -> Result<Value, String> {
         let mut answer = get(self.prometheus, &format!("/api/v1/{page}"))?;
         match text(&answer, "status") {
@@ -141,7 +142,7 @@ impl Monitor {
         Ok(items(&data, "result").iter().map(sample).collect())
     }
 
-    /// All values of all series, second by second.
+    /// Returns the values of all series of `query`, for each second since `start`.
     pub(super) fn ask_since(&self, query: &str, start: f64) -> Result<Vec<f64>, String> {
         let (end, query) = (now(), encoded(query));
         let data = self.api(&format!(
@@ -153,7 +154,7 @@ impl Monitor {
         Ok(points.map(number).collect())
     }
 
-    /// The alerts that fire.
+    /// Returns the alerts that are firing.
     pub(super) fn firing(&self) -> Result<Vec<Value>, String> {
         let data = self.api("alerts")?;
         let firing = items(&data, "alerts")
@@ -162,7 +163,7 @@ impl Monitor {
         Ok(firing.cloned().collect())
     }
 
-    /// Those of them that Alertmanager does not hold back.
+    /// Returns the alerts that Alertmanager does not inhibit.
     pub(super) fn told(&self) -> Result<Vec<Value>, String> {
         let alerts = get(self.alertmanager, "/api/v2/alerts?inhibited=false")?;
         alerts.as_array().cloned().ok_or(alerts.to_string())
@@ -174,7 +175,7 @@ fn number(point: &Value) -> f64 {
     number.expect("a time and a number")
 }
 
-/// HTTP/1.0, so that the answer is not chunked.
+/// Fetches a JSON page. Uses HTTP/1.0, so that the response is not chunked.
 fn get(port: u16, page: &str) -> Result<Value, String> {
     let mut answer = String::new();
     let mut exchange = || {

@@ -1,5 +1,6 @@
-//! One cluster goes through good times and bad ones under the eyes of Prometheus. Here is what happens to it; `scenes.txt` says what must be
-//! seen. Nothing waits for a time: each scene lasts until all of it was seen.
+//! Takes one cluster through normal operation and faults while Prometheus scrapes it. This file causes the
+//! events, and `scenes.txt` lists what must be visible. There are no fixed waits: each scene lasts until all
+//! its expectations were met.
 
 use super::disk::{Disk, may_mount};
 use super::judge::{Judge, queries};
@@ -17,7 +18,8 @@ const OPTIONS: [&str; 6] = [
     "--storage-memtable-bytes=1MiB",
     "--storage-cache-bytes=4MiB",
     "--limits-request-timeout=2s",
-    // With the defaults, a machine that is starved of CPU keeps electing, and no scene comes to rest.
+    // With the default timeouts, a machine that is starved of CPU keeps holding elections, and no scene
+    // settles.
     "--raft-election-timeout-min=1s",
     "--raft-election-timeout-max=1500ms",
 ];
@@ -57,7 +59,8 @@ fn boards_and_alerts_show_what_happens_to_a_cluster() {
     judge.scene("no data");
 }
 
-/// An order may be refused for a moment, or time out on a busy machine. All of these may be repeated.
+/// Repeats an admin command until it succeeds, because it may be refused briefly or time out on a busy
+/// machine. All commands here are safe to repeat.
 fn order(cluster: &Cluster, words: &[&str]) {
     let is_done = || ask(cluster.dir.path(), &cluster.nodes[0], words).status.success();
     wait_until(&words.join(" "), is_done);
@@ -69,7 +72,8 @@ fn good_times(judge: &Judge<'_>, cluster: &Cluster) {
     judge.load.send_to(3);
     judge.scene("load");
     metrics_exist(judge, cluster);
-    // The others are about to suffer, and what their clients would see depends on the moment.
+    // Use only node 1, because the others are about to fail, and their clients' results would depend on
+    // timing.
     judge.load.send_to(1);
     order(cluster, &["range", "split", "--at", "20"]);
     judge.scene("a split");
@@ -97,7 +101,7 @@ fn bad_time_keeping(judge: &Judge<'_>, cluster: &Cluster, preload: &Preload) {
         ]);
         node.hang_up();
     };
-    // And a client comes with the certificate of another cluster.
+    // A client also connects with the certificate of another cluster.
     let other = tempfile::tempdir().expect("a directory");
     for kind in ["ca", "client"] {
         cluster::run(&["cert", kind, "--dir", other.path().to_str().expect("text")]);
@@ -147,7 +151,8 @@ fn lost_nodes(judge: &Judge<'_>, cluster: &mut Cluster, links: &Links) {
     judge.scene("node 3 dies unseen");
 }
 
-/// A misspelt name in a rule, or behind an `or`, would only ever be missed.
+/// Checks that every metric in the queries exists. A misspelt name in a rule, or after an `or`, would
+/// otherwise go unnoticed.
 fn metrics_exist(judge: &Judge<'_>, cluster: &Cluster) {
     let mut page = String::new();
     wait_until("a scrape", || {
@@ -171,7 +176,7 @@ fn metrics_exist(judge: &Judge<'_>, cluster: &Cluster) {
         for (at, name) in metric_names(text) {
             let rest = &text[at + name.len()..];
             let labels = rest.strip_prefix('{').and_then(|rest| rest.split('}').next());
-            // Each alternative by itself: one that is misspelt hides behind the others.
+            // Check each alternative separately, because the others would hide a misspelt one.
             for label in labels
                 .unwrap_or_default()
                 .split(", ")
@@ -195,7 +200,7 @@ fn metrics_exist(judge: &Judge<'_>, cluster: &Cluster) {
     }
 }
 
-/// Also between the scenes no join is ambiguous, and nothing is divided by zero.
+/// Checks that no query had an ambiguous join or divided by zero, even between the scenes.
 fn every_query_was_sound_throughout(judge: &Judge<'_>, begin: f64) {
     let ask = |name: &str, query: &str| {
         let values = judge.monitor.ask_since(&judge.substituted(query, 3), begin);

@@ -1,4 +1,5 @@
-//! Alerts as files: Prometheus and Alertmanager take them, each is shown to fire and to stay quiet, and each has its runbook.
+//! Checks the alert files. Prometheus and Alertmanager must accept them, each alert must be tested both
+//! firing and quiet, and each must have a runbook.
 
 use super::{path, read, run};
 use std::collections::BTreeSet;
@@ -26,7 +27,7 @@ fn alerts_fire_when_they_should_and_not_otherwise() {
     done.unwrap_or_else(|said| panic!("{said}"));
 }
 
-/// What the rules in `alerts` lack.
+/// Returns a complaint for each thing that a rule in `alerts` lacks.
 fn lacks(alerts: &str, tests: &str, runbooks: &str) -> Vec<String> {
     let mut lacks = Vec::new();
     let mut names = BTreeSet::new();
@@ -77,7 +78,7 @@ fn each_alert_has_its_tests_and_its_runbook() {
         lacks(&new, &tests, &format!("{runbooks}\n## FlotillaOld\n")).len(),
         5
     );
-    // Alertmanager takes any name.
+    // Alertmanager does not check that the alerts that it names exist.
     for rest in read("dashboards/alertmanager/alertmanager.yml")
         .split("Flotilla")
         .skip(1)
@@ -88,7 +89,7 @@ fn each_alert_has_its_tests_and_its_runbook() {
     }
 }
 
-/// Whether a link on the page `from` leads to a file, and to a heading if it names one.
+/// Returns `true` if a link on the page `from` leads to a file, and to a heading if it names one.
 fn leads_somewhere(from: &str, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let file = match file {

@@ -1,9 +1,11 @@
-//! What Grafana makes of a number in a stat or a table's cell: words by the mappings, a colour by them or by the thresholds.
+//! Computes how Grafana displays a number in a stat panel or a table cell. Value mappings give its text, and
+//! mappings or thresholds give its colour.
 
 use super::{board, items, text};
 use serde_json::Value;
 
-/// The words, if any, and the colour of a value of the query with this legend. None: there is no value.
+/// Returns the text, if any, and the colour for a value of the query with this legend. `value` is `None` if
+/// there is no data.
 pub(super) fn shown(panel: &Value, legend: &str, value: Option<f64>) -> (String, String) {
     let mut field = panel["fieldConfig"]["defaults"].clone();
     let overrides = items(&panel["fieldConfig"], "overrides").iter();

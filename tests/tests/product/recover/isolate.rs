@@ -1,4 +1,5 @@
-//! `flotilla debug isolate`: copies of the data directories run beside the original cluster without reaching it.
+//! Tests `flotilla debug isolate`, which lets copies of the data directories run next to the original cluster
+//! without connecting to it.
 
 use super::{check, text, write};
 use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, free_ports};

@@ -1,4 +1,5 @@
-//! Recoveries after which ranges would be missing, hidden or frozen. Each must end with a cluster that serves every key.
+//! Tests recoveries that could leave ranges missing, hidden or frozen. Each must result in a cluster that
+//! serves every key.
 
 use super::{apply, connection, items, join, lose, order, plan, running, verdicts};
 use bytes::Bytes;
