@@ -3,6 +3,7 @@
 //! that each rule can fail.
 
 mod cycles;
+mod links;
 mod manifests;
 mod matrix;
 mod proofs;
@@ -145,4 +146,23 @@ fn what_looks_for_broken_splits_exists() {
 fn what_looks_for_faults_exists() {
     let page = std::fs::read_to_string(root().join("tests/FAULTS.md")).unwrap();
     require_none("tests/FAULTS.md", matrix::check(&page, &sources()));
+}
+
+#[test]
+fn links_and_named_pages_exist() {
+    let mut complaints = Vec::new();
+    // The template's links are relative to the generated page. The changelog names pages of old releases.
+    let is_checked = |path: &PathBuf| !path.ends_with("resp/manual.md") && !path.ends_with("CHANGELOG.md");
+    for path in files(&root(), &[".md", ".rs", ".yml", ".json", ".toml"])
+        .into_iter()
+        .filter(is_checked)
+    {
+        let text = std::fs::read_to_string(&path).unwrap();
+        if path.extension().is_some_and(|extension| extension == "md") {
+            complaints.extend(links::check_links(&path, &text));
+        }
+        let missing = links::missing_pages(&root(), &text).into_iter();
+        complaints.extend(missing.map(|page| format!("{}: {page} does not exist", path.display())));
+    }
+    require_none("links", complaints);
 }
