@@ -29,7 +29,7 @@ pub struct MemoryService {
     /// The current time in milliseconds since 1970. 0 means that the wall clock is used.
     clock: AtomicU64,
     /// The highest feature level that `Service::allows` accepts.
-    rules: AtomicU16,
+    level: AtomicU16,
     held: Mutex<Option<Vec<(Request, Ticket)>>>,
     /// The size of the largest answer so far, in bytes.
     longest: AtomicUsize,
@@ -51,7 +51,7 @@ impl MemoryService {
             ranges: Mutex::new(vec![all]),
             groups: Mutex::default(),
             clock: AtomicU64::new(0),
-            rules: AtomicU16::new(u16::MAX),
+            level: AtomicU16::new(u16::MAX),
             held: Mutex::default(),
             longest: AtomicUsize::new(0),
             is_old: AtomicBool::new(false),
@@ -82,8 +82,8 @@ impl MemoryService {
     }
 
     /// Simulates a cluster in which some node supports only the feature level `rules`.
-    pub fn set_level(&self, rules: u16) {
-        self.rules.store(rules, Ordering::Relaxed);
+    pub fn set_level(&self, level: u16) {
+        self.level.store(level, Ordering::Relaxed);
     }
 
     /// Returns the size of the largest answer so far, in bytes.
@@ -274,8 +274,8 @@ impl Service for MemoryService {
         locked(&self.ranges).len() as u64
     }
 
-    fn allows(&self, rules: u16) -> bool {
-        rules <= self.rules.load(Ordering::Relaxed)
+    fn allows(&self, level: u16) -> bool {
+        level <= self.level.load(Ordering::Relaxed)
     }
 }
 

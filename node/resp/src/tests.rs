@@ -689,6 +689,13 @@ fn a_conversation_reads_the_same_wherever_it_is_cut() {
     }
 }
 
+#[test]
+fn a_bitop_over_too_much_data_names_its_own_limit() {
+    let spec = specs().find(|spec| spec.name == "bitop").unwrap();
+    let error = crate::protocol::shape::failure_text(flotilla_kv::Failure::TooMuch, spec);
+    assert!(String::from_utf8_lossy(&error.0).contains("exceed 16 MiB"));
+}
+
 #[derive(serde::Deserialize)]
 struct Exceptions {
     exception: Vec<Exception>,

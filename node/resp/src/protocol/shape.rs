@@ -4,6 +4,7 @@ use super::bits::{Bits, write_count, write_position};
 use super::reply::{Refused, Reply};
 use super::spec::Spec;
 use crate::limits::EXEC_BYTES_MAX;
+use flotilla_kv::limits::COMBINE_BYTES_MAX;
 use flotilla_kv::{Answer, Failure};
 use multiraft::{Outcome, Refusal};
 use std::borrow::Cow;
@@ -146,6 +147,10 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
             "TRYAGAIN the key's range is frozen for a merge, is repairing its clock, or has just been split: nothing was changed, try again".into()
         }
         Failure::AnswerTooLong if spec.name == "exec" => too_long().into(),
+        Failure::TooMuch if spec.name == "bitop" => {
+            let limit = COMBINE_BYTES_MAX >> 20;
+            format!("ERR the source values of BITOP exceed {limit} MiB in total: nothing was changed").into()
+        }
         Failure::TooMuch if spec.name == "exec" => format!("EXECABORT {failure}").into(),
         // The command was a step of a `Command::Transaction`, the older format that takes effect even if its
         // answers are too long.
