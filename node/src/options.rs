@@ -21,6 +21,7 @@ pub use docs::{markdown, toml};
 pub use table::{OptionSpec, Scope, TABLE};
 
 use crate::exit::{Code, Failure};
+use crate::placement::words::size;
 use bytes::Bytes;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -620,8 +621,9 @@ fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigE
     let largest = (options.limits.value_bytes_max + options.limits.key_bytes_max) as u64;
     if options.storage.ring_bytes / RING_SHARE < largest + ENTRY_BYTES_OVERHEAD {
         let problem = format!(
-            "{} bytes is too small for values of up to {} bytes, because one write may use only an eighth",
-            options.storage.ring_bytes, options.limits.value_bytes_max
+            "{} is too small for values of up to {}, because one write may use only an eighth",
+            size(options.storage.ring_bytes),
+            size(options.limits.value_bytes_max as u64)
         );
         return wrong(
             "storage.ring_bytes",
@@ -631,8 +633,9 @@ fn check_storage(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigE
     }
     if options.storage.memtable_bytes * 2 > options.storage.ring_bytes {
         let problem = format!(
-            "{} bytes is too large for a log of {} bytes",
-            options.storage.memtable_bytes, options.storage.ring_bytes
+            "{} is too large for a log of {}",
+            size(options.storage.memtable_bytes),
+            size(options.storage.ring_bytes)
         );
         return wrong(
             "storage.memtable_bytes",

@@ -124,7 +124,7 @@ struct Shared {
     reach: Mutex<Reach>,
     overdue: Mutex<Overdue>,
     /// The check for feature levels. Until it is set, only the original commands are allowed.
-    rules: OnceLock<LevelCheck>,
+    level: OnceLock<LevelCheck>,
 }
 
 impl Requests {
@@ -161,7 +161,7 @@ impl Requests {
             checker: Checker::default(),
             reach: Mutex::new(Reach::new(wiring.node)),
             overdue: Mutex::default(),
-            rules: OnceLock::new(),
+            level: OnceLock::new(),
         });
         let hears = Arc::downgrade(&shared);
         shared.view.tell(move |group, leader| {
@@ -190,9 +190,9 @@ impl Requests {
 
     /// Installs the check that decides whether commands of a newer feature level may be sent (see
     /// `Service::allows`). Panics if it is called twice.
-    pub fn set_level_check(&self, rules: LevelCheck) {
+    pub fn set_level_check(&self, level: LevelCheck) {
         assert!(
-            self.shared.rules.set(rules).is_ok(),
+            self.shared.level.set(level).is_ok(),
             "the level check is set only once"
         );
     }
@@ -272,8 +272,8 @@ impl Service for ServiceHandle {
         self.shared.view.routes().certain_followers()
     }
 
-    fn allows(&self, rules: u16) -> bool {
-        self.shared.allows(rules)
+    fn allows(&self, level: u16) -> bool {
+        self.shared.allows(level)
     }
 }
 
@@ -321,8 +321,8 @@ impl Shared {
             .expect("the router is alive while its methods run")
     }
 
-    fn allows(&self, rules: u16) -> bool {
-        self.rules.get().is_some_and(|heeded| heeded(rules))
+    fn allows(&self, level: u16) -> bool {
+        self.level.get().is_some_and(|heeded| heeded(level))
     }
 
     /// Checks a write that this node is about to propose. See [`Checker::admit`].

@@ -156,8 +156,8 @@ fn start_logging(options: &LogOptions) -> Result<(), Failure> {
                 .for_each(|()| log::keep_level(&options.level, handle.clone()));
         }
     }
-    let unknown_nodes = environment::unknown_variables(std::env::vars_os());
-    unknown_nodes.iter().for_each(|why| tracing::warn!("{why}"));
+    let warnings = environment::unknown_variables(std::env::vars_os());
+    warnings.iter().for_each(|why| tracing::warn!("{why}"));
     Ok(())
 }
 

@@ -163,7 +163,7 @@ async function heatIsWhereTheLoadIs(page) {
     await choose(page, what)
     await until(`${what}: row ${row} is hot`, async () => assert.deepEqual(await page.evaluate(hottestRows), [row]))
   }
-  assert.equal(await page.textContent('#hottest'), 'Most in 50 to 60')
+  assert.equal(await page.textContent('#hottest'), 'Highest load: 50 to 60')
   await choose(page, 'Hot')
   await until('both ranges are the hottest', async () => assert.deepEqual(new Set((await ids(page)).slice(0, 2)), new Set([written, read])))
   await clickHottest(page)
@@ -221,7 +221,7 @@ async function splitsShow(page) {
   await until('the new ranges show', () => rangesAgree(page, 19))
   await until('the heat map has the border', async () => assert.ok((await page.locator('#keys span').allTextContents()).includes(MARKUP)))
   await until('the split is an operation, with its reason', async () => {
-    assert.ok((await rows(page, 'operations')).some((row) => row[1] === 'split-range' && row.at(-1) === "an operator's order"))
+    assert.ok((await rows(page, 'operations')).some((row) => row[1] === 'split-range' && row.at(-1) === 'requested by an operator'))
   })
   assert.equal(await page.locator('img').count(), 0)
   // Compared as JavaScript's strings, the first three would be found elsewhere.
@@ -240,7 +240,7 @@ async function few(page) {
   await stop()
   await splitsShow(page)
   await looks(page)
-  await choose(page, 'Troubled')
+  await choose(page, 'Unhealthy')
   await until('no range is troubled', async () => assert.deepEqual(await ids(page), []))
   console.log('do kill 3')
   await until('the killed node shows', async () => {
@@ -255,7 +255,7 @@ async function few(page) {
   console.log('do kill 1')
   await until('the page says that its node is gone', async () => {
     assert.equal(await state(page), 'stale')
-    assert.equal(await page.textContent('#verdict'), 'No news from node 1')
+    assert.equal(await page.textContent('#verdict'), 'No response from node 1')
   })
   await picture(page, 'gone')
 }

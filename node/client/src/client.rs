@@ -13,7 +13,7 @@ use crate::limits::{
 };
 use crate::link::{NotQueued, Outstanding, Shared, State, keep};
 use crate::protocol::{
-    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, RangeRow, Reason, Rejection,
+    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, RangeRow, Reason,
     ReplicaRow, Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, UNSUPPORTED,
     Unreadable,
 };
@@ -777,7 +777,7 @@ fn understand<T>(
     read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     match Response::read(payload) {
-        Ok(Response::Rejected(rejection)) => Err(rejected(rejection)),
+        Ok(Response::Rejected(rejection)) => Err(rejection.into()),
         Ok(response) => read(payload, response),
         // If the response to a write cannot be decoded, the write's outcome is unknown.
         Err(_) if is_write => Err(Error::Unknown),
@@ -786,18 +786,6 @@ fn understand<T>(
             "{newer}: the node is newer than this client; upgrade flotilla-client"
         ))),
         Err(unreadable) => Err(Error::Protocol(unreadable.to_string())),
-    }
-}
-
-fn rejected(rejection: Rejection) -> Error {
-    match rejection {
-        Rejection::Refused(Reason::TimedOut) => Error::TimedOut,
-        Rejection::Refused(reason) => Error::Refused(reason),
-        Rejection::Unknown => Error::Unknown,
-        Rejection::BadRequest(why) => Error::BadRequest(why),
-        Rejection::KeyTooLarge(most) => Error::KeyTooLarge(most),
-        Rejection::ValueTooLarge(most) => Error::ValueTooLarge(most),
-        Rejection::CrossRange => Error::CrossRange,
     }
 }
 

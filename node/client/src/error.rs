@@ -1,6 +1,6 @@
 //! The client's errors, classified by what the caller can conclude about the request's effect.
 
-use crate::protocol::{Malformed, Reason, UNSUPPORTED};
+use crate::protocol::{Malformed, Reason, Rejection, UNSUPPORTED};
 use thiserror::Error;
 
 /// The message with which a node of 0.1.0 rejects a request that it does not know.
@@ -52,6 +52,20 @@ impl Error {
             return false;
         };
         why.starts_with(UNSUPPORTED) || why == UNSUPPORTED_BY_FIRST_RELEASE
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Error {
+        match rejection {
+            Rejection::Refused(Reason::TimedOut) => Error::TimedOut,
+            Rejection::Refused(reason) => Error::Refused(reason),
+            Rejection::Unknown => Error::Unknown,
+            Rejection::BadRequest(why) => Error::BadRequest(why),
+            Rejection::KeyTooLarge(most) => Error::KeyTooLarge(most),
+            Rejection::ValueTooLarge(most) => Error::ValueTooLarge(most),
+            Rejection::CrossRange => Error::CrossRange,
+        }
     }
 }
 

@@ -256,7 +256,11 @@ impl<'a> View<'a> {
             .step(id)
             .filter(|step| step.kind != OperationKind::TransferLeader);
         let (state, why) = if let Some(operation) = running.next() {
-            let why = format!("{}. Now: {}", described(&operation.planned), operation.step);
+            let why = format!(
+                "{}. Now: {}",
+                described(&operation.planned),
+                operation.step_text()
+            );
             (Outlook::Running, why)
         } else if !self.cluster_state.hold.is_empty() {
             let why = format!("all moves are suspended: {}", self.cluster_state.hold);

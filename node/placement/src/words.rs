@@ -39,15 +39,19 @@ pub(crate) fn count(count: usize, what: &str) -> String {
     format!("{count} {what}{plural}")
 }
 
-/// Formats a size in the largest binary unit that fits, rounded down, as in `64 MiB`.
-pub(crate) fn size(bytes: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"];
-    let fits = units.iter().enumerate().rev();
-    let mut fits = fits.map(|(at, unit)| (bytes >> (10 * (at + 1)), unit));
-    match fits.find(|(count, _)| *count > 0) {
-        Some((count, unit)) => format!("{count} {unit}"),
-        None => count(bytes as usize, "byte"),
+/// Formats a number of bytes with a binary unit and at most one decimal, such as `64 MiB` or `1.5 GiB`.
+pub fn size(bytes: u64) -> String {
+    if bytes < 1024 {
+        return counted(bytes as usize, "byte");
     }
+    let (mut value, mut unit) = (bytes as f64 / 1024.0, "KiB");
+    for larger in ["MiB", "GiB", "TiB"] {
+        // Such a value would be rounded to 1024.
+        if value >= 1023.95 {
+            (value, unit) = (value / 1024.0, larger);
+        }
+    }
+    format!("{} {unit}", (value * 10.0).round() / 10.0)
 }
 
 /// Compares `weight` with `average`, as in `12 % more than the average`.
@@ -92,4 +96,18 @@ pub fn named(what: &str, ids: &[u64]) -> String {
 pub fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_a_unit_and_at_most_one_decimal() {
+        let sizes = [1, 1023, 1536, (1 << 20) - 1, 64 << 20, 5 << 40].map(size);
+        assert_eq!(
+            sizes,
+            ["1 byte", "1023 bytes", "1.5 KiB", "1 MiB", "64 MiB", "5 TiB"]
+        );
+    }
 }

@@ -115,8 +115,8 @@ pub trait Service: Send + Sync {
     ///
     /// Call this only for a command that will then be sent, because once it has returned `true`, nodes with a
     /// lower level are rejected from the cluster. That first time, the call waits for a disk write.
-    fn allows(&self, rules: u16) -> bool {
-        let _ = rules;
+    fn allows(&self, level: u16) -> bool {
+        let _ = level;
         true
     }
 }

@@ -421,7 +421,7 @@ mod tests {
             why: "no other node can have it".to_owned(),
         }];
         let mut held = cluster_state.clone();
-        held.hold = "only 1 of 4 nodes were heard lately, and most must be".to_owned();
+        held.hold = "only 1 of 4 nodes responded recently, but a majority is required".to_owned();
         let faces = [Format::Table, Format::Wide, Format::Json].map(|output| {
             [
                 render_status(&cluster_state, output),

@@ -5,6 +5,7 @@ use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table
 use super::range_table::bound;
 use super::watch::WatchArguments;
 use crate::exit::{Code, Failure};
+use crate::placement::words;
 use clap::{Args, ValueEnum};
 use flotilla_client::{LoadRow, NodeRow, RangeRow};
 use serde_json::{Value, json};
@@ -160,8 +161,8 @@ fn render(hottest: &[Hot], key_format: KeyFormat, output: Format) -> String {
             format!("node {node}"),
             load.reads.to_string(),
             load.writes.to_string(),
-            output::size(load.written),
-            load.bytes.map_or("?".to_owned(), output::size),
+            words::size(load.written),
+            load.bytes.map_or("?".to_owned(), words::size),
             load.unsplit.clone(),
         ]
     };

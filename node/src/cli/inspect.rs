@@ -10,6 +10,7 @@ use super::stuck::StuckReplicas;
 use super::watch::WatchArguments;
 use super::{hot, meta};
 use crate::exit::{Code, Failure};
+use crate::placement::words;
 use crate::view::FrozenRange;
 use clap::Args;
 use flotilla_client::{
@@ -176,7 +177,7 @@ fn render_range(
 }
 
 fn load_lines(load: &LoadRow) -> String {
-    let size = load.bytes.map_or("still being measured".to_owned(), output::size);
+    let size = load.bytes.map_or("still being measured".to_owned(), words::size);
     let mut lines = format!(
         "size        {size}\nuse         {} reads/s, {} writes/s",
         load.reads, load.writes

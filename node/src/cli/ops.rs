@@ -124,11 +124,11 @@ pub(super) fn check(operation: &Operation) -> Result<(), Failure> {
         OperationState::Running | OperationState::Ended(Ending::Done) => Ok(()),
         OperationState::Ended(Ending::Failed) => Err(Failure::new(
             Code::Failed,
-            format!("operation {id} failed: {}", operation.step),
+            format!("operation {id} failed: {}", operation.step_text()),
         )),
         OperationState::Ended(Ending::Cancelled) => Err(Failure::new(
             Code::Failed,
-            format!("operation {id} was cancelled: {}", operation.step),
+            format!("operation {id} was cancelled: {}", operation.step_text()),
         )),
     }
 }
@@ -159,7 +159,11 @@ async fn wait(arguments: &ShowArguments) -> Result<Operation, Failure> {
             return Ok(operation);
         }
         if Instant::now() >= deadline {
-            let message = format!("operation {} is still running: {}", operation.id, operation.step);
+            let message = format!(
+                "operation {} is still running: {}",
+                operation.id,
+                operation.step_text()
+            );
             return Err(Failure::new(Code::TimedOut, message)
                 .hint("the operation continues; raise --timeout to wait longer"));
         }
@@ -288,7 +292,7 @@ mod tests {
         };
         let all = [
             operation(9, OperationState::Running, "a learner catches up"),
-            operation(8, OperationState::Ended(Ending::Done), "it votes"),
+            operation(8, OperationState::Ended(Ending::Done), "added as a voter"),
         ];
         let mut moved = all.clone();
         moved[0].planned.kind = OperationKind::MoveReplica { from: NodeId(1) };

@@ -231,7 +231,11 @@ mod tests {
             let shown = all.iter().map(|given| render(given, None, output));
             shown.collect::<Vec<_>>().join("\n\n")
         });
-        let ended = render(&all[2], Some("operation 12 is done: it votes"), Format::Json);
+        let ended = render(
+            &all[2],
+            Some("operation 12 is done: added as a voter"),
+            Format::Json,
+        );
         golden(
             "order.txt",
             &[&text[0], &text[1], &ended].map(String::as_str).join("\n\n"),

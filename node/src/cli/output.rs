@@ -99,22 +99,6 @@ pub fn json_list(kind: &str, items: Vec<Value>) -> String {
     json!({ "apiVersion": "v1", "kind": kind, "items": items }).to_string()
 }
 
-/// Formats a size with a binary unit, such as `512 B` or `1.5 MiB`.
-pub(super) fn size(bytes: u64) -> String {
-    if bytes < 1024 {
-        return format!("{bytes} B");
-    }
-    let mut value = bytes as f64 / 1024.0;
-    for unit in ["KiB", "MiB", "GiB"] {
-        // A larger value would be rounded to 1024.0.
-        if value < 1023.95 {
-            return format!("{value:.1} {unit}");
-        }
-        value /= 1024.0;
-    }
-    format!("{value:.1} TiB")
-}
-
 /// The header and the alignment of a table column.
 pub type Column = (&'static str, Align);
 
@@ -268,11 +252,5 @@ mod tests {
                 "code": "cannot_connect", "message": "no answer", "hint": "start a node", "retryable": true
             }})
         );
-    }
-
-    #[test]
-    fn sizes_have_units() {
-        let sizes = [1023, 1536, (1 << 20) - 1, 3 << 30, 1 << 41].map(size);
-        assert_eq!(sizes, ["1023 B", "1.5 KiB", "1.0 MiB", "3.0 GiB", "2.0 TiB"]);
     }
 }

@@ -5,6 +5,7 @@ use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
 use super::range_table::bound;
 use crate::exit::{Code, Failure};
+use crate::placement::words::size;
 use clap::{Args, ValueEnum};
 use flotilla_client::{Client, PartRow, SplitBy, SplitOrder, SplitReport};
 use serde_json::{Value, json};
@@ -145,7 +146,7 @@ fn cells(when: &str, row: &PartRow, key_format: KeyFormat) -> Vec<String> {
         bound(row.end.as_deref(), key_format),
         row.generation.to_string(),
         row.keys.to_string(),
-        output::size(row.bytes),
+        size(row.bytes),
     ]
 }
 

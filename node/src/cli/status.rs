@@ -212,7 +212,7 @@ mod tests {
                 ..status(&drained, clocks([Right, Wrong, Right]))
             },
             ClusterStatus {
-                outlook: Some("what is not back in 291 s is replaced".to_owned()),
+                outlook: Some("replicas that are not back in 291 s will be replaced".to_owned()),
                 ..status(&whole.clone().down(3), clocks([Unclear, Unclear]))
             },
         ];

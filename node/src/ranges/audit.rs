@@ -47,10 +47,10 @@ impl Auditor {
         self.audits.tell(move |finding| {
             let _ = found.send(finding); // the receiver is gone once the node stops
         });
-        tokio::join!(self.set_level_check(findings), self.begin());
+        tokio::join!(self.handle_findings(findings), self.begin());
     }
 
-    async fn set_level_check(&self, mut findings: UnboundedReceiver<Finding>) {
+    async fn handle_findings(&self, mut findings: UnboundedReceiver<Finding>) {
         while let Some(finding) = findings.recv().await {
             match finding {
                 Finding::Summed {

@@ -13,6 +13,7 @@
 use crate::apply::{Load, Loads};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::options::SplitOptions;
+use crate::placement::words;
 use crate::range_ops::split::halves::{ENOUGH, Indivisible, halve};
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::split::{At, Order, Splitter};
@@ -20,6 +21,7 @@ use crate::ranges::split_journal::Reason;
 use crate::telemetry::metrics::{Metrics, SplitWhy};
 use crate::view::View;
 use bytes::Bytes;
+use flotilla_client::Error;
 use flotilla_client::protocol::{Rejection, SplitReport};
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId, ReplicaId, Sending, Status};
@@ -248,7 +250,7 @@ impl AutoSplit {
                 (Rejection::BadRequest(why), Need::Size(_) | Need::Share(_)) if is_as_it_was => {
                     Obstacle::Lasting(why)
                 }
-                (why, _) => Obstacle::Passing(format!("the split failed: {why:?}")),
+                (why, _) => Obstacle::Passing(format!("the split failed: {}", Error::from(why))),
             }
         })?;
         Ok(report.after.iter().map(|part| GroupId(part.id)).collect())
@@ -293,8 +295,8 @@ impl AutoSplit {
         let (why, inputs, text) = match need {
             Need::Size(size) => (
                 SplitWhy::Size,
-                format!("{size} bytes"),
-                format!("split.bytes is {bytes}"),
+                words::size(size),
+                format!("split.bytes is {}", words::size(bytes)),
             ),
             Need::Load(rate) => {
                 let inputs = format!("{rate:.0} requests per second for {} s", SUSTAINED.as_secs());
@@ -302,7 +304,7 @@ impl AutoSplit {
             }
             Need::Share(size) => (
                 SplitWhy::Size,
-                format!("{size} bytes"),
+                words::size(size),
                 "the range holds most of the data, and a split lets other nodes lead parts of it".to_owned(),
             ),
         };
@@ -345,7 +347,7 @@ impl AutoSplit {
         let known = known.entry(group).or_default();
         known.rests_until = Some(now + rest);
         let need = match need {
-            Need::Size(bytes) => format!("{bytes} bytes"),
+            Need::Size(bytes) => words::size(bytes),
             Need::Load(requests) => format!("{requests:.0} requests per second"),
             // An early split is optional, so its failure is not recorded as an obstacle.
             Need::Share(_) => {

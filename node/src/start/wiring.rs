@@ -255,7 +255,7 @@ impl Core {
         let usage = cluster_info.usage_source(&loads, &audits, &view);
         let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
-        requests.set_level_check(rules(&cluster_file));
+        requests.set_level_check(level_check(&cluster_file));
         let [due, lacking] = watch_changes(&view, &audits);
         Ok(Core {
             bootstrap: began,
@@ -341,10 +341,8 @@ fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, 
     if let Some(copies) = cluster_file.isolated() {
         return copies;
     }
-    let cluster_info = cluster_file.nodes().into_iter();
-    cluster_info
-        .chain(options.initial_cluster.iter().cloned())
-        .collect()
+    let stored = cluster_file.nodes().into_iter();
+    stored.chain(options.initial_cluster.iter().cloned()).collect()
 }
 
 fn config(
@@ -413,9 +411,9 @@ fn owner(intake: Intake) -> WorkerOf {
     Arc::new(move |group| intake.worker_of(group))
 }
 
-fn rules(cluster_file: &Arc<ClusterFile>) -> LevelCheck {
+fn level_check(cluster_file: &Arc<ClusterFile>) -> LevelCheck {
     let cluster_file = cluster_file.clone();
-    Arc::new(move |rules| cluster_file.use_level(rules))
+    Arc::new(move |level| cluster_file.use_level(level))
 }
 
 fn pusher(intake: Intake, expiries: Arc<Expiries>, view: View) -> Push {

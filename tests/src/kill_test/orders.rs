@@ -16,7 +16,7 @@ const REASONS: [i32; 5] = [3, 4, 5, 6, 7];
 /// stop.
 const PASSING: [&str; 5] = [
     "the meta group cannot be reached",
-    "the meta group may or may not have heard of it",
+    "the meta group may or may not have",
     "nothing was changed; try again",
     "was cancelled",
     " failed: ",

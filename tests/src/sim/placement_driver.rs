@@ -376,7 +376,7 @@ impl World {
     pub(super) fn look_later(&mut self, node: NodeId) {
         if self.placement_driver(node).is_some() {
             let (at, life) = (self.now + self.rng.between(5, 80) * MS, self.node(node).life);
-            self.schedule.push(at, Happening::MultiGet { node, life });
+            self.schedule.push(at, Happening::PlacementRound { node, life });
         }
     }
 

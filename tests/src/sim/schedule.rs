@@ -61,7 +61,7 @@ pub(super) enum Happening {
     /// A node polls the meta group for changes.
     Visit { node: NodeId, life: u64 },
     /// A node runs a round of automatic placement.
-    MultiGet { node: NodeId, life: u64 },
+    PlacementRound { node: NodeId, life: u64 },
     /// A part of a call between two nodes arrives.
     Pass { number: u64, what: Passing },
     /// The faults end, at first only for the core.

@@ -9,9 +9,7 @@ use super::check::{Checkers, View};
 use super::clients::{Answered, Clients};
 use super::clock::{MS, Nanos, NodeClock, SECOND, Time, US};
 use super::disk::Ledger;
-use super::disks;
 use super::faults::Plan;
-use super::keys;
 use super::machine::Step;
 use super::members::Members;
 use super::network::{self, Network};
@@ -28,6 +26,7 @@ use super::streams::Streams;
 use super::transcript::{Transcript, describe};
 use super::trouble::{Core, Phase, at};
 use super::wrong_clocks::WrongClocks;
+use super::{disks, keys};
 use multiraft::wire::{Contents, GroupMessage};
 use multiraft::{Event, GroupId, Index, NodeId, Outgoing, RestoredGroup, RoleKind, Status, Term, Turn};
 use std::collections::BTreeMap;
@@ -185,7 +184,7 @@ impl World {
             Happening::Carry { number } => self.carry(number),
             Happening::Attend { node, life } => self.attend(node, life),
             Happening::Visit { node, life } => self.visit(node, life),
-            Happening::MultiGet { node, life } => self.look(node, life),
+            Happening::PlacementRound { node, life } => self.look(node, life),
             Happening::Pass { number, what } => self.travel(number, what),
             Happening::Heal => self.heal(),
             Happening::Judge => self.judge(),

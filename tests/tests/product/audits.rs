@@ -128,10 +128,13 @@ fn a_replica_with_another_state_is_barred_and_the_others_go_on() {
         let check = run(&cluster, "range check");
         let said = String::from_utf8_lossy(&check.stdout).into_owned();
         assert_eq!(check.status.code(), Some(5), "{said}");
-        assert!(said.contains("the replica is barred"), "{said}");
+        assert!(said.contains("the replica is quarantined (barred)"), "{said}");
         let shown = run(&cluster, &format!("range show {}", group.0));
         let said = String::from_utf8_lossy(&shown.stdout).into_owned();
-        assert!(said.contains("The replica on node 3 is barred"), "{said}");
+        assert!(
+            said.contains("The replica on node 3 is quarantined (barred)"),
+            "{said}"
+        );
         // No node serves the changed value. Requests to the affected node are served by the other replicas.
         let mut there = connect(&cluster.nodes[2]);
         let mut get = redis::cmd("GET");

@@ -221,7 +221,9 @@ fn a_broken_file_changes_nothing(node: &Node, dir: &Path) {
     });
     assert_eq!((node.metric(RELOADED), node.metric(EXPIRY)), (reloads, expiry));
     let log = std::fs::read_to_string(&node.log).expect("the log");
-    let told = log.lines().find(|line| line.contains("could not be read again"));
+    let told = log
+        .lines()
+        .find(|line| line.contains("cannot reload the certificates"));
     assert!(
         told.is_some_and(|line| line.contains("node-1.crt holds no PEM certificate")),
         "{told:?}"

@@ -113,7 +113,7 @@ fn show_range(desk: &Desk, range: &Value) {
     assert!(leader["quorumSilentMs"].is_u64(), "{leader}");
     let text = String::from_utf8(desk.output(&line).stdout).expect("UTF-8");
     assert!(
-        text.contains("which heard a quorum") && text.contains("BEHIND"),
+        text.contains("last contact with a quorum") && text.contains("BEHIND"),
         "{text}"
     );
 }
@@ -176,7 +176,7 @@ fn split(desk: &Desk) {
         (format!("range split {id} --at 50"), "lies in range"),
         (
             format!("range split {id} --by load"),
-            "are needed to tell where its load lies",
+            "too few requests were sampled to locate its load",
         ),
         (
             "range split 4000000 --by load".to_owned(),
@@ -188,7 +188,7 @@ fn split(desk: &Desk) {
         ),
         (
             format!("range split {id} --at 10 --generation 1"),
-            "is of generation 2",
+            "is now at generation 2",
         ),
         (
             "range split --at {user}7".to_owned(),

@@ -65,5 +65,8 @@ fn a_stop_copies_nothing_and_the_log_is_found_where_the_option_says() {
     assert_eq!(found, Ok(KEYS));
     node.kill();
     let (code, said) = check(&data, &[]);
-    assert!(code == Some(0) && said.contains("copied while it ran"), "{said}");
+    assert!(
+        code == Some(0) && said.contains("copied while it was running"),
+        "{said}"
+    );
 }

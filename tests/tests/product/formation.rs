@@ -235,7 +235,7 @@ fn node_of_another_cluster(dir: &Path, first: u16, member: &mut Node) {
     member.spawn();
     wait_until("a member stays with those that it knows", || {
         let log = std::fs::read_to_string(&member.log).expect("a log");
-        log.contains("This node stays where it is")
+        log.contains("This node stays in its own cluster")
     });
     member.wait_ready();
     assert_eq!(loner.stop().code(), Some(0));
@@ -244,8 +244,8 @@ fn node_of_another_cluster(dir: &Path, first: u16, member: &mut Node) {
         &mut loner,
         72,
         &[
-            "this node belongs to a cluster already",
-            "to another one",
+            "this node already belongs to a cluster",
+            "belongs to a different one",
             "empty data directory",
         ],
     );
@@ -269,7 +269,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
         &[
             "cannot join",
             "certificate",
-            "must come from the CA of the cluster",
+            "must be signed by the CA of the cluster",
         ],
     );
 
@@ -284,7 +284,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
         &mut twin,
         72,
         &[
-            "does not take this node in",
+            "the cluster rejected this node",
             "known with another node file",
             "cert node --id N",
         ],
@@ -298,7 +298,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
     refused(
         &mut cluster.nodes[2],
         72,
-        &["data-3 of node 3 is empty", "is its disk mounted?"],
+        &["data-3 of node 3 is empty", "its disk is mounted"],
     );
     std::fs::remove_dir_all(&data).expect("it is there");
     std::fs::rename(&kept, &data).expect("it is moved back");

@@ -29,7 +29,7 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String
 /// they have been in contact. A range with a running operation accepts no other until it has finished.
 fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let mut said = said(cluster, node, line);
-    while matches!(&said, Err(why) if why.contains("were heard lately") || why.contains("is under way in")) {
+    while matches!(&said, Err(why) if why.contains("responded recently") || why.contains("is under way in")) {
         std::thread::sleep(Duration::from_millis(200)); // pace: heartbeats come once a second
         said = self::said(cluster, node, line);
     }
@@ -156,7 +156,7 @@ fn a_node_leaves_for_good_when_its_replicas_are_elsewhere() {
     assert!(why.contains("add a node first"), "{why}");
     let journal =
         Value::from(said(&cluster, 0, "meta status --decisions 100").expect("it answers")).to_string();
-    for entry in ["it has dropped its own", "node 3: decommission"] {
+    for entry in ["it has deleted its copies", "node 3: decommission"] {
         assert!(journal.contains(entry), "{entry}: {journal}");
     }
     cluster.nodes[1].spawn();

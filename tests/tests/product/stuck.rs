@@ -155,7 +155,7 @@ fn freeze_without_left_range(cluster: &mut Cluster, key: &[u8]) {
     wait_until("`range show` reports the freeze", || {
         run(cluster, 1, "range show 3 --timeout 1s")
             .1
-            .contains("into range 2, since")
+            .contains("into range 2, which began")
     });
     let read = redis::cmd("GET").arg(key).query::<u64>(&mut connect(cluster, 1));
     let error = read.expect_err("the range is frozen").to_string();

@@ -3,7 +3,7 @@
 
 use super::plan::{Operation, Plan, Requests};
 use super::report::{Recorder, Report};
-use super::target::{Target, Wrong};
+use super::target::{RequestError, Target};
 use crate::exit::{Code, Failure};
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::time::{ClockId, clock_gettime};
@@ -216,7 +216,10 @@ pub(super) async fn prefill(target: Target, plan: &Plan) -> Result<Target, Failu
     fill.bar.finish_and_clear();
     match fill.failed.into_inner() {
         None => Ok(fill.target),
-        Some(wrong) => Err(Failure::new(Code::Failed, format!("prefill: {wrong:?}"))),
+        Some(error) => Err(Failure::new(
+            Code::Failed,
+            format!("cannot prefill the keys: {error}"),
+        )),
     }
 }
 
@@ -225,7 +228,7 @@ struct Fill {
     target: Target,
     plan: Plan,
     next: Cell<u64>,
-    failed: RefCell<Option<Wrong>>,
+    failed: RefCell<Option<RequestError>>,
     bar: ProgressBar,
 }
 

@@ -3,7 +3,7 @@
 use super::super::output::{Align, Format, json_list, table};
 use super::Api;
 use super::plan::{Operation, Plan};
-use super::target::Wrong;
+use super::target::RequestError;
 use crate::placement::words::counted;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
@@ -58,7 +58,12 @@ impl Recorder {
         }
     }
 
-    pub(super) fn record(&mut self, operation: Operation, latency: Duration, outcome: Result<bool, Wrong>) {
+    pub(super) fn record(
+        &mut self,
+        operation: Operation,
+        latency: Duration,
+        outcome: Result<bool, RequestError>,
+    ) {
         match outcome {
             Ok(found) => {
                 self.misses += u64::from(!found);
@@ -71,12 +76,12 @@ impl Recorder {
         }
     }
 
-    fn wrong(&mut self, wrong: Wrong) {
+    fn wrong(&mut self, wrong: RequestError) {
         let (counter, text) = match wrong {
-            Wrong::Refused(text) => (&mut self.refused, text),
-            Wrong::Unknown => (&mut self.unknown, "outcome unknown".to_string()),
-            Wrong::TimedOut => (&mut self.timed_out, "timed out".to_string()),
-            Wrong::Failed(text) => (&mut self.failed, text),
+            RequestError::Refused(text) => (&mut self.refused, text),
+            RequestError::Unknown => (&mut self.unknown, "outcome unknown".to_string()),
+            RequestError::TimedOut => (&mut self.timed_out, "timed out".to_string()),
+            RequestError::Failed(text) => (&mut self.failed, text),
         };
         *counter += 1;
         self.first_error.get_or_insert(text);
@@ -264,11 +269,11 @@ mod tests {
             recorder.record(Operation::Put, Duration::from_micros(i), Ok(true));
         }
         recorder.record(Operation::Get, Duration::from_micros(90), Ok(false));
-        recorder.record(Operation::Put, Duration::ZERO, Err(Wrong::Unknown));
+        recorder.record(Operation::Put, Duration::ZERO, Err(RequestError::Unknown));
         recorder.record(
             Operation::Put,
             Duration::ZERO,
-            Err(Wrong::Refused("refused: why".to_string())),
+            Err(RequestError::Refused("refused: why".to_string())),
         );
         let mut report = recorder.into_report(&plan("put=9,get=1"), 3);
         report.measured = Duration::from_millis(500);

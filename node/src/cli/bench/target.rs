@@ -17,15 +17,19 @@ pub(super) enum Target {
 }
 
 /// The way in which a benchmark request failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wrong {
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum RequestError {
     /// The request was rejected, and definitely had no effect.
+    #[error("{0}")]
     Refused(String),
     /// The write may or may not have taken effect.
+    #[error("the outcome of a write is unknown")]
     Unknown,
     /// A read timed out.
+    #[error("a request timed out")]
     TimedOut,
     /// The request failed with any other error.
+    #[error("{0}")]
     Failed(String),
 }
 
@@ -52,7 +56,7 @@ impl Target {
         operation: Operation,
         key: &[u8],
         value: &[u8],
-    ) -> Result<bool, Wrong> {
+    ) -> Result<bool, RequestError> {
         match self {
             Target::Native(pool) => {
                 let connection = pool.for_key(key);
@@ -60,7 +64,7 @@ impl Target {
                     Operation::Put => connection.put(key, value).await.map(|()| true),
                     Operation::Get => connection.get(key).await.map(|found| found.is_some()),
                 }
-                .map_err(Wrong::from)
+                .map_err(RequestError::from)
             }
             Target::Resp(clients, timeout) => {
                 let connection = &clients[client % clients.len()];
@@ -71,39 +75,39 @@ impl Target {
                 });
                 match tokio::time::timeout(*timeout, reply).await {
                     Ok(reply) => understand(reply, operation),
-                    Err(_elapsed) if operation == Operation::Put => Err(Wrong::Unknown),
-                    Err(_elapsed) => Err(Wrong::TimedOut),
+                    Err(_elapsed) if operation == Operation::Put => Err(RequestError::Unknown),
+                    Err(_elapsed) => Err(RequestError::TimedOut),
                 }
             }
         }
     }
 }
 
-impl From<Error> for Wrong {
-    fn from(error: Error) -> Wrong {
+impl From<Error> for RequestError {
+    fn from(error: Error) -> RequestError {
         match error {
-            Error::Refused(_) | Error::CannotConnect(_) => Wrong::Refused(error.to_string()),
-            Error::Unknown => Wrong::Unknown,
-            Error::TimedOut => Wrong::TimedOut,
-            other => Wrong::Failed(other.to_string()),
+            Error::Refused(_) | Error::CannotConnect(_) => RequestError::Refused(error.to_string()),
+            Error::Unknown => RequestError::Unknown,
+            Error::TimedOut => RequestError::TimedOut,
+            other => RequestError::Failed(other.to_string()),
         }
     }
 }
 
-fn understand(reply: Option<Reply>, operation: Operation) -> Result<bool, Wrong> {
+fn understand(reply: Option<Reply>, operation: Operation) -> Result<bool, RequestError> {
     match reply {
         Some(Reply::Fine) => Ok(true),
         Some(Reply::Nil) => Ok(false),
         Some(Reply::Error(text)) => {
             let word = text.split(' ').next().unwrap_or_default();
             match word {
-                "UNKNOWN" => Err(Wrong::Unknown),
-                "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY" | "OOM" => Err(Wrong::Refused(text)),
-                _ => Err(Wrong::Failed(text)),
+                "UNKNOWN" => Err(RequestError::Unknown),
+                "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY" | "OOM" => Err(RequestError::Refused(text)),
+                _ => Err(RequestError::Failed(text)),
             }
         }
-        None if operation == Operation::Put => Err(Wrong::Unknown),
-        None => Err(Wrong::Failed("the connection was lost".to_string())),
+        None if operation == Operation::Put => Err(RequestError::Unknown),
+        None => Err(RequestError::Failed("the connection was lost".to_string())),
     }
 }
 
@@ -150,14 +154,17 @@ mod tests {
     #[test]
     fn redis_errors_are_sorted_by_what_they_mean() {
         let error = |text: &str| understand(Some(Reply::Error(text.to_string())), Operation::Put);
-        assert_eq!(error("UNKNOWN the outcome"), Err(Wrong::Unknown));
+        assert_eq!(error("UNKNOWN the outcome"), Err(RequestError::Unknown));
         assert_eq!(
             error("TRYAGAIN overloaded"),
-            Err(Wrong::Refused("TRYAGAIN overloaded".to_string()))
+            Err(RequestError::Refused("TRYAGAIN overloaded".to_string()))
         );
-        assert_eq!(error("ERR no"), Err(Wrong::Failed("ERR no".to_string())));
-        assert_eq!(understand(None, Operation::Put), Err(Wrong::Unknown));
-        assert!(matches!(understand(None, Operation::Get), Err(Wrong::Failed(_))));
+        assert_eq!(error("ERR no"), Err(RequestError::Failed("ERR no".to_string())));
+        assert_eq!(understand(None, Operation::Put), Err(RequestError::Unknown));
+        assert!(matches!(
+            understand(None, Operation::Get),
+            Err(RequestError::Failed(_))
+        ));
         assert_eq!(understand(Some(Reply::Nil), Operation::Get), Ok(false));
     }
 }

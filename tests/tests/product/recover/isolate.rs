@@ -73,7 +73,7 @@ fn isolated_copies_serve_the_backup_beside_the_running_cluster() {
     let checked = ask(dir.path(), &copies[0], &["range", "check"]);
     let report = String::from_utf8_lossy(&checked.stdout);
     assert!(
-        report.contains("does not answer"),
+        report.contains("does not respond"),
         "the original node 3 answered: {report}"
     );
     assert!(copies.iter().chain(&cluster.nodes).all(|node| !node.has_ended()));
