@@ -1,4 +1,4 @@
-//! How long the linearizability checker takes: 100,000 operations over many keys, of both kinds.
+//! Times the linearizability checker on 100,000 operations over many keys, of both kinds.
 //! `cargo run -p flotilla-tests --example history_speed`
 
 use flotilla_tests::history::random::{Shape, history};

@@ -158,7 +158,7 @@ fn a_ring_that_can_not_hold_the_largest_value_is_refused() {
         "[storage]\nring_bytes = \"16MiB\"\nmemtable_bytes = \"1MiB\"\n[limits]\nvalue_bytes_max = \"2MiB\"\n",
     );
     assert!(
-        text.starts_with("storage.ring_bytes (f.toml:2): 16777216 bytes"),
+        text.starts_with("storage.ring_bytes (f.toml:2): 16 MiB is too small"),
         "{text}"
     );
     assert!(hint.contains("limits.value_bytes_max"), "{hint}");

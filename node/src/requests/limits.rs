@@ -15,7 +15,7 @@ pub const BACKOFF_MAX: Duration = Duration::from_millis(100);
 pub const SWEEP_INTERVAL: Duration = Duration::from_millis(25);
 /// The number of consecutive sweeps without a request in flight after which the timer thread sleeps.
 pub const IDLE_SWEEPS: u32 = 40;
-/// How often a request is retried at once after `WrongRange` changed its route. Further retries use the
+/// The number of times that a request is retried at once after `WrongRange` changed its route. Further retries use the
 /// normal backoff.
 pub const MOVES_AT_ONCE_MAX: u32 = 4;
 /// The size from which the body of a forwarded request or response stays a slice of its network buffer

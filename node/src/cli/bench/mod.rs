@@ -49,10 +49,10 @@ pub(super) struct BenchArguments {
     /// The size of each value.
     #[arg(long, default_value = "256", value_name = "SIZE", value_parser = values::size)]
     value_size: u64,
-    /// How long to measure.
+    /// The duration of the measurement.
     #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = values::some_time)]
     duration: Duration,
-    /// How long to run before measuring.
+    /// The time to run before the measurement starts.
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = values::duration)]
     warmup: Duration,
     /// Write every key once before the benchmark starts.
