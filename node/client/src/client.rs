@@ -13,9 +13,8 @@ use crate::limits::{
 };
 use crate::link::{NotQueued, Outstanding, Shared, State, keep};
 use crate::protocol::{
-    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, RangeRow, Reason,
-    ReplicaRow, Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, UNSUPPORTED,
-    Unreadable,
+    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, RangeRow, Reason, ReplicaRow,
+    Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, UNSUPPORTED, Unreadable,
 };
 use crate::session::{Session, Wanted};
 use crate::tls::Tls;

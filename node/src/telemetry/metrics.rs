@@ -750,11 +750,6 @@ impl Maker<'_> {
     }
 
     fn storage(&self) -> Storage {
-        let refusals = self.counters(
-            "flotilla_storage_refusals_total",
-            "Number of client proposals and leader appends rejected for lack of capacity, by reason.",
-            &["what", "reason"],
-        );
         Storage {
             commit_duration: self.histogram(
                 "flotilla_storage_commit_duration_seconds",
@@ -822,8 +817,17 @@ impl Maker<'_> {
                 "Time at which the scrubber completed its last pass, in seconds since 1970, or 0 if it has \
                  completed none since the process started.",
             ),
-            refusals: REFUSALS.map(|(what, reason)| refusals.with_label_values(&[what, reason])),
+            refusals: self.storage_refusals(),
         }
+    }
+
+    fn storage_refusals(&self) -> [Counter; 8] {
+        let refusals = self.counters(
+            "flotilla_storage_refusals_total",
+            "Number of client proposals and leader appends rejected for lack of capacity, by reason.",
+            &["what", "reason"],
+        );
+        REFUSALS.map(|(what, reason)| refusals.with_label_values(&[what, reason]))
     }
 
     fn audits(&self) -> Audits {
