@@ -107,7 +107,7 @@ struct Sink(Mutex<Sender<Completion>>);
 
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
-        // The receiver is gone once the run is over, so ignore the error.
+        // The channel's receiver is dropped when the benchmark finishes, so ignore a failed send.
         let _ = self.0.lock().expect("no completion panics").send(completion);
     }
 }

@@ -143,8 +143,8 @@ impl OpenError {
         let OpenError::Io { action, .. } = self else {
             return None;
         };
-        // The variant is exhaustive, so it cannot get a field for the file. Instead, every action on the log
-        // contains "the log" or ends with the log's path.
+        // Adding a field for the file to `OpenError::Io` would break the public API, so the file is derived
+        // from the text of `action`. Every action on the log contains "the log" or ends with the log's path.
         let is_log = action.ends_with("log") || action.ends_with("log.new") || action.contains("the log");
         Some(if is_log { StoreFile::Log } else { StoreFile::State })
     }

@@ -102,12 +102,12 @@ pub(crate) const LITTER_ROWS: u64 = 4096;
 /// One transaction deletes about this many bytes of objects.
 pub(crate) const DELETED_BYTES_MAX: u64 = 16 << 20;
 
-/// The store counts as idle after this time without a checkpoint, and then merges away smaller amounts of
-/// garbage.
+/// The time without a checkpoint after which the store counts as idle. An idle store merges partitions that
+/// hold less garbage than a busy store requires.
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// Tombstones stay in the memtables for at most this long, because their rows take disk space until they are
-/// flushed.
+/// The maximum time for which deletes stay in the memtables before they trigger a checkpoint. It is limited
+/// because the deleted rows keep their disk space until the deletes are flushed.
 pub(crate) const DELETES_FLUSH_AFTER: Duration = Duration::from_secs(60);
 
 /// After a snapshot did not fit on the disk, no other one is accepted for this long.
@@ -133,7 +133,7 @@ pub(crate) const GAPS_MAX: usize = 1024;
 pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 64;
 
 /// New proposals are rejected when the memtables hold this many times their configured size. Writes are
-/// throttled from one multiple less.
+/// throttled once they hold `MEMTABLE_FULL_FACTOR - 1` times that size.
 pub(crate) const MEMTABLE_FULL_FACTOR: u64 = 3;
 
 /// Writes are throttled when a partition has this many runs, and are rejected at twice as many.
@@ -152,9 +152,9 @@ pub(crate) const SPARE_BUFFERS_MAX: usize = 4;
 /// One part in this many of the ring is reserved for hard states and other writes that cannot be rejected.
 pub(crate) const RESERVE_SHARE: u64 = 8;
 
-/// A checkpoint starts when one part in this many of the ring has been written since the last one. Two such
-/// intervals are live at any time (see `engine/checkpoint.rs`), which leaves half of the ring for records
-/// that arrive during a checkpoint.
+/// A checkpoint starts when `1 / CUT_SHARE` of the ring has been written since the last one. The ring holds
+/// the records of two such intervals at any time (see `engine/checkpoint.rs`), which leaves half of it for
+/// records that arrive during a checkpoint.
 pub(crate) const CUT_SHARE: u64 = 4;
 
 /// The maximum number of incoming snapshots that are staged at the same time.

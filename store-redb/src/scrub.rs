@@ -72,7 +72,7 @@ struct TableProgress {
     since: u64,
 }
 
-/// The result of one scrubber slice.
+/// The result of one slice, which is a small step of a scrubber pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slice {
     pub(crate) bytes: u64,

@@ -208,8 +208,8 @@ impl Store {
             self.spawn("fill", Engine::fill_until_stopped),
             self.spawn("scrub", Engine::scrub_until_stopped),
             self.spawn("read", Engine::load_until_stopped),
-            // These two threads write to redb. They must be last, because `stop_threads` joins them
-            // separately.
+            // The merge thread and the checkpoint thread write to redb. They must be last in this list,
+            // because `stop_threads` joins the last two separately.
             self.spawn("merge", Engine::tidy_until_stopped),
             self.spawn("checkpoint", Engine::checkpoint_until_stopped),
         ];
@@ -257,8 +257,8 @@ impl Store {
         self.engine.tidy_once(true)
     }
 
-    /// Runs the oldest load that a `try_` read of [`WorkerState`] has queued. Returns `false` if there is
-    /// none.
+    /// Runs the oldest background read (load) that a `try_` method of [`WorkerState`] has queued. Returns
+    /// `false` if there is none.
     pub fn load_once(&self) -> bool {
         self.engine.load_once()
     }
@@ -430,14 +430,16 @@ impl Store {
         let writers = threads.split_off(threads.len().saturating_sub(2));
         let until = Instant::now() + GRACE;
         threads.into_iter().for_each(|thread| drop(thread.join()));
-        // Cut off the state file only after the other threads have exited, because they would mistake the
-        // resulting errors for a disk failure.
+        // In a fast shutdown, interrupt the merge and checkpoint threads after `GRACE` by making all of
+        // redb's file accesses fail. The other threads must have exited by then, because they would mistake
+        // those errors for a disk failure.
         while self.engine.is_hurried.load(Ordering::Relaxed) && !writers.iter().all(JoinHandle::is_finished) {
             if Instant::now() >= until {
                 self.engine.state.cut_off();
                 break;
             }
-            std::thread::sleep(GRACE_LOOK); // pace: a thread cannot be joined with a deadline
+            // pace: This loop polls the threads, because a thread cannot be joined with a deadline.
+            std::thread::sleep(GRACE_LOOK);
         }
         writers.into_iter().for_each(|thread| drop(thread.join()));
     }

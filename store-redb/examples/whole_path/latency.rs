@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use std::path::Path;
 use std::time::Duration;
 
-/// The rates of the open-loop runs, in batches per second.
+/// The rates of the open-loop measurements, in batches per second.
 const RATES: [u64; 2] = [400, 800];
 
 /// Runs an open-loop measurement at each rate, and then a closed-loop one.

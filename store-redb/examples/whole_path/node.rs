@@ -34,7 +34,7 @@ struct Sink(Mutex<Sender<(Completion, Instant)>>);
 impl CompletionSink for Sink {
     fn complete(&self, completion: Completion) {
         let sender = self.0.lock().expect("no completion panics");
-        // The receiver is gone once the run is over, so ignore the error.
+        // The channel's receiver is dropped when the benchmark finishes, so ignore a failed send.
         let _ = sender.send((completion, Instant::now()));
     }
 }

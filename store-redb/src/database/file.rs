@@ -128,7 +128,8 @@ impl StateFile {
         *lock(&self.recorded) = None;
     }
 
-    /// Punches the pages of `range` that were not written since [`StateFile::start_recording`].
+    /// Returns the pages of `range` to the file system by punching holes, except for the pages that were
+    /// written since [`StateFile::start_recording`].
     pub(crate) fn punch_unwritten(&self, range: Range<u64>) -> io::Result<()> {
         self.check()?;
         let recorded = lock(&self.recorded);
@@ -152,7 +153,7 @@ impl StateFile {
         }
         self.disk.write_at(offset, pages)?;
         if !COMMITS.get() {
-            return Ok(()); // a reading thread must not wait for a flush
+            return Ok(()); // This thread only reads, so it must not wait for the file to be flushed.
         }
         let bytes = pages.len() as u64;
         let before = self.written.fetch_add(bytes, Ordering::Relaxed);

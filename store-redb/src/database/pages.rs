@@ -245,8 +245,8 @@ impl Commit {
     }
 
     /// Returns each key of `keys` with the offset of its value in the file. The keys of `tree` must be
-    /// big-endian numbers of eight bytes, and `length_of` must return the length of a key's value. A leaf
-    /// that one row fills is not read.
+    /// big-endian numbers of eight bytes, and `length_of` must return the length of a key's value. If a
+    /// single row fills a leaf, the offset is computed without reading that leaf.
     pub(crate) fn locate_values<E: From<Malformed>>(
         &self,
         tree: Tree,

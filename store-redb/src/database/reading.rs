@@ -38,7 +38,8 @@ pub(crate) struct ReadHolds(Mutex<(ReadHold, Vec<Weak<()>>)>);
 
 impl ReadHolds {
     pub(crate) fn begin_read(&self, database: &Database) -> Result<Reading, StorageFailure> {
-        // The hold is taken first, so a transaction is never older than its hold.
+        // Take the `ReadHold` before the transaction begins. If a commit happens in between, the transaction
+        // then counts as older than it is, and never as newer.
         let hold = Arc::clone(&lock(&self.0).0);
         Ok(Reading {
             transaction: database.begin_read()?,
@@ -46,7 +47,8 @@ impl ReadHolds {
         })
     }
 
-    /// Marks all existing holds as older than the last commit. Called after each durable commit.
+    /// Marks the read transactions that have begun so far as older than the last commit. Called after each
+    /// durable commit.
     pub(crate) fn renew(&self) {
         let (current, old) = &mut *lock(&self.0);
         old.retain(|hold| hold.strong_count() > 0);

@@ -66,8 +66,9 @@ impl<E: Into<redb::Error>> From<E> for StorageFailure {
     fn from(error: E) -> StorageFailure {
         match error.into() {
             redb::Error::Corrupted(what) => StorageFailure::Corrupt(what),
-            // These kinds come from redb or from this crate, not from the operating system. They indicate
-            // damage, such as an invalid file header or an impossible page.
+            // I/O errors of the kinds `InvalidData` and `UnexpectedEof` come from redb or from this crate,
+            // not from the operating system. They indicate damage, such as an invalid file header or an
+            // impossible page.
             redb::Error::Io(source)
                 if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
             {

@@ -196,7 +196,8 @@ mod tests {
             .and_then(|()| disk.sync())
             .expect("written");
         let mut seen = [0; 5000];
-        disk.read_stored(0, &mut seen).expect("read"); // loads the code of the read path into memory
+        // A first read pages in the program's code, which must not count as data fetched from the device.
+        disk.read_stored(0, &mut seen).expect("read");
         let before = fetched();
         disk.read_stored(300_001, &mut seen).expect("read");
         assert_eq!(seen, written[300_001..305_001]);

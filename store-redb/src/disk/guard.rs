@@ -153,8 +153,8 @@ impl Guard {
             drop(self.is_over.lock().unwrap_or_else(PoisonError::into_inner));
             self.news.notify_all();
         }
-        // Check again, because a write that failed on another thread in the meantime may be part of what this
-        // call is assumed to have made durable.
+        // Check for a recorded failure again. Another thread's write may have failed during this call, and
+        // the caller would otherwise assume that this call made that write durable.
         changed.and_then(|()| self.check())
     }
 

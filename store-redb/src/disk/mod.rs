@@ -301,7 +301,8 @@ impl Disk for FileDisk {
     fn space(&self) -> io::Result<DiskSpace> {
         let system = fstatvfs(&self.file)?;
         let free = match system.f_blocks {
-            0 => DiskSpace::UNKNOWN.free, // ramfs reports no size
+            // Some file systems, such as ramfs, report no size, so their free space is unknown.
+            0 => DiskSpace::UNKNOWN.free,
             _ => system.f_bavail.saturating_mul(system.f_frsize),
         };
         Ok(DiskSpace {

@@ -27,8 +27,8 @@ impl Engine {
         let memory = if self.run_pressure() < 1.0 { memory } else { 0 };
         Room {
             log_bytes: self.log_room() / share,
-            // Free disk space limits the size of a turn, but only the `space` level makes the worker reject
-            // writes because the disk is full.
+            // Free disk space limits how much a worker accepts in one turn. The limit is at least 1, because
+            // only the `space` field may make the worker reject writes for a full disk.
             memory_bytes: disk_bytes.map_or(0, |bytes| (memory / share).min((bytes / 2 / share).max(1))),
             space,
         }

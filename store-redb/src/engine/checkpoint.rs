@@ -30,8 +30,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once, PoisonError};
 
 impl Engine {
-    /// Returns the cut for which `worker` still has to freeze its memtable, if any. Starts a cut if one is
-    /// due.
+    /// Returns the ID of the cut for which `worker` still has to freeze its memtable, if any. A cut is the
+    /// first step of a checkpoint, in which all workers freeze their memtables. Starts a cut if a checkpoint
+    /// is due.
     pub(crate) fn cut_wanted(&self, worker: usize) -> Option<CutId> {
         let (id, begun) = {
             let mut cuts = lock(&self.checkpoints.cuts);
@@ -47,7 +48,8 @@ impl Engine {
         id
     }
 
-    /// Starts a cut and wakes the workers. If a checkpoint is in progress, the cut starts after it.
+    /// Starts a checkpoint, and wakes the workers so that they freeze their memtables. If a checkpoint is
+    /// already being written, the new one starts after it.
     pub(crate) fn want_cut(&self) {
         let begun = lock(&self.checkpoints.cuts).want(self.options.workers);
         if begun {
@@ -55,8 +57,8 @@ impl Engine {
         }
     }
 
-    /// Schedules two checkpoints in a row, starting with the workers' next turns. Together they move the tail
-    /// to the current end of the log.
+    /// Schedules two checkpoints in a row, starting with the workers' next turns. Together they move the
+    /// ring's tail to the current end of the log.
     pub(crate) fn shorten_log(&self) {
         let due = self.options.ring_bytes / CUT_SHARE;
         self.checkpoints
@@ -79,8 +81,8 @@ impl Engine {
             || self.is_ring_crowded()
     }
 
-    /// Records the group rows that `worker` submits for `cut`. The worker must already have frozen its
-    /// memtable.
+    /// Records the group rows (applied index, descriptor and other metadata) that `worker` submits for the
+    /// checkpoint `cut`. The worker must already have frozen its memtable.
     pub(crate) fn freeze(&self, worker: usize, cut: CutId, rows: Vec<GroupRow>) {
         let frozen = self.memory(worker).frozen.as_ref().map(|frozen| frozen.cut);
         assert_eq!(
@@ -151,7 +153,8 @@ impl Engine {
             for rows in &mut rows {
                 rows.retain(|row| index.froze(row, moved.get(&row.group)));
             }
-            // If the entries that peers still need do not fit into the cold table, they stay in the ring.
+            // If the disk has no space to copy the entries that peers still need to the `cold` table, the
+            // ring's tail does not move, so those entries stay in the ring.
             let holds_tail = index.spill_bound() > spare;
             self.space.is_blocked.fetch_or(holds_tail, Ordering::Relaxed);
             self.space.holds_tail.store(holds_tail, Ordering::Relaxed);
@@ -224,10 +227,10 @@ impl Engine {
         extents
     }
 
-    /// Makes the plan and the extents durable, and visible to reads. Returns `false` if a shutdown
-    /// interrupted the commit.
+    /// Commits the checkpoint's `plan` and `extents` durably, and makes them visible to reads. Returns
+    /// `false` if a shutdown interrupted the commit.
     ///
-    /// The caller keeps a reference to the frozen memtables, so that no worker pays for freeing them.
+    /// The caller keeps a reference to the frozen memtables, so that no worker spends time on freeing them.
     fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) -> bool {
         let change = |next: &mut Publication| {
             next.version.add(&self.runs, extents)?;
@@ -242,7 +245,8 @@ impl Engine {
         };
         let published = self.writer().publish(change, forget_frozen);
         let is_stored = self.outcome("write a checkpoint", published).is_some();
-        self.space.note_freed(PAGE_BYTES); // At least the old group rows were freed.
+        // Every checkpoint frees at least the page with the old group rows, so count that page for the sweep.
+        self.space.note_freed(PAGE_BYTES);
         self.counters
             .checkpoints
             .fetch_add(u64::from(is_stored), Ordering::Relaxed);
@@ -299,8 +303,9 @@ impl Engine {
             }
             let is_blocked = self.space.is_blocked.load(Ordering::Relaxed);
             if is_blocked || !cuts.is_ready() {
-                // If disk space blocks the thread, it pauses even when a cut is ready. A full ring requests
-                // one cut after another, so the thread would spin otherwise.
+                // If the checkpoint thread lacks disk space, it pauses even when the workers have frozen
+                // their memtables. A full ring requests one checkpoint after another, so the thread would
+                // spin otherwise.
                 let waits = |cuts: &mut Cuts| !self.is_stopping() && (is_blocked || !cuts.is_ready());
                 let waited = self
                     .checkpoints
@@ -365,7 +370,8 @@ impl Engine {
         let mut cuts = lock(&self.checkpoints.cuts);
         let started = std::mem::replace(&mut cuts.state, CutState::Running);
         if let CutState::Wanted(rows) = started {
-            // The memtables provide the applied indexes, but only these rows have the descriptors.
+            // Keep the group rows that workers submitted for the unfinished checkpoint. The memtables provide
+            // the applied indexes, but only the group rows have the descriptors.
             let mut index = lock(&self.log.index);
             for row in rows.iter().flatten().flatten() {
                 index.froze(row, None);
@@ -390,7 +396,8 @@ fn warn_of_unkept(group: GroupId) {
     });
 }
 
-/// Returns the new storage locations of the groups whose key ranges changed in this cut.
+/// Returns the new key-to-slot mappings that the `frozen` memtables hold, for each group whose key ranges
+/// changed.
 fn moved(frozen: &[Arc<Frozen>]) -> BTreeMap<GroupId, Arc<Places>> {
     let moved = frozen.iter().flat_map(|frozen| &frozen.table.moved);
     moved
@@ -453,7 +460,7 @@ impl LogIndex {
     /// Advances each group's applied index to the one in the frozen memtables.
     fn take_applied(&mut self, frozen: &[Arc<Frozen>]) {
         for (group, progress) in frozen.iter().flat_map(|frozen| &frozen.table.groups) {
-            // The group is missing if a tombstone removed it before the worker was notified.
+            // The log index lacks the group if a tombstone removed it before its worker was notified.
             let Some(log) = self.groups.get_mut(group) else {
                 continue;
             };

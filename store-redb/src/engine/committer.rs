@@ -298,8 +298,8 @@ impl Engine {
 /// without another one, so a vote waits for one pause at most.
 #[derive(Debug, Default)]
 struct Throttle {
-    /// The number of log bytes that are accounted for: the thread has paused for them, or no pause was
-    /// needed.
+    /// The number of bytes written to the log that need no further throttling, because the log thread has
+    /// already paused for them or no pause was needed.
     paid_bytes: u64,
     /// The number of records that were queued at the end of the last pause and are not written yet.
     exempt_records: usize,
@@ -317,7 +317,8 @@ impl Throttle {
         let written = engine.counters.log_bytes.load(Ordering::Relaxed);
         let pause = engine.throttle_pause(written - self.paid_bytes);
         if pause >= Throttle::PAUSE_MIN && !engine.is_stopping() {
-            std::thread::sleep(pause); // pace: back-pressure
+            // pace: The log thread pauses to slow writes down, so that flushes and merges can catch up.
+            std::thread::sleep(pause);
             engine
                 .counters
                 .throttled_micros

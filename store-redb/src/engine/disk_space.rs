@@ -87,8 +87,8 @@ impl Engine {
             .saturating_sub(self.state.written())
     }
 
-    /// Records that the file system cannot punch holes. `live` bytes were in use when `written` bytes had
-    /// been written.
+    /// Records that the file system cannot punch holes. `live` is the size of the pages that the sweep found
+    /// in use, and `written` is the value of `StateFile::written` at that time.
     pub(crate) fn note_unpunched(&self, live: u64, written: u64) {
         self.space.can_punch.store(false, Ordering::Relaxed);
         self.space.unpunched.store(
@@ -126,7 +126,9 @@ impl Engine {
             self.space.used()
         };
         match self.runs.shape().has_legacy && self.space.freed() >= u64::MAX / 2 {
-            // The size of format 2 rows is unknown, so the estimate cannot be capped by the file size.
+            // While rows of format 2 remain, their size is unknown, so the file size cannot cap the estimate.
+            // Subtract the initial value of `freed` instead, and count only the pages that this process has
+            // freed.
             true => self.space.freed() - u64::MAX / 2,
             false => self.space.freed().min(file.saturating_sub(objects)),
         }
@@ -137,8 +139,8 @@ impl Engine {
     pub(crate) fn disk_room(&self) -> (Space, Option<u64>) {
         let available = self.available();
         let mut needs = self.needs();
-        // Entries that were applied since the last count are counted twice. Count again only near the limit,
-        // where the error matters.
+        // Entries that were applied since the last `count_unapplied` are counted twice, as unapplied and as
+        // part of a memtable. Recount only when free space is low, because only then does the error matter.
         if available < needs.ample && self.space.appended.load(Ordering::Relaxed) >= RECOUNT_BYTES {
             self.count_unapplied();
             needs = self.needs();
@@ -156,7 +158,8 @@ impl Engine {
             false => (Space::Gone, Some(0)),
         });
         if self.space.holds_tail.load(Ordering::Relaxed) {
-            // Report a shortage, so that the program truncates its logs before the ring is full.
+            // Report a shortage of disk space, so that the program that uses the store truncates its Raft
+            // logs before the ring is full.
             space = space.max(Space::Short);
         }
         self.space.state.store(space as u8, Ordering::Relaxed);
@@ -171,7 +174,7 @@ impl Engine {
         self.space.state.load(Ordering::Relaxed) == Space::Ample as u8
     }
 
-    /// Returns the space that must be free for the state to grow.
+    /// Returns the disk space that must be free for the store to accept writes that add data.
     pub(crate) fn needed(&self) -> u64 {
         self.needs().ample
     }
@@ -193,7 +196,8 @@ impl Engine {
         let stored = self.runs.shape().bytes.max(self.space.used());
         let geometry = self.geometry();
         let reserve = flush + self.commit_reserve() + geometry.merge_reserve().min(2 * (stored + flush));
-        // The last entry of a turn may exceed the capacity that the turn was given.
+        // Allow for one more entry, because the last entry of a worker's turn may exceed the capacity that
+        // `room` reported.
         let entry = (self.record_bytes_max() as u64).min(memtable / 4);
         let short = reserve + (memtable / SHORT_SHARE).max(MARGIN_BYTES_MIN) + entry / 2;
         // If merges have nothing left to free, only more deletes can help. Deletes may then use all of the
@@ -248,7 +252,8 @@ impl Engine {
             queue.ring_bytes()
         };
         if self.space.free() / 4 > self.options.ring_bytes + 4 * self.options.memtable_bytes {
-            // Skip the count, because there is so much free space that even a full ring would not matter.
+            // Treat the size of the unapplied entries as 0, because the disk has so much free space that even
+            // a ring full of them would not matter.
             return self.space.unapplied.store(0, Ordering::Relaxed);
         }
         let index = lock(&self.log.index);
@@ -286,9 +291,11 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if flushing memtables of this `size` is worth a try. The bound ignores compression and
-    /// dropped tombstones, and every batch checks the space again. If the bound does not fit, snapshots that
-    /// are being sent are aborted, because they may pin extents that merges have replaced.
+    /// Returns `true` if memtables of this `size` may fit on the disk, so that a flush is worth a try.
+    ///
+    /// The test is optimistic, because `flush_bound` ignores compression and dropped tombstones, and the
+    /// flush checks the space again before each write. If `flush_bound` exceeds the free space, snapshots
+    /// that are being sent are aborted, because they may pin extents that merges have replaced.
     pub(crate) fn may_flush(&self, size: Size) -> bool {
         let (spare, bound) = (
             self.read_free_space().checked_sub(self.commit_reserve()),
@@ -329,7 +336,8 @@ impl Engine {
         if self.space.freed() == 0 {
             false
         } else if !self.is_space_ample() {
-            // Every checkpoint frees a few pages. Sweeping after each one would leave no time for merges.
+            // While merges have work to do, sweep only once a batch's worth of pages is free. Every
+            // checkpoint frees a few pages, and sweeping after each one would leave no time for merges.
             self.abort_overdue_snapshots();
             let has_merges = self.may_merge() && !self.space.is_settled.load(Ordering::Relaxed);
             !has_merges || self.space.freed() >= geometry.batch_bytes()

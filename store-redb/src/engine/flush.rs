@@ -66,9 +66,9 @@ impl Engine {
 
     /// Writes rows that are in key order. Returns their extents, and the number of bytes that were written.
     ///
-    /// If an extent held rows of two snapshots, it would overlap the next pieces of both, and each commit
-    /// would add a run. `separates_slots` prevents that. A checkpoint may hold thousands of slots, so it does
-    /// not use it.
+    /// If `separates_slots` is set, each slot's rows get extents of their own. Incoming snapshots need this.
+    /// An extent with rows of two snapshots would overlap the next pieces of both, so each commit would add a
+    /// run. Checkpoints do not set it, because one checkpoint may hold thousands of slots.
     fn write_rows<'a>(
         &self,
         rows: impl IntoIterator<Item = Row<'a>>,

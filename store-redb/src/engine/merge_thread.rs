@@ -41,8 +41,8 @@ impl Engine {
     /// Runs one step of background work. Returns `false` if there is nothing to do, or no disk space to do
     /// it.
     pub(crate) fn tidy_once(&self, is_idle: bool) -> bool {
-        // Run both staging and the other work in each step, so that a stream of snapshots cannot starve
-        // merges.
+        // Each step both writes the rows of incoming snapshots and does one other task, so that a stream of
+        // snapshots cannot starve merges.
         let has_staged = self.stage_once();
         let result = self.tidy(is_idle);
         self.space
@@ -96,7 +96,8 @@ impl Engine {
     fn take_littered(&self, version: &Version) -> Option<Choice> {
         let mut upkeep = lock(&self.merge_work);
         let is_paused = upkeep.littered_pause.is_some_and(|until| Instant::now() < until);
-        // Ignore the pause if the store has no threads, because its decisions must then be deterministic.
+        // A store without background threads ignores the pause between the merges that scans request, because
+        // its decisions must not depend on the clock.
         let key = upkeep
             .littered
             .take_if(|_| !is_paused || !self.has_threads.load(Ordering::Relaxed))?;
@@ -106,7 +107,8 @@ impl Engine {
         (partition.runs.len() > 1 && version.legacy_of(&key).is_none()).then(|| Choice::full(partition))
     }
 
-    /// Deletes some of the objects that were dropped. Returns `false` if there are none.
+    /// Deletes some of the extents and large values that are no longer referenced. Returns `false` if there
+    /// are none.
     fn delete_trash(&self) -> Result<bool, StorageFailure> {
         let (mut ids, mut bytes) = (Vec::new(), 0);
         {
@@ -165,7 +167,9 @@ impl Engine {
         let mut occupied = Vec::new();
         for range in ranges {
             if self.is_stopping() {
-                return Err(WriteError::Stopping); // The next start finds the remaining ranges again.
+                // Stopping here loses nothing, because the next start finds the key ranges without a group
+                // again.
+                return Err(WriteError::Stopping);
             } else if self.has_rows(&version, &range)? {
                 occupied.push(range);
             }

@@ -23,7 +23,7 @@ use std::time::Instant;
 const AVERAGE_OVER: u32 = 16;
 
 impl Engine {
-    /// Queues a load for `worker`, and returns at once.
+    /// Queues a background read (a load) for `worker`, and returns its ID at once.
     pub(crate) fn request_load(&self, worker: usize, load: Load) -> LoadId {
         let mut loads = lock(&self.loads);
         loads.last.0 += 1;
@@ -42,8 +42,8 @@ impl Engine {
         }
     }
 
-    /// Returns the newest load that has completed together with all older ones, and records that `worker` has
-    /// seen it. See [`WorkerState::loaded`](crate::WorkerState::loaded).
+    /// Returns the highest ID up to which all background reads (loads) have completed, and records that
+    /// `worker` has seen it. See [`WorkerState::loaded`](crate::WorkerState::loaded).
     pub(crate) fn loaded(&self, worker: usize) -> LoadId {
         let mut loads = lock(&self.loads);
         let ended = loads.ended();
@@ -51,7 +51,7 @@ impl Engine {
         ended
     }
 
-    /// Runs the oldest load. Returns `false` if there is none.
+    /// Runs the oldest queued background read (load). Returns `false` if there is none.
     pub(crate) fn load_once(&self) -> bool {
         let mut loads = lock(&self.loads);
         let Some((id, load)) = loads.waiting.pop_front() else {
@@ -108,7 +108,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Runs the first thread of the pool. It starts the others when the first load arrives.
+    /// Runs the first thread of the read pool. This thread starts the others when the first read is queued.
     pub(crate) fn load_until_stopped(&self) {
         if !self.wait_for_load() {
             return;

@@ -214,7 +214,8 @@ impl Engine {
             budget.read += rest.len() as u64;
         }
         budget.see("log record", || {
-            // Report the offset as it is on the tests' disk, which holds both files.
+            // Only tests use this range. Their simulated disk holds both files, so convert the ring offset to
+            // an offset on that disk.
             let start = crate::limits::LOG_RING_AT + offset;
             start..start + record.len() as u64
         });

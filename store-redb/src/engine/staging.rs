@@ -11,8 +11,9 @@ use crate::state::stagings::StagedRows;
 use multiraft::{GroupId, StagingId};
 use std::sync::Arc;
 
-/// The size up to which a snapshot counts as no larger than the stored state that it replaces. Even an empty
-/// range has a few rows.
+/// The size in bytes up to which a snapshot always counts as no larger than the stored state that it
+/// replaces, so that it may use the disk's reserve. It is above 0 because even the snapshot of an empty range
+/// has a few rows.
 const REPLACED_BYTES_MIN: u64 = 1024;
 
 impl Engine {

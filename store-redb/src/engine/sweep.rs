@@ -22,12 +22,14 @@ use std::time::Duration;
 
 /// The largest range that one call punches. It is limited because redb's writes wait for the call.
 const PUNCH_BYTES_MAX: u64 = 16 << 20;
-/// The number of pauses for which the sweep waits for read transactions that are older than its commit.
+/// The maximum number of times that the sweep sleeps for `READER_PAUSE` while it waits for read transactions
+/// that are older than its commit.
 const READER_PAUSES: u32 = 20;
 const READER_PAUSE: Duration = Duration::from_millis(5);
 
 impl Engine {
-    /// Sweeps the file once. Returns `false` if it had to give up, because an old read transaction is open.
+    /// Returns the free pages of the state file to the file system. Returns `false` if it had to give up,
+    /// because an old read transaction is open or the disk is too full to punch a hole.
     pub(crate) fn sweep(&self) -> Result<bool, WriteError> {
         let swept = self.find_and_punch();
         self.state.stop_recording();
@@ -71,7 +73,8 @@ impl Engine {
                         self.space.note_returned(freed);
                         return Ok(true);
                     }
-                    // Nothing is lost if a free page keeps its blocks. The next sweep tries again.
+                    // The disk is too full to punch a hole. That is harmless, because the free page only
+                    // keeps its disk space until the next sweep tries again.
                     Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return Ok(false),
                     Err(error) => return Err(StorageFailure::from(error).into()),
                 }
@@ -97,7 +100,9 @@ impl Engine {
             if !self.read_holds.is_any_old() {
                 break;
             }
-            std::thread::sleep(READER_PAUSE); // pace: to keep reads cheap, readers do not signal their end
+            // pace: The sweep polls for old read transactions, because signalling their end would slow every
+            // read.
+            std::thread::sleep(READER_PAUSE);
         }
         !self.read_holds.is_any_old()
     }

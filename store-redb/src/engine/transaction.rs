@@ -129,7 +129,8 @@ impl Writer<'_> {
         Ok(transaction)
     }
 
-    /// Commits a transaction that becomes durable with the next publication.
+    /// Runs `write` in a transaction, and commits it without a sync. The changes become durable with the next
+    /// call of `publish`.
     pub(crate) fn commit_lazily(
         &self,
         write: impl FnOnce(&WriteTransaction) -> Result<(), StorageFailure>,
@@ -161,8 +162,8 @@ impl Writer<'_> {
             mut remembered,
         } = next;
         (remembered.incarnation, remembered.commits) = (engine.incarnation, remembered.commits + 1);
-        // The identity row declares the current format, so its tables must exist. A start on a full disk does
-        // not create them.
+        // Create the tables of the current format if they are missing, because the identity row that is
+        // written below declares that format. They are missing if the store was opened on a full disk.
         transaction.open_table(OBJECTS)?;
         transaction.open_table(PAGES)?;
         write_partitions(&transaction, &old, &version)?;

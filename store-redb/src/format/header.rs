@@ -92,7 +92,8 @@ impl Header {
     /// Encodes the header as one whole block.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BLOCK_BYTES as usize);
-        out.extend_from_slice(&[0; 16]); // `seal_header` fills in the magic, format and checksum
+        // Reserve space for the magic number, the format and the checksum, which `seal_header` fills in.
+        out.extend_from_slice(&[0; 16]);
         out.extend_from_slice(&self.version.to_le_bytes());
         out.extend_from_slice(&self.identity.cluster.0);
         out.extend_from_slice(&self.identity.node.0.to_le_bytes());
@@ -187,7 +188,9 @@ impl Fields<'_> {
             file_uuid: self.array(),
             salt: self.u64(),
             incarnation: self.u64(),
-            segment_bytes: [self.u64(), self.u64()][1], // the first is for `format_1_state_bytes`
+            // Skip the first of the two numbers. It is the state's length in format 1, which only
+            // `format_1_state_bytes` reads.
+            segment_bytes: [self.u64(), self.u64()][1],
             segments: self.u32(),
             segments_ready: self.u32(),
             first: Position {

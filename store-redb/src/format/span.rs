@@ -97,7 +97,8 @@ fn difference(mut spans: Vec<&Span>, mut taken: Vec<&Span>) -> Vec<Span> {
     taken.sort_by(|one, two| one.start.cmp(&two.start));
     let mut taken = taken.into_iter().peekable();
     let mut left = Vec::new();
-    let mut decided = Some(Bytes::new()); // earlier keys are done; `None` if all are
+    // All keys below `decided` have been processed. `None` means that all keys have.
+    let mut decided = Some(Bytes::new());
     for span in spans {
         let Some(from) = decided else { break };
         decided = span.end.clone().map(|end| end.max(from.clone()));
@@ -145,7 +146,7 @@ impl Places {
         piece.span.is_before_end(key).then_some(piece.slot)
     }
 
-    /// Returns the parts of the pieces that lie within `span`, in key order.
+    /// Returns the parts of this mapping that lie within `span`, each with its slot, in key order.
     pub(crate) fn within(&self, span: &Span) -> Vec<Piece> {
         let overlap = |piece: &Piece| {
             let slot = piece.slot;

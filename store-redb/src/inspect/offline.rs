@@ -147,7 +147,9 @@ impl Offline {
                 state,
                 log: open(&files.log)?,
             }),
-            false => Medium::One(state), // The store has format 1, or recovery will report the missing log.
+            // There is no log file. Either the store has format 1, which is a single file, or recovery will
+            // report that the log is missing.
+            false => Medium::One(state),
         })
     }
 
@@ -243,7 +245,8 @@ impl Offline {
         let slots = read_slots(&*self.medium.views()?.log, 0);
         let slots = slots.map_err(|source| io_error("read the log's header", source))?;
         for (name, block) in ["header_0", "header_1"].into_iter().zip(slots) {
-            // One damaged slot is not an error, because a crash during a header write leaves one.
+            // One damaged copy of the log's header is not an error, because a crash during a header write
+            // leaves one.
             let found = match HeaderSlot::decode(&block) {
                 HeaderSlot::Valid(_) => "valid",
                 HeaderSlot::Blank => "blank",

@@ -260,7 +260,8 @@ mod tests {
             "the next lap begins before this one is given back"
         );
         state.release(end);
-        state.release(end); // a checkpoint while the log was idle
+        // A second checkpoint releases the same position, as happens while the log is idle.
+        state.release(end);
         assert_eq!((state.ring.used(), state.releases), (2, 3));
     }
 }

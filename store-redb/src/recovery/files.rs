@@ -169,7 +169,7 @@ impl Files {
         let path = self.log.canonicalize().unwrap_or_else(|_| self.log.clone());
         let next = with_suffix(&path, ".new");
         let remove_next = || drop(fs::remove_file(&next));
-        remove_next(); // A crash during an earlier resize may have left this file.
+        remove_next(); // Delete the temporary log file that a crash during an earlier resize may have left.
         if !recovered.wants_ring_of(options) {
             return Ok(recovered);
         }
@@ -200,8 +200,9 @@ impl Files {
         }
         sync_name(&self.state)?;
         if let Some(former) = self.former().filter(|former| !is_signpost(former)) {
-            // A converted state file named `node.redb` also makes the old version refuse to start. So a
-            // failure, as on a full disk, matters only if that name holds nothing. The next start retries.
+            // The version that wrote format 1 refuses to start if `node.redb` is either the signpost or a
+            // converted state file. So a failure to write the signpost, as on a full disk, is an error only
+            // if `node.redb` is missing or empty. Otherwise the next start retries.
             match put_signpost(&former) {
                 Err(StorageFailure::Failed(redb::Error::Io(error))) if length(&former) == 0 => {
                     return Err(error);

@@ -241,8 +241,8 @@ impl<'a> Scan<'a> {
     fn new(file: &'a LogFile, header: &'a Header, remembered: &IdentityRow) -> Result<Scan<'a>, OpenError> {
         let tail = match remembered.tail.sequence.cmp(&header.first.sequence) {
             Ordering::Less => return Err(older_state(header.first.sequence)),
-            // If the log was resized or converted, its first record has a new offset, which only its header
-            // has.
+            // Take the position from the log's header, not from the identity row. Resizing or converting the
+            // log moves its first record, and only the header has the new offset.
             Ordering::Equal => header.first,
             Ordering::Greater => remembered.tail,
         };

@@ -185,7 +185,8 @@ impl Block {
         Block::decode_owned(id, offset, stored.to_vec())
     }
 
-    /// Decodes a block as [`Block::decode`] does, and keeps the buffer unless the block is compressed.
+    /// Decodes a block as [`Block::decode`] does, but reuses the buffer `stored` instead of copying it,
+    /// unless the block is compressed.
     pub(super) fn decode_owned(id: u64, offset: usize, mut stored: Vec<u8>) -> Result<Block, Malformed> {
         let bytes = match verified(id, offset, &stored)?.split_last() {
             Some((&PLAIN, rows)) => {
@@ -195,7 +196,8 @@ impl Block {
             Some((&LZ4, rest)) => decompress(rest).ok_or(Malformed("a block cannot be decompressed"))?,
             _ => return Err(Malformed("a block has an unknown codec")),
         };
-        // The builder closes a block once its whole keys fill it, so only the last key can exceed that size.
+        // Limit the total size of the decoded keys. `BlockBuilder` closes a block once its rows reach the
+        // block size without prefix compression, so only the last key can exceed that size.
         let keys_max = bytes.len() + 2 * BLOCK_BYTES_MAX;
         if u32::try_from(keys_max).is_err() {
             return Err(Malformed("a block is too long"));

@@ -65,7 +65,8 @@ impl Runs {
 
     /// Finds the addresses of all pages of an object in the last durable commit.
     fn locate(&self, object: &Object) -> Result<(), StorageFailure> {
-        // redb does not reuse the pages of a later commit while the transaction of this view is open.
+        // Keep a read transaction open while the pages are located. That keeps redb from reusing the pages of
+        // this commit or of any later one.
         let _pinned = self.view()?;
         let header = self.file.head().bytes;
         let commit = Commit::decode(&header.ok_or(Malformed("redb's header is being written"))?)?;

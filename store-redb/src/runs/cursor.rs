@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// A bulk reader reads this many bytes of an extent at a time.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// The settings that all sources of a cursor share.
+/// The settings that a cursor passes to each of its sources, which are the runs that it merges.
 struct Walk {
     range: KeyRange,
     direction: Direction,
@@ -114,11 +114,11 @@ pub(crate) struct Cursor {
     /// The version that is being read, and the positions of the partitions that the cursor has not visited
     /// yet.
     partitions: Option<(Arc<Version>, Range<usize>)>,
-    /// The sources that have not moved to their first row yet, each with its age. A newer source has a
-    /// smaller age.
+    /// The sources (runs, or the rows of format 2) that have not moved to their first row yet, each with its
+    /// age. A newer source has a smaller age.
     unstarted: Vec<(usize, Source)>,
-    /// The sources that are positioned at a row, each with its age. They are sorted so that the last one has
-    /// the cursor's current row.
+    /// The sources (runs, or the rows of format 2) that are positioned at a row, each with its age. They are
+    /// sorted so that the last one has the cursor's current row.
     sources: Vec<(usize, Source)>,
     /// The number of rows that were passed because they are hidden or are tombstones.
     pub(crate) dead_rows: u64,

@@ -209,7 +209,8 @@ impl Version {
         let output = output.iter().map(|new| Part::whole(Arc::clone(&new.extent)));
         partition.runs.insert(place, Run::new(output.collect()));
         partition.runs.retain(|run| !run.parts.is_empty());
-        // Only a full merge proves that no garbage is left, so an estimate never falls to 0 otherwise.
+        // Update the partition's estimate of garbage. Only a merge of all its runs proves that no garbage is
+        // left, so any other merge must not lower the estimate to 0.
         let dropped = before.saturating_sub(partition.bytes());
         partition.garbage = match choice.is_full() {
             true => added_garbage,

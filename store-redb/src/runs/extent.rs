@@ -18,7 +18,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 /// A key of the table `pages` holds the number of the page in this many bits, below the object's ID.
 pub(super) const PAGE_NUMBER_BITS: u32 = 24;
 
-/// The totals of all objects of a store. Objects update them when they are created and dropped.
+/// The totals of all objects (extents and large values) of a store. Objects update the totals when they are
+/// created and dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// The ID and length of each object that was dropped and is not deleted yet.
@@ -142,7 +143,8 @@ impl Extent {
         row
     }
 
-    /// Decodes the part of a row that follows `object`. `values` are all large values of the store.
+    /// Decodes an extent from the rest of its row in the table `objects`, after `object` has been decoded
+    /// from the start of that row. `values` are all large values of the store.
     pub(super) fn decode(
         object: Object,
         reader: &mut Reader<'_>,

@@ -25,8 +25,9 @@ pub(crate) struct Geometry {
 }
 
 impl Geometry {
-    /// Returns the sizes for a store with these amounts of memtable and stored bytes. Both sizes grow with
-    /// the stored data, so that a store with small memtables does not get millions of extents.
+    /// Returns the extent size and the partition size for a store with these amounts of memtable and stored
+    /// bytes. Both sizes grow with the stored data, so that a store with small memtables does not get
+    /// millions of extents.
     pub(crate) fn new(memtable_bytes: u64, stored_bytes: u64) -> Geometry {
         let extent_bytes = (memtable_bytes / 128)
             .max(stored_bytes >> 16)

@@ -25,8 +25,9 @@ use std::sync::atomic::Ordering;
 pub(super) type Extents = BTreeMap<u64, Arc<Extent>>;
 
 impl Runs {
-    /// Loads the stored version. Objects that it does not reference are dropped, which schedules their
-    /// deletion. `has_tables` is false for a file of an older format.
+    /// Loads the partitions and their runs from the state file. Extents and large values that they do not
+    /// reference are dropped, which schedules their deletion. `has_tables` is false for a file of an older
+    /// format.
     pub(crate) fn load(
         file: &Arc<StateFile>,
         transaction: Reading,
@@ -49,7 +50,8 @@ impl Runs {
             partitions.push(Arc::new(Partition::decode(keys, &row, &extents)?));
         }
         if !end.is_empty() {
-            // The first partition has no row until it changes for the first time.
+            // The first partition has no row in the table `partitions` until it changes for the first time,
+            // so create an empty one.
             let keys = KeyRange::new(Bytes::new(), end);
             partitions.push(Arc::new(Partition {
                 keys,
@@ -89,7 +91,8 @@ impl Runs {
     }
 }
 
-/// Writes the rows of the partitions that differ between two versions.
+/// Updates the table `partitions` from the `old` to the `new` version of the runs. Writes only the partitions
+/// that differ.
 pub(crate) fn write_partitions(
     transaction: &WriteTransaction,
     old: &Version,

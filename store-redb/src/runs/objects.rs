@@ -67,10 +67,12 @@ impl Runs {
             *lock(&self.shape) = shape;
         }
         let old = std::mem::replace(&mut *lock(&self.view), view.map(Arc::new));
-        drop(old); // outside the lock, because it ends a transaction
+        // Drop the old view after the lock is released, because dropping it ends a redb transaction.
+        drop(old);
     }
 
-    /// Returns the totals of the newest version.
+    /// Returns the totals of the sorted runs as of the newest commit, such as their size and the number of
+    /// partitions.
     pub(crate) fn shape(&self) -> Shape {
         *lock(&self.shape)
     }
@@ -190,7 +192,7 @@ impl Runs {
         read: impl FnOnce() -> Result<T, StorageFailure>,
     ) -> Result<T, ReadError> {
         const PAGE_BYTES: usize = 4096;
-        let key = (0, hash); // no object has the ID 0
+        let key = (0, hash); // Use the object ID 0 in the cache key, because no real object has that ID.
         if self.blocks.get(key).is_none() {
             self.begin_read(access)?;
         }

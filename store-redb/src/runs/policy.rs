@@ -29,7 +29,7 @@ pub(crate) enum Eagerness {
     /// Disk space is short, so a partition is merged if a thousandth of it is garbage. The few rows that an
     /// idle node rewrites stay below that.
     Short,
-    /// Deletes are about to run out of space, so a partition is merged if it has any garbage.
+    /// The disk is almost too full even to accept deletes, so a partition is merged if it has any garbage.
     Desperate,
 }
 
@@ -75,7 +75,8 @@ fn due_runs(sizes: impl Iterator<Item = u64>) -> Option<usize> {
     let (mut newer, mut count, mut due) = (0, 0, None);
     for size in sizes {
         count += 1;
-        // The tolerance lets four runs of nearly equal size count as equal.
+        // The newer runs must total 11/4 of this run's size, not three times its size, so that four runs of
+        // only nearly equal size are merged too.
         if count >= FAN_IN && newer * 4 >= size * 11 {
             due = Some(count);
         }
@@ -85,8 +86,8 @@ fn due_runs(sizes: impl Iterator<Item = u64>) -> Option<usize> {
 }
 
 impl Version {
-    /// Returns the bytes of garbage in each partition. This includes the rows of extents that lie outside all
-    /// parts.
+    /// Returns the bytes of garbage in each partition. This includes the rows that an extent still stores but
+    /// that no run refers to any more.
     pub(crate) fn garbage(&self) -> Vec<u64> {
         let narrowed = |partition: &Partition| -> Vec<(u64, u64, u64)> {
             let runs = partition.runs.iter();

@@ -91,7 +91,7 @@ pub(crate) struct Version {
     pub(crate) legacy: Option<Arc<Legacy>>,
 }
 
-/// The totals of a version.
+/// The totals of one version of the sorted runs, such as their size and the number of partitions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shape {
     pub(crate) bytes: u64,

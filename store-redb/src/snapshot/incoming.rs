@@ -34,7 +34,8 @@ impl Staging {
     /// replaces no state, or if a snapshot recently did not fit on the disk.
     pub(crate) fn begin(engine: Arc<Engine>, replaced: Option<GroupId>) -> Option<Staging> {
         let is_short = engine.disk_space() != Space::Ample;
-        // Without a pause, a snapshot that is too large would fill the disk again and again.
+        // Refuse new snapshots for a while after one did not fit. Otherwise a snapshot that is too large
+        // would fill the disk again and again.
         let is_paused = lock(&engine.snapshots.stagings).is_paused(replaced.filter(|_| is_short));
         if is_short && replaced.is_none() || is_paused && engine.has_threads.load(Ordering::Relaxed) {
             return None;

@@ -32,7 +32,8 @@ impl Checkpoints {
 /// memtables.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
-    /// The ID of the newest cut.
+    /// The ID of the newest cut, which identifies the checkpoint for which the workers freeze their
+    /// memtables.
     pub(crate) id: CutId,
     pub(crate) state: CutState,
     /// Whether another checkpoint was requested while this one was running, for example by a thread that
@@ -97,8 +98,9 @@ impl Cuts {
 mod tests {
     use super::*;
 
-    /// If the request were lost, the store would deadlock. The committer waits for space and the workers wait
-    /// for the committer, so no thread would request a checkpoint again.
+    /// A checkpoint that is requested while another one is running must start afterwards. If the request were
+    /// lost, the store would deadlock. The log thread waits for space in the ring and the workers wait for
+    /// the log thread, so no thread would request a checkpoint again.
     #[test]
     fn a_cut_wanted_while_one_is_running_begins_after_it() {
         let mut cuts = Cuts::default();

@@ -7,7 +7,8 @@ use multiraft::LoadId;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// The pool uses one thread for each multiple of this time that a load takes on average.
+/// The read pool keeps one thread active for each multiple of this time in the average duration of a read.
+/// For example, reads that take 300 µs get ten threads.
 const TIME_PER_THREAD: Duration = Duration::from_micros(30);
 
 #[derive(Debug)]
@@ -42,9 +43,9 @@ pub(crate) struct Loads {
 /// The state that the read pool keeps for one worker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Client {
-    /// The newest load that the worker has queued.
+    /// The ID of the newest background read (load) that the worker has queued.
     pub(crate) last: LoadId,
-    /// The value of `Loads::ended` when the worker last checked.
+    /// The highest ID up to which all background reads (loads) had completed when the worker last checked.
     pub(crate) seen: LoadId,
     /// Whether the worker has been woken since it last checked for completed loads.
     pub(crate) is_woken: bool,
@@ -77,7 +78,8 @@ impl Loads {
         ((self.average.as_micros() / TIME_PER_THREAD.as_micros()) as usize).clamp(2, LOAD_THREADS)
     }
 
-    /// Returns `true` if the caller must wake one more thread.
+    /// Returns `true` if the queued reads need one more thread of the read pool, which the caller must then
+    /// wake.
     pub(crate) fn add_thread(&mut self) -> bool {
         // A thread that is awake but has no load is about to take one, so no other thread is needed.
         let is_needed = !self.waiting.is_empty()

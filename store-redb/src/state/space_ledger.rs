@@ -22,8 +22,9 @@ pub(crate) struct SpaceLedger {
     pub(crate) can_punch: AtomicBool,
     /// Requests a sweep. Set periodically, so that a busy store is also swept.
     pub(crate) wants_sweep: AtomicBool,
-    /// The size of the free pages that the last sweep found but could not punch, plus `StateFile::written` at
-    /// that time.
+    /// The size of the free pages that the last sweep found but could not return to the file system, plus the
+    /// value of `StateFile::written` at that time. Subtracting the current value of `written` gives an
+    /// estimate of the pages that are still free.
     pub(crate) unpunched: AtomicU64,
     /// Set while checkpoints do not advance the ring's tail, because the disk has no space to copy the
     /// entries that peers need to the `cold` table.
@@ -63,7 +64,8 @@ impl Default for SpaceLedger {
         SpaceLedger {
             free: AtomicU64::new(u64::MAX),
             used: AtomicU64::new(0),
-            // An earlier process may have left any number of free pages.
+            // Start with a huge estimate, so that a sweep runs. An earlier process may have left any number
+            // of free pages.
             freed: AtomicU64::new(u64::MAX / 2),
             unapplied: AtomicU64::new(0),
             appended: AtomicU64::new(0),

@@ -134,8 +134,8 @@ impl Stagings {
         stage.slot
     }
 
-    /// Adds `extents` to the sizes of the snapshots that `pieces` belong to. Returns the replaced group and
-    /// the size of each.
+    /// Adds `extents` to the sizes of the snapshots that `pieces` belong to. For each of those snapshots,
+    /// returns the group whose state it replaces and the bytes written for it so far.
     pub(crate) fn add_written(
         &mut self,
         pieces: &[StagedRows],

@@ -219,7 +219,8 @@ impl fmt::Display for AnyBug {
 pub(super) struct Sabotage {
     bug: Option<Bug>,
     is_open: Arc<AtomicBool>,
-    /// The state that the bug hides or holds back while a checkpoint is written.
+    /// The tombstones and unused key spans that the injected bug takes out of the log index while a
+    /// checkpoint is written.
     aside: Arc<Mutex<Aside>>,
 }
 
@@ -260,7 +261,7 @@ impl Sabotage {
         }
     }
 
-    /// Returns the batch to submit, with the fields removed that the bug loses.
+    /// Returns `batch` without the votes or commit indexes that the injected bug is meant to lose.
     pub(super) fn batch(&self, mut batch: LogBatch) -> LogBatch {
         for write in &mut batch.writes {
             match self.bug {
@@ -371,8 +372,8 @@ impl Sabotage {
         }
     }
 
-    /// Restores the hidden state after an attempt at a checkpoint. If one was written, also marks the
-    /// held-back key ranges for deletion.
+    /// Puts back the tombstones that the injected bug hid during an attempt at a checkpoint. If the
+    /// checkpoint was written, also marks the key spans that the bug held back for deletion.
     pub(super) fn after_checkpoint(&self, store: &Store, is_written: bool) {
         let lives = &mut lock(&store.engine.log.index).lifecycle;
         let Aside { tombstones, dying } = std::mem::take(&mut *lock(&self.aside));
@@ -383,8 +384,8 @@ impl Sabotage {
     }
 }
 
-/// Returns all pieces that some group gives up with the next checkpoint, including those that another group
-/// still uses.
+/// Returns all key spans, each with its slot, that some group gives up with the next checkpoint. This
+/// includes the spans that another group still uses.
 fn given_up(store: &Store) -> Vec<Piece> {
     let index = lock(&store.engine.log.index);
     let mut given_up = index.lifecycle.dying.clone();

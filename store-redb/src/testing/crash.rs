@@ -56,7 +56,8 @@ const CHECK_ONE_IN: u64 = 8;
 /// One run of the node in this many begins with its rows in the tables of format 2.
 const DOWNGRADE_ONE_IN: u64 = 4;
 
-/// The number of times in each run that the state file from one moment is opened with the log from another.
+/// The number of times, for each run of the node, that the test opens the state file from one moment together
+/// with the log from another.
 const MIXES: usize = 3;
 
 /// The approximate number of disk-changing calls that a recovery makes.
@@ -111,7 +112,8 @@ impl Kind {
         Kind::Idle,
     ];
 
-    /// Returns the relative number of crash images to build from one cut of this kind. Rare kinds get more.
+    /// Returns the relative number of crash images to build for one power cut during this activity. Rare
+    /// activities get more.
     fn weight(self) -> u64 {
         match self {
             Kind::Pages | Kind::Tidy => 1,
@@ -171,7 +173,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Returns the reason why this run proves too little, if a required kind of crash was too rare.
+    /// Returns the reason why these counts prove too little, if a required kind of crash was too rare.
     pub fn invalid(&self) -> Option<String> {
         let least = (self.images / 500).max(1);
         let kinds = Kind::ALL.map(|kind| {
@@ -315,7 +317,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Everything that a run of the proof has exercised.
+/// The counts of all situations that one execution of the crash proof has exercised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Coverage {
@@ -326,7 +328,8 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Returns the reason why this run proves too little, if a required kind of crash or step was too rare.
+    /// Returns the reason why this coverage proves too little, if a required kind of crash or step was too
+    /// rare.
     pub fn invalid(&self) -> Option<String> {
         let reasons = [self.counts.invalid(), self.runs.invalid(self.counts.images)];
         reasons
@@ -430,7 +433,7 @@ pub fn prove_seeds(seed: u64, images: u64, jobs: usize, bug: Option<AnyBug>) -> 
     total.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A point in a run at which the power may be cut, with the state of the disk and the node at that point.
+/// A moment at which the test may cut the power, with the state of the disk and the node at that moment.
 struct Cut {
     kind: Kind,
     remains: Remains,
@@ -460,7 +463,8 @@ impl Cut {
         }
     }
 
-    /// Returns the class of this cut. The cuts of one class share a budget of crash images.
+    /// Returns the node's activity and background task at this power cut. Power cuts with the same result
+    /// share a budget of crash images.
     fn class(&self) -> (Kind, Option<Task>) {
         (self.kind, self.task)
     }
@@ -576,8 +580,8 @@ impl Chain {
         for batch in progress.batches() {
             opened.submit(batch);
         }
-        // Favor the last cut, because only a completed clean shutdown leaves closed files for the next run to
-        // reopen.
+        // Choose the power cut from which the node starts next. Favor the last one, because only a completed
+        // clean shutdown leaves closed files for the next start to reopen.
         let successor = match self.random.below(3) < 1 + u64::from(is_closed) {
             true => cuts.len() - 1,
             false => self.random.index(cuts.len()),
@@ -589,7 +593,8 @@ impl Chain {
         Ok(next)
     }
 
-    /// Counts the `tasks` of one run, and labels each cut with the task that it interrupts.
+    /// Counts the background `tasks` of one run of the node, and labels each possible power cut with the task
+    /// that it interrupts.
     fn name_tasks(&mut self, cuts: &mut [Cut], tasks: &[Option<Task>]) {
         for task in tasks.iter().flatten() {
             *self.runs.steps.entry(*task).or_default() += 1;
@@ -630,7 +635,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Runs one process from its start, and collects its `cuts`. Returns `true` if it stopped cleanly.
+    /// Starts the node, runs its script, and collects in `cuts` the moments at which the power may be cut.
+    /// Returns `true` if the node stopped cleanly.
     fn play(
         &mut self,
         disk: &Arc<SimDisk>,
@@ -729,8 +735,8 @@ impl Chain {
         let found = quietly(|| self.verify(&disk, &model, &mut random))
             .map_err(|message| format!("{:?}, {depth} crashes: {message}", cut.kind))?;
         if disk.remains().is_certain() {
-            // With no unsynced changes, every later recovery must find exactly this state. Keep the old
-            // incarnation, because the verification ran on a copy of the disk.
+            // The disk has no unsynced changes, so every later recovery must find exactly the state that
+            // `verify` found. Keep the model's old incarnation, because `verify` ran on a copy of the disk.
             let incarnation = model.incarnation;
             model = found;
             model.incarnation = incarnation;

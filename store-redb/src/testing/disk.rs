@@ -483,7 +483,8 @@ impl Fate {
             return Fate::None;
         }
         let one = random.index(pending);
-        // Favor the call that is in progress, because its outcome matters most often.
+        // Half of the time, single out the last unsynced change. It belongs to the disk call in progress,
+        // whose outcome matters most often.
         let one = if random.one_in(2) { pending - 1 } else { one };
         match random.below(8) {
             0..3 => Fate::Mixed,

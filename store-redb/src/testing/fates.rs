@@ -79,8 +79,8 @@ pub(super) struct Arriving {
 }
 
 impl World {
-    /// Returns `true` with a chance of one in `rarer` times the script's `fate_one_in`, or never if that is
-    /// 0.
+    /// Decides at random whether a lifecycle event happens. Returns `true` with a chance of one in
+    /// `rarer * Script::fate_one_in`, or never if that product is 0.
     fn is_fated(&mut self, rarer: u64) -> bool {
         let one_in = self.setting.script.fate_one_in * rarer;
         one_in > 0 && self.model.random.one_in(one_in)
@@ -280,7 +280,9 @@ impl World {
             let running = self.running.get(&arriving.group);
             let is_current = |running: &&Running| running.replica == arriving.replica && running.is_usual();
             let Some(running) = running.filter(is_current) else {
-                continue; // Dropping the snapshot abandons it.
+                // The replica is gone, replaced or busy with an install or a removal, so drop its snapshot,
+                // which abandons it.
+                continue;
             };
             let is_mine = running.worker == worker && next.logs.contains_key(&arriving.group);
             let is_complete = self.sabotage.takes_unstaged() || arriving.staging.is_durable();

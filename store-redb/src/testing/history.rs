@@ -34,7 +34,8 @@ pub struct Origin {
     pub membership: Membership,
     /// The group's keys and values as of `base`.
     pub contents: Arc<Contents>,
-    /// A cache of the contents at committed indexes. Within one history, these never change.
+    /// A cache of the group's keys and values at committed log indexes. The cached values stay valid unless
+    /// the test branches into another history.
     known: Mutex<BTreeMap<u64, Arc<Contents>>>,
 }
 
@@ -481,8 +482,8 @@ impl Groups {
         }
         let parent = Arc::clone(log);
         if !parent.fits(&found.restored) {
-            // The recovered log is from another moment, so the model's entries may not be the ones that were
-            // applied.
+            // The recovered log does not match the model's, so the model's entries may not be the ones that
+            // were applied. Do not derive children from their splits.
             return;
         }
         let applied = parent.splits.iter().take_while(|(at, _)| *at <= applied);

@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// The operations of one log batch, in order.
 pub type Batch = Vec<Said>;
 
-/// A position in the log, given as the amount submitted up to the end of a record.
+/// A position in the log, given as the numbers of batches, entries and lifecycle events that were submitted
+/// up to the end of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Extent {
     /// The number of complete batches since the process started.

@@ -71,8 +71,8 @@ pub struct RunCounts {
 }
 
 impl RunCounts {
-    /// Returns the reason why a run with this many `images` proves too little, if a required kind of step was
-    /// too rare.
+    /// Returns the reason why a crash proof with this many crash `images` proves too little, if a required
+    /// kind of step was too rare.
     pub fn invalid(&self, images: u64) -> Option<String> {
         let least = (images / 500).max(1);
         let count = |counts: &BTreeMap<Task, u64>, task| counts.get(&task).copied().unwrap_or(0);
@@ -85,7 +85,8 @@ impl RunCounts {
         let all = tasks
             .into_iter()
             .chain(others.map(|(name, count)| (name.to_string(), count)));
-        // Require fewer snapshots than images, because reading one takes a large part of a node's run.
+        // Snapshots that stay open across a merge need only a quarter of the minimum count, because reading
+        // one takes a large part of a node's run.
         let pinned = Some(self.pinned).filter(|pinned| *pinned < least.div_ceil(4));
         let rare: Vec<String> = all
             .filter(|(_, count)| *count < least)
@@ -239,7 +240,8 @@ impl Background {
         let logs: Vec<_> = groups
             .filter_map(|(group, _)| Some((*group, world.log_of(*group)?)))
             .collect();
-        // Before the first checkpoint, the attempt would only request one.
+        // Do not open a snapshot before the first checkpoint, because the attempt would fail and only request
+        // a checkpoint.
         if logs.is_empty() || world.model.checkpoints == 0 {
             return;
         }

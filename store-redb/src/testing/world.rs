@@ -682,7 +682,8 @@ impl World {
         let mut said = self.births(worker, &mut next);
         let (installs, stagings) = self.installs(worker, &said, &mut next);
         let (births, writes) = self.writes(worker, &mut next);
-        // Use the order in which a log record stores the operations.
+        // Order the batch as a log record does: replica creations, snapshot installs, writes and then
+        // tombstones.
         said.extend(births);
         said.extend(installs);
         said.extend(writes);
@@ -745,7 +746,7 @@ impl World {
                 continue;
             }
             let Some(log) = next.logs.get(&group).cloned() else {
-                continue; // The group's creation did not take effect.
+                continue; // The model has no log for this group, because its creation did not take effect.
             };
             self.learn(group, &log);
             if !log.is_initialised() {

@@ -313,8 +313,8 @@ fn a_last_record_that_a_checkpoint_reflects_is_not_torn() {
         }
         drop(world.kill());
         disk.flip_bit(LOG_RING_AT + last_record(&disk) + 40, 5);
-        // If a checkpoint includes the record, its votes and entries were acknowledged, so recovery must not
-        // drop it.
+        // If a checkpoint includes the damaged last record, its votes and entries were acknowledged, so
+        // recovery must fail instead of dropping it.
         match Store::open_on(disk, IDENTITY, options(2)) {
             Err(OpenError::Corrupt(what)) => {
                 assert!(reflects && what.contains("checkpoint includes"), "{what}")

@@ -329,7 +329,8 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
     let expected = known(&disk);
     let places = places_of_rows(&disk);
     let step = places.len().div_ceil(if is_thorough() { 3_000 } else { 800 });
-    // Always include these two tables, which have too few rows for the sample to hit.
+    // Always include the tables `identity` and `partitions`, which have so few rows that the sample could
+    // miss them.
     let is_tried = |(number, (what, _)): &(usize, (String, u64))| {
         number % step == 0 || what.starts_with("identity") || what.starts_with("partitions")
     };

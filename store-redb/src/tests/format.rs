@@ -165,7 +165,7 @@ fn content_of(offline: &Offline, node: &Node) -> String {
     ] {
         writeln!(text, "{section:?}").unwrap();
         let mut take = |cells: Vec<(&'static str, Cell)>| {
-            // The number of chunks depends on the format.
+            // Omit the column `chunks`, because its value depends on the storage format.
             let cells = cells
                 .iter()
                 .filter(|(name, _)| *name != "chunks")

@@ -148,7 +148,8 @@ fn what_was_frozen_before_an_install_does_not_come_back() {
     node.commit();
     let staging = node.stage(&[("m", "20")]);
     node.freeze();
-    node.write(PARENT, 1, &[put("c", "5")], 0); // This write is applied, but not frozen.
+    // This write comes after the freeze, so it goes into the active memtable.
+    node.write(PARENT, 1, &[put("c", "5")], 0);
     node.commit();
     node.install(PARENT, staging, EntryId::new(7, 9));
     node.commit();
@@ -215,7 +216,7 @@ fn a_tombstone_forbids_lower_replicas_for_good() {
     let mut node = founded(&disk);
     node.bury(PARENT, 25);
     node.commit();
-    node.bury(PARENT, 22); // A lower tombstone has no effect.
+    node.bury(PARENT, 22); // A tombstone with a lower replica ID than the existing one has no effect.
     node.commit();
     let mut disk = kill(node, &disk);
     for round in 0..4 {
@@ -342,7 +343,8 @@ fn a_birth_is_history_once_the_child_has_a_row() {
     assert_split(&node);
     node.write(CHILD, 6, &[append("q", "5")], 0);
     node.commit();
-    // The child's row now includes the entry, while the ring still holds its creation record.
+    // After this checkpoint, the child's group row includes the entry that was just written, while the ring
+    // still holds the record of the child's creation.
     node.checkpoint();
     let disk = kill(node, &disk);
     let node = Node::open(&disk);
@@ -443,8 +445,8 @@ fn a_parent_is_neither_installed_nor_removed_before_its_child_has_a_row() {
     }
 }
 
-/// A child's creation becomes durable while the checkpoint with its row is still being written. The parent
-/// must not count as settled until that checkpoint is durable.
+/// A child's creation becomes durable while the checkpoint with its group row is still being written. Until
+/// that checkpoint is durable, `is_settled` must report that the child still depends on the parent's log.
 #[test]
 fn a_checkpoint_under_way_settles_nothing() {
     let inner = new_disk();
@@ -515,8 +517,9 @@ fn a_vote_from_before_the_birth_is_kept() {
     }
 }
 
-/// The child's row becomes durable, followed by a vote from before the split, while the child's creation does
-/// not. The old vote must not lower the child's term.
+/// A checkpoint stores the group row of a split's child. A vote that the child cast before the split then
+/// becomes durable, but the record of the child's creation does not. The old vote must not lower the child's
+/// term.
 #[test]
 fn a_vote_that_is_late_does_not_take_a_child_back_before_its_first_term() {
     for checkpoints in [0, 1, 2] {

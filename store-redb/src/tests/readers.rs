@@ -165,12 +165,15 @@ impl Worker {
 fn send_snapshots(store: &Store, done: &AtomicBool) {
     while !done.load(Ordering::Relaxed) {
         let Ok(mut snapshot) = store.snapshot(GROUP) else {
-            std::thread::sleep(Duration::from_millis(3)); // pace: a snapshot needs a checkpoint first
+            // pace: Wait before retrying, because a snapshot cannot be opened until a checkpoint holds the
+            // group.
+            std::thread::sleep(Duration::from_millis(3));
             continue;
         };
         while !done.load(Ordering::Relaxed) && snapshot.next_rows(1 << 18).is_ok_and(|rows| !rows.is_empty())
         {
-            std::thread::sleep(Duration::from_millis(2)); // pace: simulates the network's delay
+            // pace: The pause simulates the network's delay in sending each piece of the snapshot.
+            std::thread::sleep(Duration::from_millis(2));
         }
     }
 }
@@ -196,7 +199,7 @@ fn play(seed: u64) {
         for _ in 0..worker.draws.snapshots {
             scope.spawn(|| send_snapshots(&store, &done));
         }
-        // The guard also stops the other threads if a check panics.
+        // Dropping `_end` sets `done`, so the snapshot threads stop even if a check panics.
         let _end = End(&done);
         let batches = WRITTEN_BYTES / (worker.draws.entries * worker.draws.value_bytes);
         // The loop terminates, because the small ring forces checkpoints.

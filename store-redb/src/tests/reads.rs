@@ -205,7 +205,8 @@ proptest! {
     }
 }
 
-/// Returns the first `count` keys of a group, scanning as a purge would.
+/// Returns the first `count` keys of a group, with a scan from the front like the one that purges expired
+/// keys.
 fn first(node: &Node, count: usize) -> Vec<Vec<u8>> {
     let found = node.scan(GROUPS[0], b"", Some(b"z"), count);
     found.into_iter().map(|(key, _)| key).collect()

@@ -110,7 +110,8 @@ fn a_ring_that_stays_full_after_a_checkpoint_wants_another_one() {
     let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
     lone.fill(&mut random, 3_000);
     lone.commit_all("what was taken");
-    lone.checkpoint(); // The tail is one checkpoint behind, so this releases no space.
+    // The ring's tail stays one checkpoint behind, so this first checkpoint releases no space.
+    lone.checkpoint();
     assert_eq!(lone.storage.room().log_bytes, 0);
     assert!(lone.try_checkpoint(), "nobody else would ask: no entry is taken");
     assert!(lone.storage.room().log_bytes > 0);

@@ -18,7 +18,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The number of loads after which a `try_` read must succeed. A scan's load grows eightfold each time.
+/// The number of background reads (loads) after which a `try_` read must succeed. Each retry of a scan loads
+/// eight times as much as the previous one.
 const LOADS_MAX: usize = 8;
 /// The number of operations after which the share of deletes changes.
 const PHASE_OPERATIONS: u64 = 500;
@@ -106,8 +107,9 @@ impl Subject {
             assert!(state.loaded() < load && store.loads_waiting() == 1);
             assert!(store.load_once());
             assert_eq!(state.loaded(), load);
-            // Wait for any publication in progress. Loads see a new version just before the workers do, so
-            // until then they cache the wrong blocks.
+            // Wait for any commit of new runs that is in progress. Background reads see the new runs just
+            // before the workers do, so until the commit completes they cache blocks that the worker does not
+            // read.
             drop(store.engine().writer());
         }
         panic!("the read misses after each load");
@@ -123,7 +125,8 @@ impl Subject {
         }
     }
 
-    /// Checks a scan in one of its six forms. The rows that it visits before a miss must be right, too.
+    /// Checks a scan against the expected map. `form` selects one of the six scan methods of `WorkerState`.
+    /// The rows that a `try_` scan visits before a cache miss must be right, too.
     fn check_scan(&self, at: usize, (start, end): (&[u8], Option<&[u8]>), limit: usize, form: u64) {
         let is_inside = |key: &[u8]| start <= key && end.is_none_or(|end| key < end);
         let mut expected: Vec<_> = self.maps[at].iter().filter(|(key, _)| is_inside(key)).collect();
@@ -188,7 +191,8 @@ impl Subject {
         }
     }
 
-    /// Flushes and merges everything. Afterwards the file must hold the rows of the maps, and nothing else.
+    /// Flushes and merges everything. Afterwards the state file must hold the rows of the expected `maps`,
+    /// and nothing else.
     fn finish(&mut self) {
         self.node.store.checkpoint_once();
         self.node.freeze();
@@ -312,7 +316,8 @@ impl Subject {
 
 #[test]
 fn a_worker_reads_the_blocks_that_the_system_has_cached_by_itself() {
-    // The first size gives pages that share redb's leaves, and the second gives pages that fill them.
+    // With the small memtable, several pages of extents share one leaf of redb. With the large one, each page
+    // fills a leaf.
     for memtable_bytes in [16 << 10, 16 << 20] {
         let subject = uncached(memtable_bytes, 4000);
         let hits = || {
@@ -324,7 +329,8 @@ fn a_worker_reads_the_blocks_that_the_system_has_cached_by_itself() {
             found.count()
         };
         assert_eq!(hits(), 0, "finding the addresses may wait for the disk");
-        // With this injected bug, a read fails unless its block is at the first address that it tries.
+        // The injected bug disables the fallback to redb, so these reads succeed only if every block is at
+        // the first file offset that the reader tries.
         with_run_bug(RunBug::TrustsAddresses, || subject.get_all());
         // The simulated disk has cached every other page.
         assert!((50..200).contains(&hits()), "{} of 250", hits());

@@ -159,7 +159,8 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
         }
         let covered = match kind.as_str() {
             "log record" => place.end - place.start,
-            // Most of a page may be unused. Even a branch page with two children uses this many bytes.
+            // Flip bits only in the first 56 bytes of a redb page, because the rest may be unused. Even a
+            // branch page with two children uses that many.
             _ => 56,
         };
         for at in [1, 2, 5, 30, 45, covered / 2, covered - 1] {
@@ -413,7 +414,9 @@ fn the_thread_scrubs_at_its_rate_until_the_store_stops() {
                 "{:?}",
                 opened.store.stats()
             );
-            std::thread::sleep(Duration::from_millis(5)); // pace: polling, bounded above
+            // pace: The test polls until three scrubber passes are complete. The assertion above limits the
+            // wait.
+            std::thread::sleep(Duration::from_millis(5));
         }
         let (read, took) = (opened.store.stats().scrub_bytes, began.elapsed());
         // The scrubber does not pause after the last slice of a pass, so allow for that.
@@ -443,7 +446,7 @@ fn a_failed_read_is_retried_and_then_ends_the_node_with_code_70() {
         disk.fail_read(disk.reads());
         run(|| engine.scrub_once(SLICE_BYTES).is_last)
     };
-    // Make every slice of a pass fail the maximum number of times, and then succeed.
+    // Make every slice of a scrubber pass fail as often as the scrubber tolerates, and then succeed.
     let mut is_last = false;
     while !is_last {
         for _ in 1..SCRUB_READ_ATTEMPTS {

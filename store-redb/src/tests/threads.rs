@@ -48,7 +48,8 @@ impl Worker {
                 .expect("a completion arrives in time");
             self.freeze();
         }
-        // Keep freezing, because the other worker may still need checkpoints.
+        // This worker has finished writing, but it keeps freezing its memtable on request, because the other
+        // worker may still need checkpoints.
         while self.take(Duration::from_millis(300)).is_some() {
             self.freeze();
         }

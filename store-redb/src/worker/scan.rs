@@ -38,8 +38,8 @@ struct Writes<'m> {
 }
 
 impl Scan<'_, '_> {
-    /// Visits the keys of `piece`. If the scan may not block and misses the cache, the error is the load that
-    /// lets it continue.
+    /// Visits the keys of `piece`, which is a key range within one slot. If the scan must not block and
+    /// misses the cache, the error describes the background read that lets it continue.
     pub(crate) fn piece(
         &mut self,
         memory: &mut WorkerMemtables,
@@ -54,7 +54,8 @@ impl Scan<'_, '_> {
                 break;
             }
         }
-        // Extend the load to the end of the piece. Otherwise the scan would need one retry for each gap.
+        // After a cache miss, extend the background read to the end of the scanned range. Otherwise the scan
+        // would need one retry for each gap of deleted keys.
         match (&mut flow, self.direction) {
             (Err(Load::Scan { range, .. }), Direction::Forward) => range.end = KeyRange::of(piece).end,
             (Err(Load::Scan { range, .. }), Direction::Backward) => range.start = KeyRange::of(piece).start,

@@ -22,10 +22,11 @@ pub(crate) struct Lifecycle {
     pub(crate) unwritten: BTreeSet<GroupId>,
     /// Maps each child of a split whose creation is submitted, but not yet durable, to its parent.
     pub(crate) expected: BTreeMap<GroupId, GroupId>,
-    /// The pieces that a group has given up, but that a durable row may still map. They become dead with the
-    /// next checkpoint, unless another group maps them.
+    /// The key spans, each with its slot, that a group has given up, but that a durable group row may still
+    /// map. The next checkpoint moves them to `dead`, unless another group maps them.
     pub(crate) dying: Vec<Piece>,
-    /// The pieces that no durable row maps, whose data the merge thread can delete.
+    /// The key spans, each with its slot, that no durable group row maps. The merge thread can delete their
+    /// data.
     pub(crate) dead: Vec<Piece>,
     /// The index ranges in the `cold` table that belong to removed or replaced logs, and must be deleted.
     pub(crate) gone_cold: Vec<(GroupId, Range<u64>)>,
@@ -227,8 +228,8 @@ impl LogIndex {
         self.groups.insert(row.group, log);
     }
 
-    /// Clears `Lifecycle::dying`, and returns the parts of it that no group in the index maps. They are dead
-    /// once the current rows are durable.
+    /// Clears `Lifecycle::dying`, and returns the key spans in it that no group in the index maps. Their data
+    /// can be deleted once a checkpoint has made the current group rows durable.
     pub(crate) fn take_dying(&mut self) -> Vec<Piece> {
         let dying = std::mem::take(&mut self.lifecycle.dying);
         if dying.is_empty() {

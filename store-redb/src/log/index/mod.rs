@@ -104,8 +104,8 @@ impl From<Split> for SplitAt {
 #[derive(Clone, Debug)]
 pub(crate) struct GroupLog {
     pub(crate) replica: ReplicaId,
-    /// The op that started this log, which is a replica creation or a snapshot install. Recovery ignores the
-    /// group's earlier ops.
+    /// The log operation that started this log, which is a replica creation or a snapshot install. Recovery
+    /// ignores the group's earlier operations.
     pub(crate) began: OpId,
     /// The group's key-to-slot mapping as of `applied`.
     pub(crate) places: Arc<Places>,

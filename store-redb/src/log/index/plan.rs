@@ -15,7 +15,8 @@ pub(crate) struct CheckpointPlan {
     pub(crate) tombstones: Vec<(GroupId, ReplicaId)>,
     /// The removed groups, whose rows the checkpoint deletes.
     pub(crate) gone: Vec<GroupId>,
-    /// The pieces that no group's row maps once this plan is durable.
+    /// The key spans, each with its slot, that no group row maps once this plan is durable. Their data can
+    /// then be deleted.
     died: Vec<Piece>,
     /// The entries to copy from the ring to the `cold` table.
     pub(crate) spill: Vec<(GroupId, Index, EntryLocation)>,
@@ -93,7 +94,9 @@ impl LogIndex {
                 .into_iter()
                 .filter(|group| !self.groups.contains_key(group)),
         );
-        // While a child of a split has no row, keep the tail before the record of its creation.
+        // While the child of a split has no group row, the ring's tail must not pass the record of the
+        // child's creation. So the next checkpoint's target for the tail advances only if there is no such
+        // child.
         if ahead.is_empty() {
             self.captured = self.durable;
         }

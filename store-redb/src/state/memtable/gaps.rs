@@ -89,7 +89,9 @@ impl Gaps {
             start = start.min(from);
         }
         if gaps.len() >= GAPS_MAX {
-            gaps.clear(); // most are obsolete after a checkpoint, and scans find the rest again
+            // The slot has too many gaps, so forget them all. Most are obsolete after a checkpoint, and scans
+            // find the others again.
+            gaps.clear();
             self.stored.retain(|(of, _)| *of != slot);
         }
         if is_stored {
@@ -110,8 +112,8 @@ impl Gaps {
         let (start, end) = (start.clone(), end.clone());
         gaps.remove(&start);
         let key = Key::from_slice(key);
-        // Assume that the tombstones in the runs precede the new key, as they do in a queue. If they follow
-        // it, a later scan finds them again.
+        // Assume that the gap's tombstones in the runs precede the key that is being written, as they do when
+        // a client uses the keys as a queue. If they follow that key, a later scan finds them again.
         let is_stored = self.stored.remove(&(slot, start.clone())) && start < key;
         if is_stored {
             self.stored.insert((slot, start.clone()));
