@@ -93,7 +93,8 @@ pub(crate) struct Overview {
 }
 
 impl Overview {
-    /// Returns the row of `range` without the fields that only its worker knows.
+    /// Returns the row that describes `range` in a list of ranges. Fields that only the range's worker knows
+    /// keep their default values.
     fn range_row(&self, range: &RangeDescriptor) -> RangeRow {
         RangeRow {
             id: range.group.0,
@@ -125,8 +126,8 @@ impl Overview {
             .collect()
     }
 
-    /// Returns the leader of `range`. Without a local replica only the last leader is known, so it is
-    /// returned only if it is reachable.
+    /// Returns the leader of `range`. Without a local replica, this node knows only the last reported leader,
+    /// and returns that node only if it is reachable.
     fn leader(&self, range: &RangeDescriptor) -> Option<NodeId> {
         let is_here = range.replica_on(self.node).is_some();
         let leader = self.view.leader(range.group);
@@ -227,7 +228,8 @@ impl Admin for Overview {
         self.runtime.spawn(async move {
             let reception = join::receive(&meta, &cluster_file, (node, origin), caller, &newcomer).await;
             if let (Reception::Welcome(welcome), Some(transport)) = (&reception, transport.upgrade()) {
-                // Add the new peer at once. The other nodes learn of it from the meta group.
+                // Add the joining node to the transport at once. The other nodes learn of it from the meta
+                // group.
                 let newcomer = welcome.nodes.iter().find(|node| Some(node.member.node) == caller);
                 newcomer.into_iter().for_each(|node| {
                     transport.set_peer(node.member.node, node.member.addresses.quic.clone())
@@ -342,7 +344,9 @@ impl Admin for Overview {
                 .for_each(|home| *replicas.entry(*home).or_default() += 1);
             *leads.entry(self.view.leader(range.group)).or_default() += 1;
         }
-        // The command line connects to these addresses, so an isolated copy must not report those of the original nodes.
+        // The command line connects to the reported addresses. So a node that runs on a copied data directory
+        // (`flotilla debug isolate`) must report the addresses of the copies, not those of the original
+        // nodes.
         let copies = self.cluster_file.isolated();
         let row = |member: Member| NodeRow {
             id: member.node.0,

@@ -3,7 +3,7 @@
 //! [`Machine`] connects the key-value state machine (`flotilla_kv`) and that of the meta group
 //! (`flotilla_meta`) to the rows in the store. It adds what those crates do not know: which keys each group
 //! serves, and which time a leader gives its entries. It also publishes the figures that the metrics and the
-//! expiry of keys (`ranges/upkeep.rs`) need.
+//! expiry of keys (`cluster/expiry.rs`) need.
 //!
 //! Consecutive ordinary entries are applied as one batch (`batch.rs`). An entry of a split, a merge, an audit
 //! or a clock repair concerns the whole range, so the batch before it is finished first, and its own
@@ -108,11 +108,12 @@ struct Local {
     is_barred: bool,
     /// Set while the range is frozen for a merge into its left neighbour. A frozen range serves no keys.
     frozen: Option<Frozen>,
-    /// The keys of the entries that reads have tried to overtake. `None` once those entries are applied.
+    /// The keys that the unapplied entries write, which decide whether a read may overtake those entries. Set
+    /// when a read first tries to overtake them, and `None` once they are applied.
     pending: Option<Box<PendingWrites>>,
 }
 
-/// The time of each group on this node, and when its next key may expire. `ranges/upkeep.rs` reads this to
+/// The time of each group on this node, and when its next key may expire. `cluster/expiry.rs` reads this to
 /// decide when to propose a timestamp.
 #[derive(Default)]
 pub struct Expiries {
@@ -219,7 +220,8 @@ impl Machine {
         }
     }
 
-    /// Applies entries that contain no clock repair, and whose timestamps no longer carry a repair count.
+    /// Applies entries that contain no clock repair. `clock_repairs.rs` must already have removed the repair
+    /// count from their timestamps.
     fn apply_entries(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let since = std::time::Instant::now();
         let local = self
@@ -254,7 +256,8 @@ impl Machine {
                 left = rest;
             }
         }
-        // A frozen range keeps its generation when its membership changes, so check for that separately.
+        // A frozen range keeps its generation when its membership changes, so the generation alone does not
+        // show whether the view needs the new descriptor.
         let is_membership = |entry: &Entry| matches!(entry.payload, Payload::Membership(_));
         let has_other_members = local.frozen.is_some() && entries.iter().any(is_membership);
         if local.range.generation != generation || has_other_members {
@@ -356,7 +359,8 @@ impl StateMachine for Machine {
             return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
         }
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
-        // A frozen range publishes no expiry time, but its keys may still have deadlines.
+        // `is_free` means that no key has a deadline. A frozen range never counts as free, because it
+        // publishes no expiry time even if its keys have deadlines.
         let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
         local
             .repairs
@@ -556,7 +560,8 @@ impl Local {
 
     fn publish(&mut self, range_stats: RangeStats) {
         let next = match self.repairs.is_unfinished() {
-            true => 0, // Due immediately, so that the leader proposes the repair's next step.
+            // An expiry time of 0 is due at once, so the leader proposes the next step of the clock repair.
+            true => 0,
             false => range_stats.next_expiry.unwrap_or(NEVER),
         };
         self.expiry.store(next, Ordering::Relaxed);

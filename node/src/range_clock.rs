@@ -158,7 +158,7 @@ struct Heard {
 }
 
 impl Heard {
-    /// Returns `true` if the entries show that a running leader recently used this time.
+    /// Returns `true` if this series of entries shows that a running leader issued their timestamps recently.
     ///
     /// Two arrivals do not prove that. After a restart, the log is replayed at once and its tail commits when
     /// a majority is back, and both lag by the cluster's downtime.
@@ -175,8 +175,8 @@ pub struct RangeClock {
     time: Steady,
     /// The current series of entries from other leaders, or `None` if no such entry was applied.
     heard: Option<Heard>,
-    /// The offset of `time` before an entry last set it back, either because a slower clock stamped the entry
-    /// or because it arrived late after a pause.
+    /// The offset of `time` from the monotonic clock before an entry last set `time` back. An entry does that
+    /// if a slower clock stamped it, or if it arrived late after a pause.
     before: i64,
     /// The last timestamp that this node issued as the leader. An applied entry with a larger timestamp must
     /// come from another leader.
@@ -409,7 +409,8 @@ mod tests {
     fn what_was_heard_last_is_old_where_no_clock_goes_like_it() {
         let mut node = Node::new(0);
         node.wall.hear(NodeId(2), at(0), node.shown(20));
-        node.follow(-10 * 60_000, 1000); // Replayed from the log, ten minutes late.
+        // The node replays an entry from its log that was stamped ten minutes ago.
+        node.follow(-10 * 60_000, 1000);
         assert_eq!(node.lead(2000), 2000);
     }
 
@@ -427,7 +428,8 @@ mod tests {
         for last in [-20_000, -16_000] {
             let mut node = Node::new(0);
             node.follow(-20_100, 1);
-            node.follow(last, 4000); // The entry commits only once another node is back.
+            // The last entry of the log commits late, once another node has restarted.
+            node.follow(last, 4000);
             assert_eq!(node.lead(4100), 4100);
         }
     }

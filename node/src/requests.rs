@@ -369,7 +369,8 @@ impl Shared {
                 None => return self.wait_and_retry(open, Refusal::NoSuchGroup),
             },
         };
-        // A range that was merged away is in no route any more, so only its replicas can find it.
+        // The route table lists no nodes for a range that was merged away. Only a local replica of that range
+        // can then know its leader.
         let nodes = routes.nodes(open.group);
         let leader = match nodes {
             [] => self.view.leader(open.group),
@@ -458,8 +459,9 @@ impl Shared {
         self.call_over(path, group, wire::encode_request(&item), done);
     }
 
-    /// Returns the fence for a write along `path`. On an idle path the write first asks for the tenure, because a write that is
-    /// sent to a dead node has an unknown outcome, whereas the question can be repeated elsewhere.
+    /// Returns the fence for a write along `path`. On an idle path, the fence has an unknown tenure, so the
+    /// first attempt only asks for the leader's tenure. That question can be repeated elsewhere if the node
+    /// is dead, whereas a write would have an unknown outcome.
     fn fence(&self, path: Path, group: GroupId) -> Fence {
         let is_idle = self.reach().is_idle(path, (self.now)());
         self.issuer.issue(match is_idle {
@@ -676,7 +678,8 @@ pub fn refusal(refusal: Refusal) -> Bytes {
 fn event(group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) -> Event {
     match kind {
         Kind::Read => Event::Read {
-            policy: ReadPolicy::Lease, // without a lease, a quorum confirms the read
+            // If the leader holds no lease, a round trip to a majority confirms the read instead.
+            policy: ReadPolicy::Lease,
             group,
             query: payload,
             ticket,

@@ -44,7 +44,8 @@ impl Scheduler {
         };
         loop {
             interval.tick().await;
-            // Publish the recent moves even while another node leads, because its planner counts them too.
+            // Publish this node's recent moves even while another node leads the meta group, because that
+            // node's planner counts them too.
             begun.forget_old(Instant::now());
             self.gatherer.usage.notes.moved(begun.counts());
             if self.view.leads(GroupId::META).is_none() {

@@ -135,7 +135,9 @@ fn start_logging(options: &LogOptions) -> Result<(), Failure> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(io::stderr().is_terminal())
-        .log_internal_errors(false) // they would also go to stderr, and a full log must not crash the node
+        // The subscriber would print its own errors to stderr, which must not crash the node if stderr is
+        // full.
+        .log_internal_errors(false)
         .with_writer(|| log::Writer);
     // `try_init` fails if an embedding program has installed its own subscriber, which then stays in use.
     match options.format {

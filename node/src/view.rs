@@ -221,7 +221,8 @@ impl View {
 
     /// Registers `listener`. It is called at once for every local range, and then for every change.
     pub fn tell(&self, listener: impl Fn(GroupId, Option<NodeId>) + Send + Sync + 'static) {
-        let mut listeners = self.listeners(); // locked first, so that the listener misses no change
+        // Lock the listeners before reading the ranges, so that the new listener misses no change.
+        let mut listeners = self.listeners();
         let known = self.collect(|known| known.range.is_some().then(|| known.leader()));
         known.iter().for_each(|(group, leader)| listener(*group, *leader));
         listeners.push(Box::new(listener));
@@ -346,7 +347,7 @@ impl View {
         let before = known.leader();
         change(&mut known);
         let (has_range, leader) = (known.range.is_some(), known.leader());
-        drop(known); // listeners may read this entry
+        drop(known); // Unlock the group's entry before calling the listeners, because they may read it.
         if leader.is_some() && leader != before {
             tracing::debug!(%group, leader = leader.map(|node| node.0), "a group has a new leader");
             self.shared.leader_changes.fetch_add(1, Ordering::Relaxed);

@@ -13,8 +13,8 @@ use std::collections::VecDeque;
 /// The maximum number of time columns in a heat map.
 const COLUMNS: u64 = 90;
 const ROWS: usize = 128;
-/// If there are more spans than rows, this many of the hottest spans stay exact. The others are merged with
-/// their neighbours.
+/// The number of hottest key spans that stay unmerged if the heat map has more spans than `ROWS`. The other
+/// spans are merged with their neighbours.
 const EXACT: usize = 32;
 
 /// A span of keys with its reads, writes and bytes written per second.
@@ -49,7 +49,7 @@ impl Heat {
     pub(super) fn add(&mut self, now: u64, spans: &[Span]) {
         let width = self.seconds * 1000;
         let at = now - now % width;
-        // This also drops columns that lie in the future because the clock was set back.
+        // Drop the columns that are too old, and those that lie in the future because the clock was set back.
         self.columns
             .retain(|column| column.at <= at && at - column.at < COLUMNS * width);
         let is_current = self.columns.back().is_some_and(|column| column.at == at);
@@ -84,8 +84,8 @@ impl Heat {
 }
 
 impl Column {
-    /// Returns the read, write and byte rates of each row. The load of a span that covers several rows is
-    /// divided evenly among them.
+    /// Returns the read, write and byte rates of each row of the heat map. `starts` holds the first key of
+    /// each row. The load of a span that covers several rows is divided evenly among them.
     fn in_rows(&self, starts: &[&Bytes]) -> [Vec<f64>; 3] {
         let mut rows = [(); 3].map(|()| vec![0.0; starts.len()]);
         for span in self.spans.iter().filter(|_| !starts.is_empty()) {

@@ -93,7 +93,7 @@ impl Overview {
             let mark = self.mark();
             let (behind, used) = tokio::join!(self.behind(&mut lagging), self.all_used(false));
             let this = self.clone();
-            // The task fails only if the node is stopping.
+            // The result is ignored, because the blocking task fails only if the node is stopping.
             let _ = tokio::task::spawn_blocking(move || this.remember(mark, behind, &used)).await;
         }
     }
@@ -167,7 +167,8 @@ impl Overview {
                     .filter(|check| !before.contains(check));
                 new.for_each(|check| tracing::error!(target: LOG_TARGET, node = this.node.0, "{check}"));
             };
-            let _ = tokio::task::spawn_blocking(look).await; // fails only if the node is stopping
+            // The result is ignored, because the blocking task fails only if the node is stopping.
+            let _ = tokio::task::spawn_blocking(look).await;
         }
     }
 
@@ -212,8 +213,8 @@ fn lacking(status: &Status) -> impl Iterator<Item = (u64, u64)> {
         .iter()
         .filter(|peer| status.membership.voters.contains(&peer.id));
     voters.filter_map(|peer| {
-        // Assume that a follower which has not yet responded to this leader has the truncated part of the
-        // log.
+        // The progress of a follower is unknown until it responds to this leader. Assume that such a follower
+        // has all entries that the leader has truncated, and none after them.
         let has = if peer.matched.0 == 0 {
             status.truncated
         } else {

@@ -92,7 +92,7 @@ impl Overview {
     }
 
     /// Sends `question` to all nodes and waits up to one second. Responses may be long, so they are built and
-    /// decoded off the gateways' thread.
+    /// decoded in Tokio's blocking pool.
     pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         question: &Question,
@@ -150,7 +150,8 @@ impl Overview {
         match answer.await {
             Ok(Ok(answer)) => Ok(answer),
             _ if !self.is_live(node) => Err(Silence::Unreachable),
-            // The transport reports an empty response as `LinkLost`.
+            // A node that does not know the query sends an empty response, which the transport reports as
+            // `LinkLost`.
             Ok(Err(CallError::LinkLost)) => Err(Silence::NotUnderstood),
             _ => Err(Silence::NoAnswer),
         }
@@ -159,7 +160,8 @@ impl Overview {
     fn answer(&self, question: &Question) -> Bytes {
         match question {
             Question::Stats => encode(&self.stats()),
-            // `inquiry_json` and `respond` answer these two, because they wait for other nodes.
+            // `Health` and `Report` must wait for other nodes, so `inquiry_json` and `respond` answer them
+            // instead.
             Question::Health { .. } | Question::Report { .. } => Bytes::new(),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),

@@ -30,7 +30,8 @@ pub(crate) fn report(
     loads: &Responses<Vec<Used>>,
 ) -> NodeReport {
     let own = stats.get(&node);
-    // A follower that lacks no more entries than are written in a second is about a second behind at most.
+    // A follower counts as lagging only if it lacks more entries than the leader's busiest range writes in
+    // one second. A follower that lacks fewer is at most about a second behind.
     let loads = loads.get(&node).into_iter().flatten().flatten();
     let in_flight = loads
         .map(|(_, [_, writes, _], _)| *writes as u64)

@@ -15,7 +15,8 @@ use tokio::sync::{Notify, OnceCell, watch};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The age up to which a verdict or a report counts as recent.
 const RECENT: Duration = Duration::from_secs(1);
-/// The first pause between two surveys of a node that is not ready. It grows with the uptime, up to `RECENT`.
+/// The shortest pause between two health surveys while this node is not ready. The pause grows with the
+/// uptime, up to `RECENT`.
 const STARTING_PAUSE: Duration = Duration::from_millis(50);
 /// The time that each range adds to the pause between surveys while the node is not ready.
 const PAUSE_PER_RANGE: Duration = Duration::from_micros(500);
@@ -23,7 +24,8 @@ const PAUSE_PER_RANGE: Duration = Duration::from_micros(500);
 const MANY_ELECTIONS: usize = 200;
 /// The time for which an HTTP request waits for a recent verdict before it uses the previous one.
 const WAIT: Duration = Duration::from_millis(400);
-/// The duration of [`Stage::Connecting`].
+/// How long after its start a node stays in [`Stage::Connecting`], in which other nodes may still be
+/// starting.
 const CONNECTING: Duration = Duration::from_secs(10);
 
 /// The latest verdict and the latest report of this node.
@@ -161,7 +163,8 @@ impl Overview {
             let pause = match is_ready() {
                 true if verdict.is_healthy() => INTERVAL,
                 true => RECENT,
-                // With thousands of ranges, frequent surveys would take CPU time from their first elections.
+                // Pause longer if there are many ranges, because frequent surveys would take CPU time from
+                // the first elections of those ranges.
                 false => {
                     let ranges = u32::try_from(self.view.routes().descriptors().count()).unwrap_or(u32::MAX);
                     (self.started.elapsed() / 10 + PAUSE_PER_RANGE * ranges).clamp(STARTING_PAUSE, RECENT)
@@ -181,7 +184,8 @@ impl Overview {
             groups - known
         };
         while begun.elapsed() < INTERVAL && leaderless() > MANY_ELECTIONS {
-            tokio::time::sleep(RECENT / 2).await; // pace: between two counts
+            // pace: The number of leaderless groups is polled, so wait before counting them again.
+            tokio::time::sleep(RECENT / 2).await;
         }
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn row(status: &Status, generation: u64) -> ReplicaRow {
 pub(crate) fn known_here(row: RangeRow, status: &Status) -> RangeRow {
     let membership = &status.membership;
     if membership.nodes.is_empty() {
-        return row; // the replica is waiting for its first snapshot
+        return row; // The replica knows no members, because it is waiting for its first snapshot.
     }
     let votes =
         |replica: &ReplicaId| membership.voters.contains(replica) || membership.outgoing.contains(replica);

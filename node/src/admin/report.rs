@@ -16,9 +16,11 @@ use tokio::task::JoinSet;
 const CATCH_UP: Duration = Duration::from_millis(900);
 /// The disk counts as stuck if a write of the log has waited for this long.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The pause before the second sample of the leaders. Each further pause is twice as long.
+/// The pause before the progress of lagging followers is sampled a second time. Each further pause is twice
+/// as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(7);
-/// The shortest pause for each range that is sampled again, so that thousands of lagging ranges are only sampled twice.
+/// The minimum pause between two samples of follower progress, per range that still lags. With thousands of
+/// lagging ranges, the pause is so long that each is sampled only twice.
 const PAUSE_PER_RANGE: Duration = Duration::from_millis(1);
 /// The number of statuses that are requested from the workers at a time, so that no turn takes long.
 const BATCH: usize = 256;
@@ -86,7 +88,8 @@ impl Overview {
     /// Returns the progress of the ranges that this node leads, and whether a worker failed to respond.
     async fn sample_leaders(&self) -> (BTreeMap<GroupId, Progress>, bool) {
         let silence_max = ANSWER_TIMEOUT.max(self.options.raft.election_timeout_max * 2);
-        // The meta group is always asked for, so that a node that leads nothing notices a stalled worker too.
+        // Always request the status of the meta group too, so that a node that leads no range still notices a
+        // stalled worker.
         let groups: BTreeSet<GroupId> = self.view.led_here().into_iter().chain([GroupId::META]).collect();
         let (statuses, is_stalled) = self.statuses(groups.into_iter().collect()).await;
         let start =
@@ -110,7 +113,8 @@ impl Overview {
                 return (led, is_stalled);
             }
             pause = pause.max(PAUSE_PER_RANGE * u32::try_from(pending.len()).unwrap_or(u32::MAX));
-            tokio::time::sleep(pause.min(left)).await; // pace: gives followers time to store the log
+            // pace: The followers need time to store the leader's log before their progress is sampled again.
+            tokio::time::sleep(pause.min(left)).await;
             pause *= 2;
             for (group, status) in self.statuses(pending).await.0 {
                 let progress = led.remove(&group).and_then(|it| it.update(&status));

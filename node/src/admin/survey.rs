@@ -22,10 +22,12 @@ use tokio::task::JoinSet;
 /// The timeout for a node's report. A node needs up to a second, because it waits for its peers and its
 /// followers.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1600);
-/// The pause before a survey is repeated to confirm a new problem, and the time after which no repetition starts.
+/// The pause before a survey is repeated to confirm a new problem. No repetition starts later than
+/// `CONFIRM_WITHIN` after the first survey began.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(150);
 const CONFIRM_WITHIN: Duration = Duration::from_millis(1200);
-/// The time for which a survey waits for the maintenance windows, which only add to its notes.
+/// How long a survey waits for the meta group to list the announced maintenance windows. The timeout is short
+/// because the windows only add notes to the verdict.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_millis(300);
 /// For this many milliseconds after its join, a node may still lack links.
 const JOINING_MS: u64 = 15_000;
@@ -55,7 +57,8 @@ impl Overview {
             && verdict.problems != previous.problems
             && begun.elapsed() < CONFIRM_WITHIN
         {
-            tokio::time::sleep(CONFIRM_PAUSE).await; // pace: an election or a handover takes less
+            // pace: An election or a leadership transfer normally completes within this pause.
+            tokio::time::sleep(CONFIRM_PAUSE).await;
             let mut facts = self.collect(Duration::ZERO, &listed).await;
             keep_leaders(&mut facts, &verdict);
             verdict = judged(facts).await;
@@ -174,7 +177,8 @@ impl Overview {
                 .read_map(|| is_outdated, |ranges| self.view.learn(ranges))
                 .await
                 .ok()?;
-            // A leader of an older version refuses the query, and places replicas by the default rules.
+            // If the query for the placement rules failed, use the last known rules. A meta group leader of
+            // an older version refuses that query, and places replicas by the default rules.
             let known = || self.placement.borrow().as_ref().map(|it| it.settings.clone());
             Some((node_list, placement.ok().map(|it| it.settings).or_else(known)?))
         };
@@ -243,7 +247,8 @@ impl Overview {
         answers.into_iter().flatten().map(report).collect()
     }
 
-    /// Returns the ranges that the route table assigns to a node that is too old to list the ranges that it leads.
+    /// Returns a usage report that lists the ranges that `node` leads according to this node's view. It is
+    /// used for a node whose version is too old to list them itself.
     fn presumed_usage(&self, node: NodeId, homes: &BTreeMap<u64, BTreeSet<u64>>) -> Usage {
         let led = homes
             .keys()
@@ -259,8 +264,9 @@ impl Overview {
     }
 }
 
-/// Surveys the ranges that `list` returns, and returns the verdict and those ranges. A fresh survey also reads the map. If that adds a range
-/// for which no leader has reported, as on a node that has just started, the survey is repeated once with the longer list.
+/// Surveys the ranges that `list` returns, and returns the verdict and those ranges. A fresh survey also
+/// reads the meta group's range map. If the map adds a range for which no leader has reported, as on a node
+/// that has just started, the survey is repeated once with the longer list.
 async fn judge_all_listed<F: Future<Output = Verdict>>(
     list: impl Fn() -> BTreeSet<u64>,
     survey: impl Fn(BTreeSet<u64>) -> F,
@@ -274,16 +280,18 @@ async fn judge_all_listed<F: Future<Output = Verdict>>(
     }
 }
 
-/// Computes the verdict off the gateways' thread, because thousands of ranges take milliseconds.
+/// Computes the verdict in Tokio's blocking pool, because thousands of ranges take milliseconds.
 async fn judged(facts: Facts) -> Verdict {
-    // The task is only cancelled when the node stops. The default verdict allows nothing.
+    // The blocking task is cancelled only when the node stops. The default verdict is safe then, because it
+    // permits no action.
     tokio::task::spawn_blocking(move || judge(facts))
         .await
         .unwrap_or_default()
 }
 
-/// Adds the leaders of the previous attempt for ranges that have none in `facts`. While many ranges are handed over, every attempt would
-/// otherwise find some range between two leaders.
+/// Copies the leaders from the `previous` verdict for ranges that have none in `facts`. While many
+/// leaderships are being transferred, every repetition of a survey would otherwise find some range between
+/// two leaders.
 fn keep_leaders(facts: &mut Facts, previous: &Verdict) {
     let led = facts
         .nodes

@@ -76,7 +76,7 @@ struct Point {
     /// The start of the period, in milliseconds since 1970.
     at: u64,
     samples: u32,
-    /// The combination of all samples, so its rate is their sum.
+    /// The combined traffic of all samples in this point's period. Its rate is the sum of their rates.
     total: Traffic,
 }
 

@@ -262,7 +262,7 @@ impl Local {
                 own,
                 others,
             },
-            _ => Barred::default(), // The quarantine was not caused by an audit.
+            _ => Barred::default(), // No audit caused the quarantine, so there are no checksums to record.
         };
         let row = postcard::to_allocvec(&barred).expect("plain data always has a byte form");
         Rows { state, group }.put(Bytes::from_static(BARRED), row.into());

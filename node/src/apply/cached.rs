@@ -16,8 +16,8 @@ use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
 use store_redb::WorkerState;
 
-/// The maximum bytes of large values that one pass loads. The reader's own size limit has no effect here,
-/// because rows that are not loaded appear absent.
+/// The maximum bytes of large values for which one pass over the cached rows queues loads. The size limit of
+/// a query or command has no effect in such a pass, because rows that are not loaded appear absent.
 const LARGE_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum bytes of the meta group's rows that are loaded before its entries are applied.
@@ -32,9 +32,10 @@ const READ_ONLY: &str = "cached rows are only read";
 pub(super) struct CachedRows<'s> {
     state: &'s WorkerState,
     group: GroupId,
-    /// The last load that was queued.
+    /// The last background load that was queued for a row that is not in memory, or `None` if no row was
+    /// missing.
     missed: Cell<Option<LoadId>>,
-    /// The bytes of large values that were read since the first miss.
+    /// The bytes of large values that were requested since the first cache miss.
     large_bytes: Cell<usize>,
 }
 
@@ -48,7 +49,8 @@ impl<'s> CachedRows<'s> {
         }
     }
 
-    /// Finishes the pass. Returns the last queued load as the error if any row was missing.
+    /// Finishes this pass over the cached rows. If any row was not in memory, returns the ID of the last
+    /// queued load as the error.
     pub(super) fn finish(self) -> Result<(), LoadId> {
         self.missed.get().map_or(Ok(()), Err)
     }
@@ -76,7 +78,7 @@ impl<'s> CachedRows<'s> {
 impl State for CachedRows<'_> {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         if self.missed.get().is_some() {
-            // The head shows how large the value is before it is loaded.
+            // Read only the first bytes of the row, which show how large its value is without loading it.
             let (head, length) = self.head(key)?;
             if head.len() == length {
                 return Some(head);

@@ -125,7 +125,8 @@ impl Cold {
         panic!("it never finds its rows");
     }
 
-    /// Prepares and applies commands, and checks that applying reads nothing from the disk. Returns the rounds.
+    /// Prepares and applies commands, and checks that applying reads nothing from the disk. Returns the
+    /// number of attempts to prepare them that missed the cache.
     fn apply(&mut self, commands: impl IntoIterator<Item = Bytes>) -> u8 {
         let entries = entries(KEYS as u64 + 2, commands);
         let ((), rounds) = self.retry(|machine| machine.prepare(GROUP, &entries));

@@ -56,8 +56,8 @@ impl Local {
         match neighbour {
             Some(Neighbour::Comes(right)) => state.renew(group, &spans(&rows_of(right.span()))),
             Some(Neighbour::Declined(right)) => state.abandon(group, &spans(&rows_of(right.span()))),
-            // Continue from the absorbed range's later clock. Otherwise time would stand still until this
-            // range's own time caught up.
+            // The absorbed range's clock was ahead, so continue from that clock. Otherwise time would stand
+            // still until this range's own time caught up.
             Some(Neighbour::Absorbed(_)) if clock > self.clock => {
                 self.clock = clock;
                 lock(&self.pace).advance(clock, now);
@@ -110,8 +110,8 @@ impl Local {
         }
     }
 
-    /// Answers an `Export` query with the next rows of a frozen range: its decisions about earlier merges,
-    /// its keys, and their stored answers.
+    /// Answers an `Export` query with the next rows of a frozen range. The rows hold the range's decisions
+    /// about earlier merges, its keys, and the answers that it stores for retried writes.
     pub(super) fn export(&self, rows: &impl State, query: &[u8]) -> Bytes {
         let refused = |why| {
             let range = Described(self.range.clone());

@@ -115,7 +115,8 @@ impl MachineHarness for NodeFile {
         };
         let command = match number % 8 {
             0 => Command::String(StringCommand::Put { key, value }),
-            1 => set(Lifetime::After(25)), // Expires while the log is being applied.
+            // This lifetime is so short that the key expires while the log is being applied.
+            1 => set(Lifetime::After(25)),
             2 => set(Lifetime::After(5000)),
             3 => Command::String(StringCommand::Take { key }),
             4 => Command::Key(KeyCommand::Delete { keys: vec![key] }),
@@ -153,7 +154,8 @@ impl MachineHarness for NodeFile {
             if let Some(cut) = process.storage.cut_wanted() {
                 return cut;
             }
-            // The previous checkpoint has reported its completion, but has not quite finished yet.
+            // The store may not request the next checkpoint at once, because the previous one reports its
+            // completion shortly before it has finished.
             assert!(since.elapsed() < DEADLINE, "a cut was wanted");
             std::thread::yield_now();
         }

@@ -305,8 +305,8 @@ fn show_plan(arguments: &PlanArguments, output: Format) -> Result<(), Failure> {
     let mut cluster_state = with_client(&arguments.connection, async |client| cluster_state(&client).await)?;
     for order in &arguments.supposed {
         let decision = weigh(&cluster_state, order)?;
-        // Print the decision too, because not every effect is an operation in the plan. For example, a
-        // drained node transfers its leaderships by itself.
+        // Print the effect of the assumed request too, because not every effect is an operation in the plan.
+        // For example, a drained node transfers its leaderships by itself.
         if output != Format::Json {
             output::print(&format!("assuming: {}", decision.says));
         }

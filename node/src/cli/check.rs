@@ -195,7 +195,8 @@ fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Fi
         });
     };
     let shown = |key: &[u8]| key_format.show(key);
-    let mut covered = Some(&[][..]); // Keys below this are covered. `None` means all keys.
+    // The ranges checked so far cover all keys below `covered`. `None` means that they cover all keys.
+    let mut covered = Some(&[][..]);
     for range in ranges {
         match covered {
             None => finding(

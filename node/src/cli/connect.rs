@@ -126,7 +126,8 @@ where
     F: Future<Output = Result<T, Failure>>,
 {
     let options = ClientOptions {
-        exactly_once: true, // An interactive user needs to know the outcome of a write.
+        // An interactive user needs a definite outcome, so let the client retry writes safely.
+        exactly_once: true,
         ..arguments.resolve()?
     };
     runtime()?.block_on(async { command(connect(options).await?).await })

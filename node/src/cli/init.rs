@@ -65,7 +65,7 @@ async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
                 Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
             );
         }
-        tokio::time::sleep(RETRY).await; // pace: between two polls
+        tokio::time::sleep(RETRY).await; // pace: The node's readiness is polled, so wait before asking again.
     }
     Ok(is_new)
 }
@@ -78,7 +78,8 @@ async fn joins_soon(node: &Client, deadline: Instant) -> bool {
         if Instant::now() >= deadline {
             return false;
         }
-        tokio::time::sleep(RETRY).await; // pace: between two attempts
+        // pace: The node needs time to join, so wait before asking for its status again.
+        tokio::time::sleep(RETRY).await;
     }
     true
 }
@@ -123,7 +124,8 @@ async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Clien
             Err(failure) if failure.code == Code::CannotConnect && Instant::now() < deadline => {}
             connected => return connected,
         }
-        tokio::time::sleep(RETRY).await; // pace: between two attempts
+        // pace: The node may still be starting, so wait before connecting again.
+        tokio::time::sleep(RETRY).await;
     }
 }
 

@@ -70,7 +70,8 @@ pub(super) fn run(command: &MetaCommand, output: Format) -> Result<(), Failure> 
 /// and returns an error that names the unreachable nodes.
 async fn show_members(client: &Client, connection: &ConnectArguments, output: Format) -> Result<(), Failure> {
     let lost_majority = async {
-        tokio::time::sleep(ELECTION_TIMEOUT).await; // pace: a leader normally responds sooner
+        // pace: A leader normally responds within this time, so check for a lost majority only afterwards.
+        tokio::time::sleep(ELECTION_TIMEOUT).await;
         match LocalMembers::read(client, connection).await {
             Some(local) if !local.has_majority() => local,
             _ => std::future::pending().await,

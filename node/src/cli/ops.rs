@@ -167,7 +167,8 @@ async fn wait(arguments: &ShowArguments) -> Result<Operation, Failure> {
             return Err(Failure::new(Code::TimedOut, message)
                 .hint("the operation continues; raise --timeout to wait longer"));
         }
-        tokio::time::sleep(LOOK).await; // pace: between two polls
+        // pace: The operation is still running, so wait before polling it again.
+        tokio::time::sleep(LOOK).await;
     }
 }
 

@@ -64,12 +64,14 @@ impl WaitArguments {
                     Err(failure) if failure.code.is_retryable() && heard.elapsed() < RETRY_TIMEOUT => {}
                     Err(failure) => return Err(failure),
                 }
-                tokio::time::sleep(pause).await; // pace: between two polls
+                // pace: The change is not complete yet, so wait before polling again.
+                tokio::time::sleep(pause).await;
             }
         };
         let limit = async {
             match self.wait.flatten() {
-                Some(limit) => tokio::time::sleep(limit).await, // pace: the limit of --wait
+                // pace: This sleep implements the time limit of `--wait`.
+                Some(limit) => tokio::time::sleep(limit).await,
                 None => std::future::pending().await,
             }
         };
@@ -142,7 +144,8 @@ impl Channel for ClientChannel<'_> {
     async fn send(&self, command: &Command) -> Result<Option<Answer>, Failure> {
         match self.client.order(&command.encode()).await {
             Ok(answer) => Answer::decode(&answer).map(Some).map_err(|_| not_understood()),
-            // An older node cannot decode the command, and a newer one rejects it while older nodes run.
+            // The cluster does not support this command yet. An older node cannot decode it, and a newer node
+            // rejects it while older nodes run.
             Err(Error::BadRequest(_)) if command.feature_level() >= FENCING_LEVEL => Ok(None),
             Err(error) => Err(unanswered(error)),
         }

@@ -54,7 +54,9 @@ pub(super) fn run(arguments: &RepairClockArguments, output: Format) -> Result<()
             if arguments.dry_run {
                 survey.open.retain(|range| !survey.clocks.contains_key(range));
             } else if survey.clocks.values().any(|clock| clock.is_repairing) {
-                deadline = Instant::now() + arguments.connection.timeout; // A large range takes a while.
+                // Extend the deadline while a repair is running, because repairing a large range takes a
+                // while.
+                deadline = Instant::now() + arguments.connection.timeout;
             }
             if survey.open.is_empty() || Instant::now() >= deadline {
                 break survey;
@@ -64,7 +66,8 @@ pub(super) fn run(arguments: &RepairClockArguments, output: Format) -> Result<()
             } else {
                 survey.open
             };
-            tokio::time::sleep(POLL_INTERVAL).await; // pace: the leaders repair in the background
+            // pace: The leaders repair the clocks in the background, so wait before polling them again.
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         let is_repaired = |range: &u64| !arguments.dry_run && !last.open.contains(range);
         let rows = wrong

@@ -91,7 +91,8 @@ fn connect_and_wait(
             Err(failure) if failure.code == Code::CannotConnect && begun.elapsed() < retry_timeout => {}
             waited => return waited,
         }
-        std::thread::sleep(PAUSE); // pace: between two attempts to connect
+        // pace: A node that was just restarted needs time to open its port, so wait before connecting again.
+        std::thread::sleep(PAUSE);
     }
 }
 
@@ -131,6 +132,7 @@ async fn wait(
             }
             Err(failure) => return Err(failure),
         }
-        tokio::time::sleep(PAUSE).await; // pace: between two surveys
+        // pace: The node is not known to be safe to stop yet, so wait before surveying the cluster again.
+        tokio::time::sleep(PAUSE).await;
     }
 }

@@ -37,7 +37,8 @@ impl StuckReplicas {
         let mut stuck = StuckReplicas::ask(client).await;
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
         while !stuck.removed.is_empty() && Instant::now() < deadline {
-            tokio::time::sleep(POLL_INTERVAL).await; // pace: between two polls
+            // pace: The nodes need time to delete their removed replicas, so wait before asking them again.
+            tokio::time::sleep(POLL_INTERVAL).await;
             let removed = StuckReplicas::ask(client).await.removed;
             stuck.removed.retain(|replica| removed.contains(replica));
         }

@@ -95,7 +95,8 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
     );
     let observer = status.map_err(failure)?.node;
     let (nodes, ranges) = (nodes.map_err(failure)?, ranges.map_err(failure)?);
-    // A version that has no cluster state also has no drains or placement rules, so nothing can be missed.
+    // The facts are unconfirmed only if fetching the cluster state failed. A version that has no cluster
+    // state also has no drains or placement rules that the facts could miss.
     let is_confirmed = !matches!(cluster_state, Some(Err(_)));
     let cluster_state = cluster_state.and_then(Result::ok).unwrap_or_default();
     let facts = assemble(

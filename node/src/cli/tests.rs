@@ -58,7 +58,8 @@ fn variables_of_commands_are_known() {
     }
     let mut found = std::collections::BTreeSet::new();
     of(&Arguments::command(), &mut found);
-    found.remove("FLOTILLA_RESP_PASSWORD"); // This one is also a node option.
+    // The password variable is also a node option, so `OF_COMMANDS` does not list it.
+    found.remove("FLOTILLA_RESP_PASSWORD");
     let known = crate::options::environment::OF_COMMANDS.map(|name| format!("FLOTILLA_{name}"));
     assert_eq!(found.into_iter().collect::<Vec<_>>(), known);
 }

@@ -42,7 +42,7 @@ impl WatchArguments {
             if let Some(ended) = output::ended() {
                 return ended;
             }
-            std::thread::sleep(pause); // pace: the interval of --watch
+            std::thread::sleep(pause); // pace: This sleep implements the interval of `--watch`.
         }
     }
 }

@@ -48,7 +48,7 @@ impl From<String> for NoAnswer {
 }
 
 impl Endpoint {
-    /// Connects to the node at this address as a client. The error is a text without the address.
+    /// Connects to the node at this address as a client. The error's message omits the address.
     pub(super) async fn connect(&self, tls: &Tls) -> Result<Client, NoAnswer> {
         let address = self.address.to_string();
         let connected = Client::connect(ClientOptions::new([&address], tls.clone())).await;

@@ -16,7 +16,7 @@ pub(super) enum Occupant {
     Own,
     /// No answer arrives. The host may be down, or the network may not let this host reach its own public address.
     Silent,
-    /// Nothing listens there, or the name has no address.
+    /// Nothing listens at the advertised address, or its host name does not resolve.
     Nothing,
     /// Another node, which has this ID, answers at the address.
     Other(u64),

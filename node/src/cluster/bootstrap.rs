@@ -105,7 +105,7 @@ pub(crate) async fn confirm(born: Vec<Raft>, cluster_file: Arc<ClusterFile>) {
         let mut metrics = raft.metrics();
         let has_applied = |status: &Metrics| status.as_ref().is_some_and(|status| status.applied > Index(0));
         if metrics.wait_for(has_applied).await.is_err() || raft.snapshot().await.is_err() {
-            return; // the node is stopping, and the next start continues
+            return; // The node is stopping. Its next start repeats the confirmation.
         }
     }
     if let Err(error) = cluster_file.born() {

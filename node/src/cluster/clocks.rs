@@ -62,8 +62,9 @@ pub(crate) fn must_wait(expiries: &Expiries, view: &View, group: GroupId) -> boo
     expiries.wall.is_doubtful() && view.of(group).is_some() && !view.is_led_elsewhere(group)
 }
 
-/// Returns the refusal for a request that [must wait](must_wait). Both refusals make `requests.rs` retry until
-/// the time is known or the client's deadline passes.
+/// Returns the refusal for a request that [must wait](must_wait): `Overloaded` on the group's leader, and
+/// `NotLeader` elsewhere. Both make `requests.rs` retry until the node's time is known or the client's
+/// deadline passes.
 pub(crate) fn refusal_while_waiting(view: &View, group: GroupId) -> Refusal {
     match view.leads(group) {
         Some(_) => Refusal::Overloaded,
@@ -218,8 +219,8 @@ impl Clocks {
         let mut heartbeats = self.heartbeats.clone();
         self.look();
         while self.confidence() == Confidence::Waiting {
-            // The sender outlives this task. The clocks are compared after a timeout too, so the result is
-            // ignored.
+            // Wait for the next heartbeat or a timeout. The result is ignored, because the clocks are
+            // compared in both cases, and the sender of `heartbeats` outlives this task.
             let _ = tokio::time::timeout(CONFIRMATION_INTERVAL, heartbeats.changed()).await;
             self.look();
         }

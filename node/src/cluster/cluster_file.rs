@@ -529,7 +529,8 @@ impl ClusterFile {
         known.filter(|node| notes.is_lost(*node)).collect()
     }
 
-    /// Refuses these nodes from now on. Returns `false` if all of them were refused already.
+    /// Durably declares `nodes` lost, so that their connections are rejected from now on. Returns `false` if
+    /// all of them were already declared lost.
     pub(crate) fn declare_lost(&self, nodes: &BTreeSet<u64>) -> Result<bool, Failure> {
         if nodes.is_subset(&self.lost()) {
             return Ok(false);
@@ -582,7 +583,9 @@ impl ClusterFile {
         Some(copies.map(|(node, address)| (NodeId(node), address)).collect())
     }
 
-    /// Returns the origin to use in hellos. Isolated copies use their own, so that they and the original nodes refuse each other.
+    /// Returns the origin checksum, which identifies the cluster in hellos. Copies made with
+    /// `flotilla debug isolate` use a different one than `of_cluster`, so that they and the original nodes
+    /// reject each other.
     pub(crate) fn origin(&self, of_cluster: u32) -> u32 {
         let copies = self.lock().isolated.as_ref().map(serde_json::to_vec);
         copies.map_or(of_cluster, |text| {

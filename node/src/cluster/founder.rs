@@ -90,7 +90,8 @@ impl Voter {
         self.vote
     }
 
-    /// Returns the question of a round. A node that supports another one asks on behalf of that node.
+    /// Returns the request for support that this node sends in an election round. A node that supports
+    /// another candidate asks on behalf of that candidate.
     fn question(&mut self) -> Question {
         let candidate = *self.vote.supports.get_or_insert(self.vote.node);
         Question::Support { candidate }
@@ -195,7 +196,8 @@ fn of_used_families(found: &[(Finding, Endpoint)]) -> Vec<(String, Finding)> {
 }
 
 async fn find(endpoint: &Endpoint, tls: &Tls, question: Question) -> Finding {
-    // The probe comes after the failed connection, because a founder closes its port for a moment.
+    // Probe for a closed port only after the connection attempt has failed, because a node that founds a
+    // cluster closes its port for a moment.
     let Ok(client) = endpoint.connect(tls).await else {
         return if endpoint.is_closed().await {
             Finding::Unused

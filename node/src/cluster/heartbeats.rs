@@ -192,14 +192,16 @@ impl Heartbeater {
                 return;
             };
             if let Some(heard) = answer.await {
-                // The regular heartbeats would time out on a slower link, so greetings continue there.
+                // Stop greeting only if the response was prompt. On a slower link, the regular heartbeats
+                // would time out.
                 let is_prompt = heard.took < ANSWER_TIMEOUT;
                 self.record(node, heard);
                 if is_prompt {
                     return;
                 }
             }
-            tokio::time::sleep(GREETING_RETRY).await; // pace: the other node may still be starting
+            // pace: The other node may still be starting, so wait before greeting it again.
+            tokio::time::sleep(GREETING_RETRY).await;
         }
     }
 
@@ -224,8 +226,8 @@ fn ask(
     let (waiter, answer) = oneshot::channel();
     let asked = Instant::now();
     transport.call(node, ours, move |answered| {
-        // Measure the round trip on the network thread, because the waiting task may wake up late. It may
-        // also have timed out.
+        // Measure the round trip here on the network thread, because the waiting task may wake up late. A
+        // failed send is ignored, because that task may have timed out.
         let _ = waiter.send(answered.map(|answer| (answer, asked.elapsed())));
     });
     async move {

@@ -129,7 +129,8 @@ impl Joins {
     /// Resolves the names again. Returns all their addresses except this node's, and the errors of the resolver.
     pub(super) async fn endpoints(&self) -> (Vec<Endpoint>, Vec<Unresolved>) {
         let (mut endpoints, errors) = resolve(&self.others).await;
-        // A name with several addresses may stand for other nodes, too.
+        // Exclude the advertised address only if its name resolves to a single address. A name with several
+        // addresses may stand for other nodes too.
         if let [own] = addresses_of(&self.advertised.address).await[..] {
             endpoints.retain(|endpoint| endpoint.address != own);
         }
@@ -145,7 +146,8 @@ impl Joins {
         self.advertised.check(&self.tls).await.map(drop)
     }
 
-    /// Asks all addresses at once. A task returns the status of the node there, if that node belongs to a cluster.
+    /// Requests the status from all `--join` addresses concurrently. Each returned task yields an endpoint
+    /// with its status, or `None` if no member of a cluster answers there.
     async fn members(&self) -> JoinSet<Option<(Endpoint, Status)>> {
         let mut asked = JoinSet::new();
         for endpoint in self.endpoints().await.0 {
@@ -192,7 +194,8 @@ impl Joins {
             {
                 break;
             }
-            tokio::time::sleep(RETRY).await; // pace: between two rounds
+            // pace: No other member has responded yet, so wait before asking the `--join` addresses again.
+            tokio::time::sleep(RETRY).await;
         }
         Ok(())
     }
@@ -202,7 +205,8 @@ impl Joins {
     pub(crate) async fn find_moved(&self, origin: u32, transport: &Weak<Transport>) {
         let mut pause = SEARCH_PAUSE_MIN;
         while !self.others.is_empty() {
-            tokio::time::sleep(pause).await; // pace: between two rounds
+            // pace: This pause limits how often the `--join` addresses are searched.
+            tokio::time::sleep(pause).await;
             if unlinked(transport).is_empty() {
                 pause = RETRY;
                 continue;
@@ -330,7 +334,8 @@ pub(crate) async fn join(
             tracing::warn!(reasons, "not joined yet; retrying every second");
             logged = reasons;
         }
-        tokio::time::sleep(RETRY).await; // pace: between two rounds
+        // pace: No member has accepted this node yet, so wait before sending the join requests again.
+        tokio::time::sleep(RETRY).await;
     }
 }
 

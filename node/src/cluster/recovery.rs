@@ -49,7 +49,9 @@ pub(crate) async fn finish(client: &MetaClient, notes: &ClusterFile, node: NodeI
         return Ok(());
     };
     let mut next_id = client.overview(0).await?.summary.next_id;
-    // Only an edited plan has IDs that are too far away to skip, and ordinary grants never get that far.
+    // Request ID blocks until the meta group has passed the IDs that the recovery used. IDs that are too far
+    // away to skip come only from an edited plan. They are not reserved, because ordinary grants never reach
+    // them.
     while blocks_between(next_id, work.next_id).is_some_and(|blocks| blocks > 0) {
         next_id = client.grant(node, GRANT_IDS_MAX).await?.end;
     }
@@ -85,7 +87,8 @@ pub(crate) fn undeclared(notes: &ClusterFile, node_list: &NodeList) -> Vec<Comma
     commands
 }
 
-/// Sends the commands of [`undeclared`].
+/// Sends `commands`, which come from [`undeclared`], to inform the meta group of the nodes that were declared
+/// lost.
 pub(crate) async fn declare(client: &MetaClient, commands: &[Command]) -> Result<(), Failed> {
     for command in commands {
         unless_refused(client.order(command).await.map(drop))?;
@@ -93,7 +96,8 @@ pub(crate) async fn declare(client: &MetaClient, commands: &[Command]) -> Result
     Ok(())
 }
 
-/// Ignores a refusal, which means that another node was first or that the cluster's version lacks the command.
+/// Treats a refusal by the meta group as success. A refusal means that another node has already sent the same
+/// command, or that the cluster's version lacks the command.
 fn unless_refused(outcome: Result<(), Failed>) -> Result<(), Failed> {
     match outcome {
         Err(Failed::Refused(_) | Failed::Outdated) => Ok(()),

@@ -15,8 +15,8 @@ use multiraft::Instant;
 
 /// The largest difference between two clocks that still agree, in milliseconds.
 pub const AGREEMENT_MS: i64 = 5000;
-/// The time in milliseconds for which a node that could serve waits for a majority of agreeing clocks.
-/// Requests wait meanwhile, so this is well below their default timeout.
+/// How long a node that could otherwise serve requests waits for a majority of agreeing clocks, in
+/// milliseconds. Requests are held meanwhile, so this is well below their default timeout.
 pub const TIMEOUT_MS: i64 = 2000;
 /// The largest error of a measurement of another node's clock: half of the longest round trip that counts.
 const MEASUREMENT_ERROR_MS: i64 = 500;
@@ -40,8 +40,8 @@ pub struct Evidence {
     pub clocks: Vec<i64>,
     /// The number of nodes in the cluster, including this one and those that are down.
     pub nodes: usize,
-    /// Whether the node leads a range or is connected to a majority of the nodes. Until then, waiting delays
-    /// no request.
+    /// Whether the node leads a range or is connected to a majority of the nodes. `TIMEOUT_MS` counts only
+    /// while this is `true`, because waiting for clocks delays no request otherwise.
     pub could_serve: bool,
     /// A time that has already passed according to the ranges on this node. A clock that is earlier was
     /// probably reset.
@@ -49,7 +49,8 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Returns the latest time that a majority of agreeing clocks has reached.
+    /// Finds the latest majority of clocks that agree within `AGREEMENT_MS`, and returns the earliest clock
+    /// among them. Returns `None` if no majority agrees.
     fn agreed(&self) -> Option<i64> {
         let mut clocks = self.clocks.clone();
         clocks.sort_unstable();

@@ -45,7 +45,8 @@ impl Auditor {
     pub(crate) async fn run(self) {
         let (found, findings) = unbounded_channel();
         self.audits.tell(move |finding| {
-            let _ = found.send(finding); // the receiver is gone once the node stops
+            // A failed send is ignored, because the receiver is dropped only when the node stops.
+            let _ = found.send(finding);
         });
         tokio::join!(self.handle_findings(findings), self.begin());
     }
@@ -106,7 +107,8 @@ impl Auditor {
         if rate == 0 {
             return;
         }
-        tokio::time::sleep(FIRST.min(interval)).await; // pace: see FIRST
+        // pace: The first audit is delayed so that it does not compete with the node's startup.
+        tokio::time::sleep(FIRST.min(interval)).await;
         let mut begun: BTreeMap<GroupId, Instant> = BTreeMap::new();
         loop {
             let led = self.view.led_here();
@@ -118,7 +120,8 @@ impl Auditor {
                 }
             }
             let pause = (interval / 100).clamp(LOOKS[0], LOOKS[1]);
-            tokio::time::sleep(pause).await; // pace: see LOOKS
+            // pace: This pause limits how often the ranges are checked for a due audit.
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -165,7 +168,8 @@ impl Auditor {
             self.metrics.audits.bytes.inc_by(bytes);
             let weight = bytes.max(u64::from(PIECE_BYTES)) as f64;
             let pause = Duration::from_secs_f64(weight / self.options.rate as f64);
-            tokio::time::sleep(pause).await; // pace: the rate that the options allow
+            // pace: This pause keeps the audit within the configured rate of bytes per second.
+            tokio::time::sleep(pause).await;
             match next {
                 Some(next) => (audit, from) = (id, next),
                 None => return Ok(()),

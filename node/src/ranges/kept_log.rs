@@ -58,8 +58,8 @@ impl LogTrimmer {
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Keep the marks after a shortage ends, because a disk near its limit runs short again between
-        // checkpoints.
+        // `marks` holds the index up to which each group's log is truncated next. It outlives a shortage of
+        // space, because a disk near its limit runs short again between checkpoints.
         let (mut marks, mut awaited_until) = (Marks::default(), Instant::now());
         let mut stalls = Stalls::default();
         loop {
@@ -107,7 +107,7 @@ impl LogTrimmer {
             };
             let full = status.peers.iter().filter(|peer| is_full(peer.id));
             let matched = full.map(|peer| peer.matched);
-            // A follower below the start of the log already waits for a snapshot.
+            // Ignore followers that need truncated entries, because they are already waiting for a snapshot.
             let behind = matched
                 .filter(|index| (status.truncated..status.applied).contains(index))
                 .min();
@@ -156,7 +156,8 @@ fn is_full(heard: &Heard) -> bool {
     heard.condition.faults & Fault::FullDisk as u8 != 0
 }
 
-/// Returns how long applied entries are still kept. A ring that is half full is emptied from the next round on.
+/// Returns how long applied entries are kept before they are truncated. The time is zero if the ring is at
+/// least half full, so that the next truncation empties it.
 fn grace(is_full_peer_awaited: bool, ring_used_bytes: u64, ring_bytes: u64) -> Duration {
     if ring_used_bytes >= ring_bytes / 2 {
         Duration::ZERO
@@ -172,7 +173,9 @@ fn grace(is_full_peer_awaited: bool, ring_used_bytes: u64, ring_bytes: u64) -> D
 struct Marks(BTreeMap<GroupId, (Index, Instant)>);
 
 impl Marks {
-    /// Returns the group's earlier mark if it is at least `grace` old, and then makes `applied` the next mark.
+    /// Returns the index up to which the log of `group` may be truncated: the applied index that was recorded
+    /// at least `grace` ago. Then records `applied` for the next truncation. Returns `None` if no index is
+    /// that old.
     fn advance(&mut self, group: GroupId, applied: Index, now: Instant, grace: Duration) -> Option<Index> {
         if self.0.get(&group).is_some_and(|(_, seen)| now - *seen < grace) {
             return None;

@@ -67,7 +67,8 @@ impl Local for Process {
     }
 
     async fn pause(&self) {
-        tokio::time::sleep(LOOK).await; // pace: between two checks
+        // pace: The range's status is polled, so wait before checking it again.
+        tokio::time::sleep(LOOK).await;
     }
 
     async fn status(&self, group: GroupId) -> Option<Status> {

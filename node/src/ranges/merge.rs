@@ -21,8 +21,8 @@ use tokio::time::MissedTickBehavior;
 
 /// The timeout for each step of a merge.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of bytes that a merge copies. It exceeds the merge limit because a range may have grown
-/// since it was measured, and because its stored responses are not measured.
+/// The maximum number of bytes that a merge copies. It exceeds `MERGED_BYTES_MAX` because a range may have
+/// grown since it was measured, and because the answers that it stores for retried writes are not measured.
 const HANDED_BYTES_MAX: u64 = 2 * MERGED_BYTES_MAX;
 /// The interval between two checks for ranges that were merged away.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -157,7 +157,7 @@ impl Merger {
         };
         match self.step(right, &again).await? {
             Answer::Frozen { frozen, .. } => self.give_up(right, into, frozen).await.map(drop),
-            Answer::Refused { .. } => Ok(()), // already thawed
+            Answer::Refused { .. } => Ok(()), // The range has already been thawed.
             other => Err(unexpected(other)),
         }
     }

@@ -108,7 +108,8 @@ impl MetaSync {
             }
             self.exit_if_file_differs(&links);
             self.yield_to_rivals();
-            tokio::time::sleep(GATHER).await; // pace: links can change at any time
+            // pace: A peer can reject this node at any time, so the links are polled at this interval.
+            tokio::time::sleep(GATHER).await;
         }
     }
 
@@ -149,7 +150,9 @@ impl MetaSync {
                         .for_each(|node_list| self.hear(node_list));
                 }
             }
-            tokio::time::sleep(GATHER).await; // pace: a rejected node keeps reconnecting
+            // pace: A rejected node keeps reconnecting, so limit how often it makes this node query its
+            // peers.
+            tokio::time::sleep(GATHER).await;
         }
     }
 
@@ -181,12 +184,15 @@ impl MetaSync {
         let is_busy = |placement: &Placement| !placement.running.is_empty();
         while self.placement.borrow().as_ref().is_some_and(is_busy) && Instant::now() + BUSY_INTERVAL < until
         {
-            tokio::time::sleep(BUSY_INTERVAL).await; // pace: see BUSY_INTERVAL
+            // pace: Running operations are polled often, because the scheduler starts more as soon as they
+            // finish.
+            tokio::time::sleep(BUSY_INTERVAL).await;
             if let Ok(placement) = self.client.placement().await {
                 self.placement.send_replace(Some(placement));
             }
         }
-        tokio::time::sleep_until(until.into()).await; // pace: between two rounds
+        // pace: This sleep fills the rest of the interval between two rounds of synchronization.
+        tokio::time::sleep_until(until.into()).await;
     }
 
     /// Exits with an explanation if peers know this node by a different state file. Such a node has lost its
@@ -310,13 +316,14 @@ impl MetaSync {
             Some(founding) if self.view.leads(GroupId::META).is_some() => {
                 self.client.bootstrap(&bootstrap(founding)).await
             }
-            _ => Ok(()), // the meta group's leader founds it, and joins are rejected until then
+            // The meta group's leader founds the cluster, and joins are rejected until it has done so.
+            _ => Ok(()),
         }
     }
 
     fn hear(&self, mut node_list: NodeList) {
         if node_list.version < self.node_list.borrow().version {
-            return; // a newer list has arrived from another node
+            return; // A newer node list has already arrived from another node.
         }
         if let Some(news) = &node_list.news {
             self.cluster_file.hear(news);
@@ -371,9 +378,11 @@ impl MetaSync {
     async fn report(&self) {
         loop {
             self.due.woken().await;
-            tokio::time::sleep(GATHER).await; // pace: batch the changes of a split or of many elections
+            // pace: Waiting lets one report cover all changes of a split or of many elections.
+            tokio::time::sleep(GATHER).await;
             while self.cluster_file.recovery().is_some() {
-                // pace: the map rejects new ranges until their IDs are reserved
+                // pace: The meta group rejects the ranges that a recovery created until their IDs are
+                // reserved, so wait for the recovery to finish.
                 tokio::time::sleep(GATHER).await;
             }
             let report = || {
@@ -382,7 +391,7 @@ impl MetaSync {
             };
             while let Err(why) = report().await {
                 tracing::debug!(node = self.member.node.0, %why, "cannot report ranges to the meta group; will retry");
-                tokio::time::sleep(INTERVAL).await; // pace: between two attempts
+                tokio::time::sleep(INTERVAL).await; // pace: The report failed, so wait before retrying it.
             }
         }
     }

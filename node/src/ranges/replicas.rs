@@ -54,7 +54,8 @@ pub(crate) fn status_of(raft: &Raft) -> Option<Status> {
         if status.is_some() {
             return status;
         }
-        std::thread::sleep(STATUS_LOOK); // pace: a worker's turn is shorter than this
+        // pace: The worker publishes the status in its next turn, which normally takes less than this pause.
+        std::thread::sleep(STATUS_LOOK);
     }
     None
 }

@@ -160,7 +160,8 @@ impl Replicator<Process> {
                     let replicator = self.clone();
                     at_work.spawn(async move { (group, replicator.tend(group).await) });
                 } else {
-                    unsettled.insert(group); // already being processed, so check it again later
+                    // Another task is already processing this range, so check it again later.
+                    unsettled.insert(group);
                 }
             }
         }
@@ -222,7 +223,7 @@ impl<L: Local> Replicator<L> {
             if self.view.leads(group).is_some() {
                 self.merge(group, None).await;
             }
-            return false; // the replica count is not known yet
+            return false; // Without the placement rules, the desired number of replicas is not known yet.
         }
         let mut task = Task::default();
         while self.view.leads(group).is_some() {
@@ -306,7 +307,8 @@ impl<L: Local> Replicator<L> {
                 let bytes = self.local.bytes(group);
                 let generation = self.view.of(group)?.generation;
                 let done = match bytes {
-                    None if frozen.is_none() => return Some(false), // still being counted, as after a split
+                    // The range's size is still being counted, as after a split, so retry later.
+                    None if frozen.is_none() => return Some(false),
                     Some(bytes) if bytes > MERGED_BYTES_MAX && frozen.is_none() => {
                         let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
                         let why =
@@ -323,7 +325,8 @@ impl<L: Local> Replicator<L> {
                     }
                     Err(Stopped::Failed(why)) => {
                         self.end(operation, Ending::Failed, &why).await;
-                        // Without the meta group the operation does not end, and an earlier attempt may have frozen the range.
+                        // Resolve a freeze that an earlier attempt may have left behind. This must happen
+                        // here, because the operation stays open while the meta group is unavailable.
                         if let Some(into) = self.view.frozen(group) {
                             let _ = merger.resume(group, into).await;
                         }
@@ -379,7 +382,8 @@ impl<L: Local> Replicator<L> {
                 // any leader.
                 let fresh = match self.client.grant(self.node, 1).await {
                     Ok(fresh) => fresh,
-                    Err(Failed::Unavailable(_) | Failed::Unknown) => return Ok(()), // no meta leader yet
+                    // The meta group has no leader yet, so the next check tries again.
+                    Err(Failed::Unavailable(_) | Failed::Unknown) => return Ok(()),
                     Err(why) => return Err(why.to_string()),
                 };
                 vec![MemberChange::Add(ReplicaId(fresh.start), node)]

@@ -334,7 +334,8 @@ impl Splitter {
 /// Pauses before a retry and returns `Ok(false)`. Fails with `why` if no time is left for a retry.
 async fn pause(until: Instant, why: &(impl ToString + Sync)) -> Outcomes<bool> {
     match Instant::now() + PAUSE < until {
-        true => tokio::time::sleep(PAUSE).await, // pace: the obstacle is temporary
+        // pace: The obstacle to the split is temporary, so wait before retrying.
+        true => tokio::time::sleep(PAUSE).await,
         false => return Err(Rejection::BadRequest(why.to_string())),
     }
     Ok(false)

@@ -46,8 +46,8 @@ const LISTEN: Duration = Duration::from_secs(2);
 /// The minimum size in bytes for the early split of a range that holds more than half of all data. A key
 /// space that grows at only one end is therefore split each time the data doubles.
 const NOTICEABLE: u64 = 4 << 10;
-/// The range counts at which early splits happen. Fewer ranges are an operator's choice, and more are already
-/// enough to spread the load.
+/// The numbers of ranges in a cluster at which a range that holds most of the data is split early. Fewer
+/// ranges are an operator's choice, and more are already enough to spread the load.
 const FEW_RANGES: RangeInclusive<usize> = 8..=64;
 /// The number of parts that an early split creates.
 const QUARTERS: u64 = 4;
@@ -326,7 +326,8 @@ impl AutoSplit {
         let why = match relieved {
             Ok(parts) => {
                 let rest = match need {
-                    Need::Size(_) | Need::Share(_) => SHORT_REST, // until its new size is known
+                    // The cooldown only has to last until the new size of each part is known.
+                    Need::Size(_) | Need::Share(_) => SHORT_REST,
                     Need::Load(_) => REST,
                 };
                 let rested = Known {
@@ -390,7 +391,8 @@ impl AutoSplit {
                     );
                     return Some(home);
                 }
-                _ => tokio::time::sleep(SOON).await, // pace: wait for the election and the followers
+                // pace: The new range needs time to elect a leader, and its followers need time to respond.
+                _ => tokio::time::sleep(SOON).await,
             }
         }
         None
@@ -430,7 +432,8 @@ impl AutoSplit {
         let enough = until.min(Instant::now() + LISTEN);
         self.loads.draw(group, enough + LOOK);
         while self.loads.drawn(group) < ENOUGH && Instant::now() + SOON < enough {
-            tokio::time::sleep(SOON).await; // pace: wait for more requests to sample
+            // pace: There are too few samples, so wait for more requests to arrive.
+            tokio::time::sleep(SOON).await;
         }
         halve(range.span(), &self.loads.take_drawn(group)).map_err(|why| {
             let id = group.0;

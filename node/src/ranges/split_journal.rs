@@ -112,7 +112,8 @@ impl JournalWriter {
                 if matches!(why, Failed::Refused(_)) {
                     break;
                 }
-                tokio::time::sleep(PAUSE).await; // pace: between two attempts
+                // pace: The meta group did not record the split, so wait before retrying.
+                tokio::time::sleep(PAUSE).await;
             }
         }
     }

@@ -28,7 +28,8 @@ use tokio::time::MissedTickBehavior;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A node is considered for leadership only if its last heartbeat is more recent than this.
 const FRESH: Duration = Duration::from_secs(5);
-/// The campaign delay is set again after this many checks, so that it also covers newly created replicas.
+/// The number of checks after which `StepAside::delay` is applied to the local replicas again, so that newly
+/// created replicas also delay their campaigns.
 const REMIND: u32 = 10;
 /// The maximum number of leadership transfers in flight.
 const AT_ONCE: usize = 64;
@@ -83,7 +84,8 @@ impl StepAside {
         self.fitness.set(Fault::FullDisk, stats.space != Space::Ample);
         let is_behind = backlog.look(stats.checkpoints, self.turns.refused_as_full());
         if self.fitness.set(Fault::Backlog, is_behind) && is_behind {
-            store.want_checkpoint(); // only a checkpoint clears the fault, and without writes none may be due
+            // Only a checkpoint clears the backlog fault, and none may become due while writes are rejected.
+            store.want_checkpoint();
         }
     }
 
@@ -173,10 +175,10 @@ impl StepAside {
     }
 }
 
-/// Returns `true` if a node with a lower ID already reports a slow disk.
+/// Returns `true` if another node, whose ID is lower than `node`, already reports a slow disk.
 ///
-/// Only one node at a time steps aside for a slow disk, because some nodes must lead. The IDs break the tie,
-/// or two nodes would step aside and return together forever.
+/// Only one node at a time gives up its leaderships for a slow disk, because some nodes must lead. The IDs
+/// break the tie. Otherwise two nodes could give up and resume leading together forever.
 fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) -> bool {
     heard.any(|(other, condition)| other < node && condition.faults & Fault::SlowDisk as u8 != 0)
 }

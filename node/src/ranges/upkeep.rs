@@ -18,7 +18,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Finds the leaders of ranges that have no local replica or a quarantined one, so that this node can report
 /// them. It sends each such range an empty read, and the response records the leader in the route table.
 pub(crate) async fn locate(view: &View, node: NodeId, audits: &Audits, service: &Arc<dyn Service>) {
-    let payload = Query::Exists { keys: Vec::new() }.encode(); // reads no keys
+    // The query names no keys, because its only purpose is to reach the leader.
+    let payload = Query::Exists { keys: Vec::new() }.encode();
     let mut interval = every(LOCATE_INTERVAL);
     loop {
         interval.tick().await;

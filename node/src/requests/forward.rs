@@ -113,7 +113,8 @@ impl AnswerSink for Arrived {
             dispatched: self.started,
             place: Place::Here,
         };
-        // Questions about the leader have no payload. Neither they nor rejected fences count as requests.
+        // Keep two kinds of call out of the request metrics: those that only ask who leads, which have no
+        // payload, and writes that were rejected because of their fence.
         if !self.payload.is_empty() && self.rejected.get().is_none() {
             self.shared.note_end(&way, &outcome);
         }

@@ -69,7 +69,8 @@ pub const RELAY_VALID: Duration = Duration::from_millis(400);
 /// The size from which the fence's tables drop the entries of groups that no longer exist.
 pub const GROUPS_PRUNED_FROM: usize = 1024;
 
-// A request that retries at the longest interval must keep its relay valid, and must find a node that has just responded.
+// Even at the longest backoff, a request must be retried before its relay expires, and before a node that has
+// just responded counts as idle.
 const _: () = assert!(RELAY_PING_INTERVAL.as_millis() + BACKOFF_MAX.as_millis() < RELAY_VALID.as_millis());
 const _: () = assert!(BACKOFF_MAX.as_millis() < IDLE_AFTER.as_millis());
 
@@ -85,7 +86,8 @@ pub(super) const RELAY_HEAD: usize = HEAD + 8 + 1;
 /// The number of low bits of a request number that select the shard.
 pub(super) const SHARD_BITS: u32 = 4;
 
-/// The number of bits of a request number, above the shard bits, that select the slot.
+/// The number of bits of a request number, above the shard bits, that select the request's position within
+/// its shard.
 pub(super) const INDEX_BITS: u32 = 28;
 
 const _: () = assert!(crate::kv::limits::GET_AT_ONCE_BYTES_MAX < transport_quic::limits::CALL_BYTES_MAX);

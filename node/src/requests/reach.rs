@@ -44,7 +44,8 @@ struct Peer {
     /// Whether a call has failed for lack of a link since the last response.
     is_down: bool,
     relay: Option<Relay>,
-    /// When relays were last pinged, for each number of relays that the path could have.
+    /// The time of the last search for a relay to this node, for each limit on the number of relays in the
+    /// path.
     searched: [Option<Instant>; RELAYS_MAX as usize],
 }
 

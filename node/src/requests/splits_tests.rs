@@ -95,7 +95,8 @@ impl Cluster {
     fn reply(&self, request: Bytes) -> Bytes {
         let item = decode_request(request).unwrap();
         if item.payload.is_empty() {
-            return refusal(Refusal::NotLeader(None)); // a ping, or a search for the leader
+            // A request without a payload is a ping or a search for the leader.
+            return refusal(Refusal::NotLeader(None));
         }
         let answer = self.run(item.group, item.kind, &item.payload);
         if !is_wrong_range(&answer) {

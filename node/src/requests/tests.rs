@@ -255,7 +255,7 @@ fn an_unsent_call_is_tried_elsewhere_even_for_a_write() {
     (node.called().2)(Err(CallFailed::NoLink));
     let (mut to, _, mut done) = node.called();
     if to == NodeId(2) {
-        // Node 2 has answered a ping since.
+        // Node 2 answered a ping after the first call failed, so the write was sent there again.
         done(Err(CallFailed::NoLink));
         (to, _, done) = node.called();
     }

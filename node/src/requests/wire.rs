@@ -130,7 +130,8 @@ pub(super) fn encode_relayed(relayed: &Relayed) -> Bytes {
     )
 }
 
-/// Returns `None` if the bytes are another kind of request, or malformed.
+/// Decodes a request that this node is to relay. Returns `None` if the bytes are another kind of request, or
+/// malformed.
 pub(super) fn decode_relayed(bytes: &Bytes) -> Option<Relayed> {
     if bytes.get(1) != Some(&RELAYED) {
         return None;
@@ -311,7 +312,8 @@ fn code_of(outcome: &Outcome) -> (u8, u64) {
         Outcome::Refused(Refusal::NoSuchGroup) => (3, 0),
         Outcome::Refused(Refusal::Overloaded) => (4, 0),
         Outcome::Refused(Refusal::Stopping) => (5, 0),
-        // No forwarded request changes a membership.
+        // These two refusals share a code, because they concern membership changes, which are never
+        // forwarded.
         Outcome::Refused(Refusal::NotVoter | Refusal::Change(_)) => (6, 0),
         Outcome::Refused(Refusal::TooLarge) => (7, 0),
         Outcome::Refused(Refusal::NoSpace) => (8, 0),

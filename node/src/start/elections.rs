@@ -47,7 +47,9 @@ impl Core {
             }
         }
         self.network.handle().spawn(async move {
-            tokio::time::sleep(ELECTED).await; // pace: normally every group has a leader by then
+            // pace: Every group normally has a leader after this time, so the campaign delays can then be
+            // removed.
+            tokio::time::sleep(ELECTED).await;
             later.iter().for_each(|raft| raft.delay_campaigns(Duration::ZERO));
         });
     }

@@ -75,7 +75,8 @@ impl Node {
         let starting = |step| Progress::begin(plan.options.node_id, "starting", step);
         let progress = starting("reading the log and the state file");
         let opened = disk::open(&plan, &metrics)?;
-        drop(progress); // a node that waits for a cluster logs that itself
+        // Stop the progress lines here, because a node that waits for a cluster logs its own message.
+        drop(progress);
         let cluster_file = Arc::new(ClusterFile::open(&plan.options.data_dir, plan.options.node_id)?);
         unjoined::check_new_address(&plan.options, &cluster_file)?;
         if !cluster_file.belongs() && !belong(&plan, &metrics, &opened, &cluster_file, patience)? {
@@ -176,7 +177,8 @@ impl Node {
     /// Stops accepting clients, and waits briefly for the requests in flight to complete.
     pub(crate) fn drain(&self) {
         self.health.set_draining();
-        self.cluster_info.fitness.set(Fault::Stopping, true); // or leadership would be moved back here
+        // Report the shutdown as a fault, so that other nodes do not transfer leadership back to this one.
+        self.cluster_info.fitness.set(Fault::Stopping, true);
         // Sending fails if all receivers have already been dropped.
         let _ = self.stop.send(true);
         wait_for_none(|| usize::try_from(self.requests.under_way()).unwrap_or(0));
@@ -260,7 +262,8 @@ fn wait_for_none(left: impl Fn() -> usize) {
     let started = Instant::now();
     let (mut least, mut since) = (left(), started);
     while least > 0 && since.elapsed() < STUCK && started.elapsed() < DRAIN {
-        std::thread::sleep(LOOK); // pace: between two polls
+        // pace: The remaining work completes on other threads, so wait before polling `left` again.
+        std::thread::sleep(LOOK);
         let now = left();
         if now < least {
             (least, since) = (now, Instant::now());

@@ -12,7 +12,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The state of the store as it was last logged.
 pub(super) struct StoreLog {
     node: u64,
-    /// When this process began to convert, if it is converting.
+    /// The time at which this process began to convert the state file to format 3, or `None` if it is not
+    /// converting.
     converting_since: Option<Instant>,
     can_return_space: bool,
 }
@@ -38,7 +39,8 @@ impl StoreLog {
     pub(super) async fn run(mut self, store: Weak<Store>) {
         while let Some(stats) = store.upgrade().map(|store| store.run_stats()) {
             self.update(&stats);
-            tokio::time::sleep(INTERVAL).await; // pace: between two polls
+            // pace: The store's state is polled, so wait before reading it again.
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 

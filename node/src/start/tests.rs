@@ -85,7 +85,8 @@ fn started(options: &DevOptions) -> Cluster {
     let since = Instant::now();
     while !cluster.knows_leaders() {
         assert!(since.elapsed() < WAIT_TIMEOUT, "no leaders");
-        std::thread::sleep(Duration::from_millis(5)); // pace: between two polls
+        // pace: The elections take a moment, so wait before checking for leaders again.
+        std::thread::sleep(Duration::from_millis(5));
     }
     cluster
 }
@@ -159,7 +160,8 @@ fn expired_keys_leave_without_traffic() {
     let since = Instant::now();
     while client.ask("DBSIZE") != ":1" {
         assert!(since.elapsed() < WAIT_TIMEOUT, "still there");
-        std::thread::sleep(Duration::from_millis(20)); // pace: between two polls
+        // pace: Expired keys are purged in the background, so wait before asking again.
+        std::thread::sleep(Duration::from_millis(20));
     }
     drop(client);
     cluster.stop().unwrap();
@@ -180,7 +182,8 @@ fn nodes_write_down_how_far_the_logs_of_the_others_are() {
     let since = Instant::now();
     while ["2", "3"].iter().any(|node| record(node).unwrap_or(0) == 0) {
         assert!(since.elapsed() < WAIT_TIMEOUT, "nothing is written down");
-        std::thread::sleep(Duration::from_millis(20)); // pace: between two polls
+        // pace: The node writes `cluster.json` periodically, so wait before reading it again.
+        std::thread::sleep(Duration::from_millis(20));
     }
     cluster.stop().unwrap();
 }

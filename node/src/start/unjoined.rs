@@ -79,7 +79,8 @@ pub(crate) fn wait(
         let cluster_file = cluster_file.clone();
         runtime.spawn(async move {
             if let Err(failure) = join::join(&joins, &cluster_file, &newcomer).await {
-                let _ = refuse.send(failure); // fails only if the wait is already over
+                // Sending fails only if `wait` has already returned, so the error is ignored.
+                let _ = refuse.send(failure);
             }
         });
     }
@@ -96,7 +97,8 @@ pub(crate) fn wait(
     };
     let since = Instant::now();
     while transport.stats().clients > 0 && since.elapsed() < GOODBYE {
-        std::thread::sleep(LOOK); // pace: the `init` client disconnects once it has the response
+        // pace: The `init` client disconnects once it has its response, so wait for that before closing.
+        std::thread::sleep(LOOK);
     }
     runtime.block_on(transport.shutdown());
     drop(transport);
@@ -256,7 +258,8 @@ impl Beginner {
     async fn begin(&self, timeout: Duration) -> Response<'static> {
         let has_joined = async {
             while !self.cluster_file.belongs() {
-                tokio::time::sleep(LOOK).await; // pace: another task performs the join
+                // pace: Another task performs the join, so poll until it has succeeded.
+                tokio::time::sleep(LOOK).await;
             }
         };
         let founded = tokio::select! {
@@ -283,7 +286,8 @@ impl Beginner {
             && !matches!(obstacle, Obstacle::Unwritten(_))
         {
             let again = async {
-                tokio::time::sleep(ROUND_PAUSE).await; // pace: between two rounds
+                // pace: The last election round failed, so wait before starting the next one.
+                tokio::time::sleep(ROUND_PAUSE).await;
                 self.round().await
             };
             match tokio::time::timeout_at(deadline.into(), again).await {
@@ -395,7 +399,8 @@ fn serve(
     runtime.spawn(async move {
         loop {
             let Ok((stream, _)) = resp.accept().await else {
-                // pace: the client disconnected, or file descriptors ran out briefly
+                // pace: `accept` fails if the client disconnected or file descriptors ran out briefly, so
+                // wait before retrying.
                 tokio::time::sleep(LOOK).await;
                 continue;
             };

@@ -94,7 +94,7 @@ pub(super) struct ClusterInfo {
     pub(super) heartbeats: watch::Sender<Heartbeats>,
     /// This node's own faults, which it reports in its heartbeats.
     pub(super) fitness: Arc<Fitness>,
-    /// Additional information that this node reports to the scheduler along with its usage.
+    /// The learners and recent moves of ranges, which this node adds to its usage report for the scheduler.
     pub(super) notes: Arc<Notes>,
     /// Set to a node that knows this node's ID but belongs to another cluster with the same CA.
     pub(super) rival: Arc<OnceLock<NodeId>>,

@@ -141,7 +141,7 @@ fn takes_more(out: impl AsFd) -> bool {
     let patience = Timespec {
         tv_sec: 1,
         tv_nsec: 0,
-    }; // a pipe can be full for a moment after a burst
+    }; // Wait up to a second, because a pipe can be full for a moment after a burst of log lines.
     !matches!(poll(&mut asked, Some(&patience)), Ok(0))
 }
 

@@ -18,7 +18,7 @@ const PER_WORKER: u64 = 48 * MIB;
 
 /// The largest cache that redb gets beside the store's block cache.
 const REDB_CACHE_MAX: u64 = 32 * MIB;
-/// The buffers of one checkpoint and one merge.
+/// The memory for the buffers of one checkpoint and one merge of runs in the state file.
 const BACKGROUND_BUFFERS: u64 = 32 * MIB;
 
 /// The estimated memory use of a node under full load, in bytes.
@@ -35,7 +35,8 @@ impl Need {
     fn of(options: &NodeOptions) -> Need {
         let storage = &options.storage;
         let base = BASE + options.workers as u64 * PER_WORKER;
-        // Threads free each other's blocks, which leaves gaps in the allocator's pages.
+        // Add a quarter to the cache size, because threads free each other's allocations, which leaves gaps
+        // in the allocator's pages.
         let caches = storage.cache_bytes / 4 * 5 + storage.cache_bytes.min(REDB_CACHE_MAX);
         Need {
             running: base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS,

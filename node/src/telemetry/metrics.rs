@@ -60,7 +60,7 @@ pub enum Code {
     Overloaded,
     /// The request may or may not have taken effect.
     Unknown,
-    /// The process is stopping, or the group is not here.
+    /// The process is stopping, or this node has no replica of the request's group.
     Unavailable,
     /// The request can never be accepted, for example because it is too large.
     Invalid,
@@ -318,15 +318,15 @@ pub struct WallClock {
 pub struct Peer {
     /// 1 while the link is up.
     pub connected: Gauge,
-    /// Smoothed round trip time.
+    /// The smoothed round-trip time to the peer, in seconds.
     pub rtt: FloatGauge,
-    /// Bytes waiting to be sent.
+    /// The bytes that are queued to be sent to the peer.
     pub queue_bytes: Gauge,
-    /// Frames dropped because the queue was full or the link down.
+    /// The number of frames for the peer that were dropped because its queue was full or its link was down.
     pub dropped: Counter,
-    /// Bytes sent.
+    /// The bytes sent to the peer.
     pub sent_bytes: Counter,
-    /// Bytes received.
+    /// The bytes received from the peer.
     pub received_bytes: Counter,
     /// The number of times that the link was established again after it was lost.
     pub reconnects: Counter,

@@ -34,7 +34,8 @@ impl FrozenRange {
 pub struct Stuck {
     /// The node's frozen ranges, as [`View::frozen_ranges`] returns them.
     pub frozen: Vec<FrozenRange>,
-    /// The range IDs of [`View::removed_replicas`].
+    /// The IDs of the ranges whose replica on the node is no longer a member, as [`View::removed_replicas`]
+    /// returns them.
     pub removed: Vec<u64>,
 }
 
@@ -89,7 +90,9 @@ fn is_removed(local: &RangeDescriptor, node: NodeId, routes: &Routes) -> bool {
     };
     let is_member = match local.replica_on(node) {
         Some(replica) => current.replicas.contains_key(&replica),
-        None => current.replica_on(node).is_some(), // its snapshot predates its addition
+        // The local descriptor does not list this node, because it came from a snapshot taken before the
+        // replica was added.
+        None => current.replica_on(node).is_some(),
     };
     current.generation > local.generation && !is_member
 }

@@ -256,8 +256,10 @@ fn within_one_generation_the_routes_have_the_members_of_the_local_replica() {
     let (before, after) = (on(&[(11, 1)]), on(&[(14, 4), (15, 5)]));
     view.learn(std::slice::from_ref(&before));
     let layout = view.routes().layout();
-    view.note(&after); // as after a snapshot of a frozen range, or a restart
-    view.learn(&[before]); // the meta group's map still has the old members
+    // The local replica has new members in the same generation, as after a snapshot of a frozen range or a
+    // restart.
+    view.note(&after);
+    view.learn(&[before]); // The meta group's range map still has the old members.
     assert_eq!(view.routes().nodes(group), [NodeId(4), NodeId(5)]);
     assert_eq!(Vec::from_iter(view.routes().descriptors()), [&after]);
     assert_eq!(view.routes().layout(), layout);

@@ -60,7 +60,7 @@ pub(super) async fn run(target: Target, plan: Plan) -> (Report, bool) {
     let watched = tasks.run_until(run.watch()).await;
     let unsent = run.due.available_permits() as u64;
     run.due.close();
-    // Clients with a request in flight finish within the request timeout.
+    // Wait for the clients. Those with a request in flight finish within the request timeout.
     tasks.await;
     let recorder = run.recorder.replace(Recorder::new());
     let mut report = recorder.into_report(&run.plan, run.target.connections());
@@ -87,7 +87,7 @@ impl Run {
                     .record(operation, intended.elapsed(), outcome);
             }
             if is_error {
-                // pace: back off, so that errors do not cause a busy loop.
+                // pace: The client backs off after an error, so that errors do not cause a busy loop.
                 sleep(PAUSE_AFTER_ERROR).await;
             }
         }
@@ -194,7 +194,7 @@ fn start_pacer(rate: u64, start: Instant, end: Instant, due: Arc<Semaphore>) {
             if now == end {
                 return;
             }
-            // pace: wait until the next request is due.
+            // pace: The pacer has nothing to do until the next request is due.
             std::thread::sleep(step);
         }
     });
@@ -255,7 +255,7 @@ impl Fill {
                 Ok(_) => return,
                 Err(wrong) => last = Some(wrong),
             }
-            // pace: back off, so that errors do not cause a busy loop.
+            // pace: The client backs off after an error, so that errors do not cause a busy loop.
             sleep(PAUSE_AFTER_ERROR).await;
         }
         *self.failed.borrow_mut() = last;
@@ -279,7 +279,7 @@ mod tests {
         {
             let commands = bytes[..length].iter().filter(|byte| **byte == b'*').count();
             if answered < 50 && answered + commands >= 50 {
-                // pace: the stall whose effect on the histogram is being tested.
+                // pace: This sleep is the server stall whose effect on the latency histogram is being tested.
                 sleep(stall).await;
             }
             answered += commands;
@@ -325,8 +325,8 @@ mod tests {
             late >= 80,
             "only {late} were late, but some 100 were due before the last 100 ms of the stall"
         );
-        // On a busy machine, the run ends before the last requests are sent. Skipping the stalled requests
-        // would leave 150 unsent.
+        // Tolerate some unsent requests, because on a busy machine the run ends before the last ones are
+        // sent. A benchmark that skipped the requests scheduled during the stall would leave 150 unsent.
         assert!(report.unsent < 100, "{} were not sent", report.unsent);
     }
 

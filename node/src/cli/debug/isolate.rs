@@ -29,7 +29,8 @@ pub(in crate::cli) struct IsolateArguments {
 pub(super) fn run(arguments: &IsolateArguments, format: Format) -> Result<(), Failure> {
     let IsolateArguments { data_dir, log, nodes } = arguments;
     let copies = members(nodes).map_err(|why| Failure::new(Code::Usage, format!("--nodes: {why}")))?;
-    let offline = open(&log.files(data_dir))?; // the store's lock prevents a node from starting
+    // Opening the store locks it, which prevents a node from starting on this directory meanwhile.
+    let offline = open(&log.files(data_dir))?;
     let node = offline.identity().node;
     if !copies.iter().any(|(id, _)| *id == node) {
         let message = format!(

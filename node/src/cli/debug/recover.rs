@@ -165,7 +165,8 @@ fn warn(plan: &Plan, keys: KeyFormat) {
 fn collect(data_dir: &Path, log: &LogDirectory) -> Result<Info, Failure> {
     let files = log.files(data_dir);
     let offline = open(&files)?;
-    let directory = files.state.parent().unwrap_or(data_dir); // `data_dir` may name the state file
+    // The user may have passed the state file as `data_dir`, so derive the directory from that file's path.
+    let directory = files.state.parent().unwrap_or(data_dir);
     Info::of(&offline, &ClusterFile::open(directory, offline.identity().node)?)
 }
 

@@ -43,7 +43,8 @@ pub(super) fn run(arguments: &ApplyArguments, format: Format) -> Result<(), Fail
         next_id: plan.next_id,
         removed: deleted.map(|item| item.id).collect(),
     };
-    // A node that has run since the recovery may know a newer descriptor.
+    // Record the plan's descriptor of the meta group only if the store is unchanged since `collect`. A node
+    // that has run since the recovery may know a newer descriptor.
     notes.begin_recovery(work, meta_descriptor(&plan).filter(|_| is_unchanged).as_ref())?;
     if !is_done {
         let commands = meta_commands(&plan, node, &notes, blocks);
@@ -140,7 +141,7 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
     };
     let mut commands = Vec::new();
     if let Some(new) = &plan.new_meta {
-        // A node that is missing from this list joins when it starts.
+        // The new meta group starts with the nodes in `cluster.json`. Any other node joins when it starts.
         let mut nodes = notes.nodes();
         for id in new.left.iter().copied().map(NodeId).chain([node]) {
             nodes.entry(id).or_default();
@@ -153,8 +154,8 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
             ranges: vec![Described(descriptor)],
         });
     } else {
-        // The group may have lost records of granted IDs, so it must skip these IDs before it serves any
-        // request.
+        // The meta group may have lost the records of IDs that it granted. These grants make it skip such IDs
+        // before it serves any request.
         let count = GRANT_IDS_MAX;
         commands.extend((0..blocks).map(|_| Command::Grant { node, count }));
     }

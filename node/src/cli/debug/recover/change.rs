@@ -121,7 +121,8 @@ struct Writer<'a> {
     stored: &'a Stored<'a>,
     meta_commands: &'a [Command],
     changes: Changes,
-    /// The total number of generations by which the replicas processed so far must catch up.
+    /// The sum of the generations by which the replicas processed so far must catch up. Each generation takes
+    /// one log entry.
     behind: u64,
 }
 
@@ -179,7 +180,8 @@ impl<'a> Writer<'a> {
         splits.map(|parent| Index(parent.index)).max()
     }
 
-    /// Returns `true` if another replica gets its state from replaying this one, so that a tombstone must wait.
+    /// Returns `true` if another replica gets its state from replaying this node's replica of `group`. A
+    /// tombstone must not delete the replica before that replay.
     fn is_needed(&self, group: GroupId) -> bool {
         self.stored.groups.iter().any(|child| child.after == Some(group))
             || self.last_needed_split(group).is_some()
@@ -422,7 +424,7 @@ impl<'a> Writer<'a> {
         let (group, restored) = (found.group, &found.restored);
         let (replica, node, term) = match survivor {
             Some(survivor) => (survivor.replica, survivor.node, survivor.term),
-            // A membership cannot be empty, so it names a replica that does not exist.
+            // No replica survives, but a membership cannot be empty. So name a replica that does not exist.
             None => {
                 let lost = self.plan.lost.first().copied().unwrap_or_default();
                 (found.replica.0 + 1, lost, restored.hard_state.term.0 + TERMS)

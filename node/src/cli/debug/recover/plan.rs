@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// this many elections on their own, so no remaining replica ever votes for one of them.
 pub(super) const TERMS: u64 = 1 << 20;
 
-/// The number of IDs reserved for each new range: one for the range, one for its replica, and two for the
-/// keys after it when it is split out of another range.
+/// The number of IDs reserved for each new range. One is for the range and one for its replica. If the range
+/// is split out of another one, the other two are for the part that follows it in key order.
 pub(super) const IDS_PER_RANGE: u64 = 4;
 
 /// A recovery plan, which lists the changes to make on all remaining nodes.
@@ -105,7 +105,7 @@ pub(super) struct Item {
     /// The range's first replica, if the recovery creates the range.
     #[serde(default)]
     pub(super) host: Option<Host>,
-    /// An unused id under which a trimmed range splits off the keys that newer ranges own.
+    /// An unused range ID, under which a trimmed range splits off the keys that newer ranges own.
     #[serde(default)]
     pub(super) trim_id: Option<u64>,
     /// Whether the recovery deletes all replicas of the range.

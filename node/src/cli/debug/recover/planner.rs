@@ -107,7 +107,8 @@ pub(super) fn plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: boo
 struct Planner<'a> {
     survey: &'a Survey<'a>,
     items: BTreeMap<u64, Item>,
-    /// See [`NewMeta::revived`].
+    /// Ranges that the meta group recorded as merged away, but that hold the last copy of their keys. See
+    /// [`NewMeta::revived`].
     revived: BTreeSet<u64>,
     /// Ranges with a majority that have already been merged into a neighbour. The running cluster will delete
     /// them, so they must not be unfrozen.
@@ -464,10 +465,12 @@ impl<'a> Planner<'a> {
     fn list_gone_ranges(&mut self, gaps: Option<&[Span]>) {
         let survey = self.survey;
         let Some(gaps) = gaps else { return };
-        // The next start creates these ranges. A tombstone would make their split drop the rows.
+        // The next start creates the `unplanned` ranges by applying a split, so they must not be marked as
+        // gone. A tombstone would make the split drop their rows.
         let unplanned: BTreeSet<u64> = self.unplanned().iter().map(|unborn| unborn.id).collect();
         for mapped in survey.meta().iter().flat_map(|meta| &meta.map) {
-            // An outdated map may list a range that was merged into a newer one since.
+            // An outdated range map may list a range that has since been merged into a newer one. Such a
+            // range has lost no keys, so it is skipped.
             let newer = self
                 .served()
                 .filter(|(_, range)| range.generation > mapped.range.generation);
@@ -608,7 +611,8 @@ impl<'a> Planner<'a> {
         }
         let host = Host {
             node: self.hosts()[0],
-            replica: self.take_id() + IDS_PER_RANGE - 1, // a new meta group grants IDs above its replica ID
+            // Use the last of the reserved IDs, because a new meta group grants the IDs above its replica ID.
+            replica: self.take_id() + IDS_PER_RANGE - 1,
             term: survey.new_term(META),
             source: None,
         };
@@ -690,7 +694,8 @@ struct History {
     stored: Vec<Range>,
     /// The highest known generation of each range, including the meta group, by range ID.
     generations: BTreeMap<u64, u64>,
-    /// The highest generation of a gone range whose keys are unknown, because an older version collected the map.
+    /// The highest generation among the ranges that have no replica left and whose keys are unknown. Their
+    /// keys are unknown if an older version collected the range map.
     unplaced: u64,
 }
 

@@ -218,7 +218,8 @@ impl<'a> Survey<'a> {
         match self.replicas(id).find(|(home, _)| *home == node) {
             Some((_, found)) if found.replica == voter => !found.is_barred && found.last <= last,
             Some((_, found)) if found.replica > voter => false,
-            // The voter does not exist yet. A vote request creates it, unless a tombstone prevents that.
+            // The voter's replica does not exist on its node yet. A vote request would create it, and it
+            // would grant its vote, unless a tombstone prevents the creation.
             _ => self.infos[&node]
                 .tombstones
                 .get(&id)
@@ -267,8 +268,9 @@ impl<'a> Survey<'a> {
         terms.max().unwrap_or_default() + TERMS
     }
 
-    /// Returns `true` if the missing members were enough for a commit. While the voters change, either half may have been enough.
-    /// An unusable replica that is ahead of `best` counts as missing, because the recovery deletes it.
+    /// Returns `true` if the range's missing members could have committed an entry on their own. In a joint
+    /// membership, a majority of either the old or the new voters counts as enough. An unusable replica that
+    /// is ahead of `best` counts as missing, because the recovery deletes it.
     fn could_commit_alone(&self, best: &Replica) -> bool {
         let members = &best.members;
         let remaining = self
@@ -279,7 +281,8 @@ impl<'a> Survey<'a> {
         could(&members.voters) || (!members.outgoing.is_empty() && could(&members.outgoing))
     }
 
-    /// Returns the highest replica of the range that exists, or could still be created, on each remaining node except `chosen`.
+    /// Returns, for each remaining node except `chosen`, the highest replica ID of range `id` that exists
+    /// there or could still be created there.
     fn ends(&self, id: u64, chosen: u64) -> Vec<End> {
         let here = self.replicas(id).map(|(node, found)| (node, found.replica));
         let members = self.replicas(id).flat_map(|(_, found)| &found.members.nodes);

@@ -52,7 +52,7 @@ fn plan() -> Plan {
     }
 }
 
-/// Returns the replica as a start would find it after the batch.
+/// Returns the replica `found` as a node would restore it after `batch` has been written to its log.
 fn after(mut found: RestoredGroup, batch: &LogBatch) -> RestoredGroup {
     let write = batch
         .writes
