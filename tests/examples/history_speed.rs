@@ -1,5 +1,7 @@
-//! Times the linearizability checker on 100,000 operations over many keys, of both kinds.
-//! `cargo run -p flotilla-tests --example history_speed`
+//! Times the linearizability checker on generated histories of 100,000 operations. Some have only gets and
+//! puts of unique values, which the fast path checks, and others need the general search.
+//!
+//! Run it with `cargo run -p flotilla-tests --example history_speed`.
 
 use flotilla_tests::history::random::{Shape, history};
 use flotilla_tests::history::{Limits, judge};

@@ -14,7 +14,8 @@ pub struct Target {
     pub name: &'static str,
     /// Runs the decoder. Returns `true` if the input was valid, and panics if the decoder breaks a guarantee.
     pub run: fn(&[u8]) -> bool,
-    /// Returns encodings that the decoder must accept. The list is empty if only the corpus has them.
+    /// Returns sample encodings that the decoder must accept. The list is empty if valid samples exist only
+    /// as files in the fuzzing corpus.
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Whether the decoder's memory use is bounded by its input. It is not if a short command may ask for a
     /// long value.
@@ -86,7 +87,9 @@ pub const TARGETS: &[Target] = &[
     ),
     target("recovery_info", RecoveryFiles::info, RecoveryFiles::info_seeds),
     Target {
-        bounded: false, // a short plan may ask for many log entries, up to a fixed limit
+        // Memory use is not bounded by the input, because a short recovery plan may ask for many log entries,
+        // up to a fixed limit.
+        bounded: false,
         ..target("recovery_plan", RecoveryFiles::plan, RecoveryFiles::plan_seeds)
     },
     target(

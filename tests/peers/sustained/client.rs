@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// The time that requests in flight may take after the time limit.
+/// The time for which the client waits for outstanding replies once the workload's time limit has expired.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause of a connection after an error reply.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// One value in this many is compared byte by byte. The length of every value is checked.
 const VERIFY_EVERY: u64 = 8;
-/// A deletion keeps one key in this many.
+/// [`Mode::Delete`] keeps one key in this many, and deletes the others.
 const KEEP_EVERY: u64 = 10;
 /// YCSB's zipfian constant.
 const THETA: f64 = 0.99;
@@ -126,7 +126,8 @@ struct Zipfian {
 
 impl Zipfian {
     fn new(keys: u64) -> Zipfian {
-        // An integral replaces the tail of the sum, so that the start does not depend on the number of keys.
+        // Sum only the first 10,000 terms of zeta and approximate the rest by an integral, so that the
+        // startup time does not grow with the number of keys.
         let head = keys.min(10_000);
         let integral = |to: u64| (to as f64 + 0.5).powf(1.0 - THETA) / (1.0 - THETA);
         let sum: f64 = (1..=head).map(|rank| (rank as f64).powf(-THETA)).sum();

@@ -93,7 +93,8 @@ fn main() {
         let wanted = written.load(Ordering::Relaxed) + WRITES;
         wait_until("writes go on", || written.load(Ordering::Relaxed) >= wanted);
     };
-    // A node of 0.1.0 waits for seconds if it has forwarded a write to a node that was killed.
+    // A node of 0.1.0 waits for seconds if it has forwarded a write to a node that was killed. So the time
+    // spent on nodes that still run 0.1.0 does not count as lost service.
     let upgraded = AtomicUsize::new(0);
     let excused = |at| from == Release::C145072 && at >= upgraded.load(Ordering::Relaxed);
     let longest = std::thread::scope(|scope| {

@@ -120,7 +120,8 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
             begin.elapsed() < WAIT_TIMEOUT,
             "still waiting after {WAIT_TIMEOUT:?}: {what}"
         );
-        std::thread::sleep(Duration::from_millis(20)); // pace: polling, bounded by WAIT_TIMEOUT
+        // pace: Poll the condition until `WAIT_TIMEOUT` expires.
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -231,7 +231,8 @@ impl Node {
             if status.is_some() || begin.elapsed() > patience {
                 return status;
             }
-            std::thread::sleep(Duration::from_millis(2)); // pace: polling, bounded by `patience`
+            // pace: Poll for the process's exit until `patience` expires.
+            std::thread::sleep(Duration::from_millis(2));
         }
     }
 
@@ -268,7 +269,8 @@ impl Node {
     pub fn wait_ready(&self) {
         let log = self.log.clone();
         let tail = move || std::fs::read_to_string(&log).unwrap_or_default();
-        // The directory is deleted when the test fails, so the message includes the log.
+        // Fail just before `wait_until` would, with the node's log in the message, because the log file is
+        // deleted when the test fails.
         let deadline = Instant::now() + WAIT_TIMEOUT - Duration::from_secs(1);
         wait_until(&format!("node {} is ready", self.id), || {
             let answer = get(self.http_port, "/readyz");

@@ -36,7 +36,7 @@ impl Wrong {
 
 const KINDS: u64 = Wrong::ALL.len() as u64;
 
-/// The compiled library, and the settings file of each node.
+/// The compiled fault-injection library (`preload.c`), and the directory with each node's fault settings.
 #[derive(Debug)]
 pub struct Preload {
     dir: tempfile::TempDir,
@@ -58,7 +58,7 @@ impl Preload {
         }
     }
 
-    /// Makes the node load the library from its next start on. No fault is enabled at first.
+    /// Makes the node load the fault-injection library from its next start on. No fault is enabled at first.
     pub fn equip(&self, node: &mut Node) {
         let orders = self.orders(node);
         orders.set_len(2 * KINDS * 8).expect("room for a few bytes");
@@ -66,7 +66,8 @@ impl Preload {
         node.set("FLOTILLA_TESTS_PRELOAD", &self.path(node));
     }
 
-    /// Sets the parameter of a fault. It takes effect at once, even while the node runs.
+    /// Sets the number N of the fault `wrong` (see [`Wrong`]) to `how`. It takes effect at once, even while
+    /// the node runs.
     pub fn set(&self, node: &Node, wrong: Wrong, how: i64) {
         let written = self
             .orders(node)

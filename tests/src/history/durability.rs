@@ -64,8 +64,9 @@ fn found(read: &Operation) -> Option<Option<i64>> {
     }
 }
 
-/// Returns the acknowledged write that began last if it lies entirely after every write that could have
-/// produced the value read.
+/// Checks that the final `reads` of a key do not return a value that the last acknowledged write, by call
+/// time, must have overwritten. On a loss, returns that write and the stale read. The read is `None` if no
+/// final read was answered.
 fn overwritten(others: &[Operation], reads: &[Operation]) -> Option<(Operation, Option<Operation>)> {
     let acknowledged = others.iter().filter(|one| one.is_acknowledged_write());
     let last = *acknowledged.max_by_key(|one| one.called)?;

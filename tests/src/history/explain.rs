@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// The limits for each search during minimization. An undecided search counts as having a valid order.
+/// The limits for each search while a failing history is reduced to a few answers. A search that exceeds them
+/// is treated as if it had found a valid order.
 const LIMITS: Limits = Limits {
     steps: 20_000,
     words: 4 << 20,
@@ -73,7 +74,7 @@ fn shortest_prefix(
         .filter_map(|one| Some(one.answered()?.0))
         .collect();
     let ends: Vec<u64> = ends.into_iter().collect();
-    // The smallest number of answers that is one too many lies in (low, high].
+    // Binary search for the smallest number of answers that has no valid order. It lies in (low, high].
     let (mut low, mut high) = (0, ends.len());
     while low + 1 < high {
         let middle = low.midpoint(high);
@@ -100,7 +101,8 @@ fn until(operations: &[Operation], end: u64) -> Vec<Operation> {
         .collect()
 }
 
-/// Drops answers in ever smaller batches, the oldest first.
+/// Turns answered operations into ones of unknown outcome, as long as the history stays `impossible`. It
+/// tries ever smaller batches, the oldest operations first.
 fn forget_answers(left: &mut Vec<Operation>, impossible: &mut impl FnMut(&[Operation]) -> bool) {
     left.sort_by_key(|one| one.called);
     let mut run = left.len().div_ceil(2);
@@ -155,7 +157,7 @@ fn last_moment(one: &Operation) -> u64 {
     one.answered().map_or(one.called, |(at, _)| at)
 }
 
-/// Draws the operation's time span within the window from `from` to `to`.
+/// Returns a text bar that shows when the operation was in flight, on a time axis from `from` to `to`.
 fn bar(one: &Operation, from: u64, to: u64) -> String {
     const COLUMNS: u64 = 40;
     let span = (to - from).max(1);

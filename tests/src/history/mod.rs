@@ -80,7 +80,7 @@ pub struct Judgement {
     pub verdict: Verdict,
     /// The number of keys checked.
     pub keys: usize,
-    /// The number of keys that the fast path checked.
+    /// The number of keys that were checked by the fast path (`zones.rs`), which needs no search.
     pub keys_by_zones: usize,
     /// The number of operations checked.
     pub operations: usize,

@@ -82,7 +82,8 @@ fn plans_of(rng: &mut Rng, shape: &Shape, client: u32) -> Vec<Plan> {
         let called = from + rng.around(20);
         let happens = called.max(last.1 + 1) + rng.around(20);
         if rng.chance(shape.unknown) {
-            // The client does not wait for this operation, so it is recorded under a separate client number.
+            // The client does not wait for an operation of unknown outcome, so it is recorded under a
+            // separate client number. The client's later operations then need not follow it.
             let happens = happens + rng.below(200);
             let client = client + (number + 1) * 1000;
             last.2 = last.2.max(called);

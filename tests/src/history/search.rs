@@ -19,15 +19,16 @@ use super::operation::{Answer, Ask, Operation, Outcome};
 use super::{Finding, Limits};
 use std::collections::HashSet;
 
-/// An operation to be placed. Answered operations are numbered first, then those of unknown outcome, each in
-/// the order of their calls.
+/// An operation that the search has to place in the linear order. Answered operations are numbered first,
+/// then those of unknown outcome, each in the order of their calls.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     called: u64,
     ask: Ask,
     answer: Option<Answer>,
-    /// The piece that must be placed before this one. For an answered operation, it is the same client's
-    /// previous one. For an unknown outcome, it is the previous equal request.
+    /// The index of the operation that must come before this one in the order. For an answered operation,
+    /// that is the same client's previous operation. For one of unknown outcome, it is the previous equal
+    /// request.
     first: Option<usize>,
 }
 
@@ -44,20 +45,21 @@ struct Event {
 /// The next candidate to try in the current search state.
 #[derive(Clone, Copy, Debug)]
 enum Cursor {
-    /// The answered operation called in this event.
+    /// The next candidate is the answered operation whose call is the event with this index.
     Answered(usize),
-    /// This piece of unknown outcome, if it was called by the given time.
+    /// The next candidate is the operation of unknown outcome with this index, provided that it was called by
+    /// the given time.
     Unknown(usize, u64),
 }
 
-/// A placed piece, with the data needed to backtrack.
+/// An operation that the search has added to the order, with the data needed to backtrack.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     piece: usize,
     state: State,
     after_unknown: bool,
     next: Cursor,
-    /// There is no alternative to try.
+    /// Whether this step was the only choice worth trying, so that backtracking tries no alternative to it.
     forced: bool,
 }
 
@@ -65,15 +67,15 @@ type Place = (Box<[u64]>, State, bool);
 
 struct Search {
     pieces: Vec<Piece>,
-    /// The number of pieces that were answered.
+    /// The number of answered operations, which come first in `pieces`.
     answered: usize,
-    /// The indexes of the call event and the answer event of each answered piece.
+    /// The indexes of the call event and the answer event of each answered operation.
     events_of: Vec<[usize; 2]>,
     events: Vec<Event>,
     placed: Box<[u64]>,
     left: usize,
     state: State,
-    /// The last piece placed was one of unknown outcome.
+    /// Whether the operation that was last added to the order has an unknown outcome.
     after_unknown: bool,
     path: Vec<Step>,
     searched: HashSet<Place>,
@@ -149,7 +151,8 @@ impl Search {
         Cursor::Answered(self.events[0].after)
     }
 
-    /// Returns the next piece from `cursor` on that no unplaced piece must precede, and the cursor after it.
+    /// Returns the first operation from `cursor` on that may come next in the order, and the cursor after it.
+    /// An operation may come next if no unplaced operation must precede it.
     fn candidate(&self, cursor: Cursor) -> Option<(usize, Cursor)> {
         let (mut piece, horizon) = match cursor {
             Cursor::Answered(mut number) => loop {
@@ -172,7 +175,8 @@ impl Search {
         None
     }
 
-    /// Places the piece if the model agrees and the resulting search state is new. Returns `true` if it did.
+    /// Appends operation `number` to the order if the sequential model allows it and the resulting search
+    /// state is new. Returns `true` if it was appended.
     fn place(&mut self, number: usize, next: Cursor) -> bool {
         let piece = self.pieces[number];
         let Some(state) = self.state.after(&piece.ask, piece.answer) else {
@@ -252,7 +256,8 @@ impl Search {
     }
 }
 
-/// Links each piece to the previous one of the same kind. `offset` is the number of the first piece.
+/// Sets each operation's `first` to the previous operation with the same `K`. `offset` is the index of the
+/// first of these operations in the search.
 fn in_order<K: Ord>(pieces: impl Iterator<Item = (K, Piece)>, offset: usize) -> Vec<Piece> {
     let mut last = std::collections::BTreeMap::new();
     let number = |(at, (kind, piece)): (usize, (K, Piece))| Piece {
@@ -271,7 +276,8 @@ fn events(pieces: &[Piece], ends: &[u64]) -> (Vec<Event>, Vec<[usize; 2]>) {
         order.push((*end, true, piece));
     }
     order.sort_unstable();
-    // The sentinel acts as an answer after all others, so a scan that reaches it has seen every call.
+    // The list's sentinel acts as an answer later than all others, so a scan that reaches it has seen every
+    // call.
     order.insert(0, (u64::MAX, true, usize::MAX));
     let count = order.len();
     let mut events_of = vec![[0; 2]; ends.len()];

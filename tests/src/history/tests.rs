@@ -40,7 +40,8 @@ fn finding(operations: &[Operation]) -> Finding {
     zones::order(operations).unwrap_or_else(|| search::order(operations, Limits::default()))
 }
 
-/// Makes one answer, time or outcome wrong, most of the time.
+/// Changes the answer, time or outcome of one random operation. The new one is usually wrong, but may happen
+/// to be valid.
 fn spoil(rng: &mut Rng, operations: &mut [Operation]) {
     let (at, other) = (rng.index(operations.len()), rng.index(operations.len()));
     let one = operations[at];
@@ -95,8 +96,8 @@ fn wrong(rng: &mut Rng, answer: Answer) -> Answer {
     }
 }
 
-/// Checks `count` histories of this shape, some of them corrupted, with both the checker and the definition.
-/// Returns how often each verdict occurred.
+/// Checks `count` histories of this shape, some of them corrupted, with both the checker and the brute-force
+/// definition of linearizability. Returns how many were linearizable and how many were not.
 fn agree_with_the_definition(name: &str, shape: Shape, count: u64) -> (u64, u64) {
     let (mut ordered, mut impossible) = (0, 0);
     for seed in 0..count {

@@ -90,7 +90,7 @@ pub(super) fn order(operations: &[Operation]) -> Option<Finding> {
     if absence.contradicts_itself() || zones.iter().any(Zone::contradicts_itself) {
         return Some(Finding::Impossible);
     }
-    absence.first_end = None; // the absence precedes all operations
+    absence.first_end = None; // The key's initial absence precedes all operations.
     Some(Left::new(absence, zones, pipelined).take_all())
 }
 
@@ -129,7 +129,8 @@ struct Left {
     by_end: BTreeSet<(Option<u64>, usize)>,
     by_start: BTreeSet<(Option<u64>, usize)>,
     by_version: BTreeSet<(u64, usize)>,
-    /// Pairs of values in which the first must precede the second.
+    /// Pairs of indexes into `zones`, in which a client's pipeline requires the first value to precede the
+    /// second.
     pairs: BTreeSet<(usize, usize)>,
     /// The version of the value taken last, if a reader saw one.
     version: u64,
@@ -163,7 +164,8 @@ impl Left {
                 self.by_start.first().map(|(_, number)| *number),
                 self.by_version.first().map(|(_, number)| *number),
             ];
-            // Without pipelines, only these candidates can be free.
+            // Without pipelines, only these three candidates can come next in the order. With pipelines, all
+            // remaining values must be tried.
             let others = self.by_end.iter().filter(|_| !self.pairs.is_empty());
             let free = candidates
                 .into_iter()

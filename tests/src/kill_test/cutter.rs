@@ -20,7 +20,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_millis(700);
 #[derive(Debug, Default)]
 pub(super) struct Cuts {
     done: Mutex<Vec<Cut>>,
-    /// Whether the test is waiting for the next split.
+    /// Whether the test is waiting for a split, so that the splitting thread skips its pause.
     is_urgent: AtomicBool,
     /// The indexes of the nodes to skip because they are down.
     down: Mutex<Vec<usize>>,
@@ -64,7 +64,8 @@ impl Cuts {
         };
         self.is_urgent.store(true, Ordering::Relaxed);
         while have() < nodes && Instant::now() < end {
-            std::thread::sleep(Duration::from_millis(10)); // pace: polling, bounded by `patience`
+            // pace: Poll for completed splits until `patience` expires.
+            std::thread::sleep(Duration::from_millis(10));
         }
         self.is_urgent.store(false, Ordering::Relaxed);
         have() >= nodes
@@ -100,13 +101,15 @@ pub(super) async fn run(
         turn += 1;
         let node = turn % endpoints.len();
         if cuts.down.lock().expect("nobody panics here").contains(&node) {
-            tokio::time::sleep(Duration::from_millis(5)).await; // pace: all nodes may be down
+            // pace: Avoid a busy loop while all nodes are down.
+            tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         }
         let mut key = key_name(key_in_use(record, &mut rng)).into_bytes();
-        // Split after the key as often as before it, so that it is sometimes the first key of its range and
-        // sometimes the last.
-        let is_behind = rng.chance(500) && !key.ends_with(b"}"); // keys that share a tag stay together
+        // Split just after the chosen key as often as at it, so that it is sometimes the first key of its
+        // range and sometimes the last.
+        // Keys that share a `{tag}` must stay in one range.
+        let is_behind = rng.chance(500) && !key.ends_with(b"}");
         key.extend(is_behind.then_some(0));
         let begun = record.now();
         if clients[node].is_none() {
@@ -133,7 +136,8 @@ pub(super) async fn run(
         }
         let end = Instant::now() + pause;
         while Instant::now() < end && !cuts.is_urgent.load(Ordering::Relaxed) && !record.is_stopped() {
-            tokio::time::sleep(Duration::from_millis(20)).await; // pace: the rate of splits
+            // pace: This pause limits the rate of splits.
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 }

@@ -26,12 +26,13 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Lives {
     /// The number of reads that found a value, and the number that found it expired.
     pub(super) seen: (u64, u64),
-    /// The longest time after its expiry at which a value was still seen. `early` is the opposite.
+    /// The longest time after its expiry at which a value was still seen. `early` is the longest time before
+    /// its expiry at which a value was already gone.
     pub(super) late: Duration,
     pub(super) early: Duration,
 }
 
-/// One key with a time to live. Times are on the record's clock.
+/// One key with a time to live. Its times are nanoseconds since the start of the kill test.
 #[derive(Clone, Debug)]
 struct Life {
     name: String,
@@ -47,7 +48,7 @@ pub(super) fn run(record: &Record, ports: &[u16], seed: u64, number: usize) -> L
     let (mut lives, mut keys): (Lives, Vec<Life>) = Default::default();
     let (mut connection, mut node, mut written) = (None, number, 0);
     while !record.is_stopped() {
-        std::thread::sleep(PAUSE); // pace: the workload's rate
+        std::thread::sleep(PAUSE); // pace: This pause limits the client's request rate.
         let Some(open) = connection.as_mut() else {
             node += 1;
             connection = connect(ports[node % ports.len()], WAIT_TIMEOUT).ok();

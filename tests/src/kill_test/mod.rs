@@ -54,12 +54,12 @@ use workload::{Draws, Part};
 const NODES: usize = 5;
 /// The initial number of ranges.
 const RANGES: usize = 12;
-/// The number of patient clients, which switch to a node that serves them. The first half uses the native
-/// protocol, and the others use Redis.
+/// The number of ordinary ("patient") clients, which have a long timeout and switch to a node that serves
+/// them. The first half uses the native protocol, and the others use Redis.
 const CLIENTS: u32 = 8;
-/// The impatient clients that stay with each node: one reader and one writer for each of two keys. They
-/// observe the period in which two nodes may both believe that they lead, while patient clients are still
-/// waiting for the node that is cut off.
+/// The clients with a short timeout that stay with each node: one reader and one writer for each of two keys.
+/// They observe the period in which two nodes may both believe that they lead, while the ordinary clients are
+/// still waiting for the node that is cut off.
 const IMPATIENT: [Part; 4] = [Part::Watcher(0), Part::Hasty(0), Part::Watcher(1), Part::Hasty(1)];
 const IMPATIENCE: ClientSettings = ClientSettings {
     patience: Duration::from_millis(100),
@@ -68,15 +68,15 @@ const IMPATIENCE: ClientSettings = ClientSettings {
 };
 /// The number of clients that check keys with a time to live.
 const WATCHERS: usize = 2;
-/// The number of the client that writes the stock.
+/// The ID of the client that writes the cold data (`workload::stock`) before the faults begin.
 const STOCKER: u32 = 99;
 /// The minimum number of bytes on each node's disk at the end, so that the data exceeds a small cache.
 const STORED_MIN: u64 = 4 << 20;
-/// The first client number of the final readers.
+/// The first ID of the clients that read all keys at the end of the test.
 const READERS_FROM: u32 = 100;
-/// Mean pause of a patient client between operations, in microseconds.
+/// The mean pause of an ordinary client between two operations, in microseconds.
 const PAUSE_US: u64 = 15_000;
-/// The request timeout of a patient client.
+/// The request timeout of an ordinary client.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The service must be back this soon after a fault was healed and all processes run again.
 const SERVICE_BACK_MAX: Duration = Duration::from_secs(5);
@@ -135,8 +135,8 @@ impl Plan {
         self.seconds.min(200) / 10
     }
 
-    /// Returns the minimum number of checkpoints for a valid run. Without them, the nodes keep nearly
-    /// everything in memory.
+    /// Returns the minimum number of checkpoints for a valid run. Without checkpoints, the nodes would keep
+    /// nearly everything in memory.
     fn checkpoints_min(&self) -> u64 {
         self.seconds / 5
     }
@@ -272,10 +272,11 @@ fn violated(record: &Record, judged_until: &mut u64) -> Option<String> {
 fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Nemesis, kind: Kind) -> Fault {
     let (low, high) = plan.fault_lasts();
     let calm = nemesis.while_between(low, high / 3);
-    std::thread::sleep(calm); // pace: clients work undisturbed between two faults
+    std::thread::sleep(calm); // pace: Let the clients work undisturbed between two faults.
     let without_meta = kind == Kind::KillMeta;
     if without_meta {
-        // A node that has made a split has spare IDs for the time without the meta group.
+        // Wait until every node has made a split. Each then has spare IDs, so it can split ranges while the
+        // meta group is down.
         cuts.wait(record.now(), NODES, UP_MAX);
     }
     nemesis.store_work();
@@ -284,7 +285,7 @@ fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
     cuts.avoid(harm.down());
     let holds = record.now();
     let lasts = nemesis.while_between(low, high);
-    std::thread::sleep(lasts); // pace: the fault holds
+    std::thread::sleep(lasts); // pace: Keep the fault active for its planned duration.
     let has_split = !without_meta || cuts.wait(holds, 1, UP_MAX);
     let (answered, splits) = (record.answered() - before, cuts.since(holds));
     let happened = nemesis.heal(&harm) && has_split;

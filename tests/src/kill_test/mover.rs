@@ -157,7 +157,7 @@ pub(super) fn start(
 ) -> JoinHandle<()> {
     let (record, moves) = (Arc::clone(record), Arc::clone(moves));
     let dir = cluster.dir.path().to_owned();
-    // These values only hold the nodes' addresses, and are never started.
+    // These `Node` values only give the command line the nodes' addresses. They never start a process.
     let doors = cluster.nodes.iter().map(|node| {
         let ports = [node.quic_port, node.http_port, node.resp_port];
         Node::alone(node.id, ports, &dir, &[])
@@ -167,7 +167,7 @@ pub(super) fn start(
         let mut rng = Rng::new(seed).fork("mover");
         let (mut known, mut running) = (Vec::new(), Vec::new());
         for turn in 0.. {
-            std::thread::sleep(PAUSE); // pace: the rate of admin requests
+            std::thread::sleep(PAUSE); // pace: This pause limits the rate of admin requests.
             if record.is_stopped() {
                 return;
             }

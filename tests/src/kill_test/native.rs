@@ -30,7 +30,7 @@ pub(super) async fn run(
         draws.learn(&operation);
         record.add(operation);
         let pause = Duration::from_micros(draws.pause_us(pause_us));
-        tokio::time::sleep(pause).await; // pace: the workload's rate
+        tokio::time::sleep(pause).await; // pace: This pause limits the client's request rate.
     }
 }
 
@@ -40,7 +40,7 @@ async fn connect(record: &Record, options: ClientOptions, connections: usize) ->
         if let Ok(pool) = Pool::connect(options.clone(), connections).await {
             return Some(pool);
         }
-        // pace: avoids a busy loop of connection attempts
+        // pace: Avoid a busy loop of connection attempts.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     None

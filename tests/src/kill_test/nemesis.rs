@@ -242,7 +242,8 @@ pub(super) struct Nemesis {
     /// The number of starts of each node.
     starts: Vec<u64>,
     work: WorkCounter,
-    /// A node that runs with an empty disk, and the flag about other nodes that was withheld from it.
+    /// The index of a node that runs with an empty disk, and the flag and value that name its peers, which
+    /// were removed from its command line.
     emptied: Option<(usize, (&'static str, String))>,
     /// A node that is drained.
     drained: Option<usize>,
@@ -250,7 +251,7 @@ pub(super) struct Nemesis {
     lost: Option<Lost>,
     /// The highest node ID so far.
     newest: usize,
-    /// The keys of `Kind::LateForward`.
+    /// The keys that the fault `Kind::LateForward` wrote twice. Each must still hold its second value.
     ordered_keys: Vec<String>,
     /// Failures that were found while faults were injected or healed.
     dead: Vec<String>,
@@ -259,13 +260,13 @@ pub(super) struct Nemesis {
 /// An active fault.
 pub(super) struct Harm {
     pub(super) kind: Kind,
-    /// The node indexes in a new random order. The fault hits them from the front.
+    /// The indexes of all nodes, shuffled for this fault. A fault that affects N nodes takes the first N.
     nodes: Vec<usize>,
-    /// The number of leading `nodes` that are down.
+    /// The number of nodes, counted from the start of `nodes`, that this fault has taken down.
     down: usize,
     frozen: usize,
     harmed_before: u64,
-    /// Whether the signals had their intended effect.
+    /// Whether the fault was injected as intended. For example, this is `false` if a signal had no effect.
     struck: bool,
 }
 
@@ -462,7 +463,7 @@ impl Nemesis {
         self.kill(harm, 1);
         self.start(harm.nodes[0]);
         let soon = self.while_between(Duration::from_millis(5), Duration::from_millis(400));
-        std::thread::sleep(soon); // pace: kill it at a random point of its recovery
+        std::thread::sleep(soon); // pace: Kill the node again at a random point of its recovery.
         self.kill(harm, 1);
     }
 
@@ -476,9 +477,9 @@ impl Nemesis {
     fn wake_alone(&mut self, harm: &mut Harm) {
         self.cut(harm, 0, true, true);
         self.cluster.nodes[harm.nodes[0]].freeze();
-        // The pause may or may not be long enough for the others to elect a leader.
+        // The node's suspension may or may not be long enough for the other nodes to elect a leader.
         let meanwhile = self.while_between(Duration::from_millis(200), Duration::from_millis(1_500));
-        std::thread::sleep(meanwhile); // pace: the fault holds
+        std::thread::sleep(meanwhile); // pace: Keep the node suspended and cut off for a while.
         let node = &self.cluster.nodes[harm.nodes[0]];
         harm.struck = node.is_frozen();
         if node.is_running() {
@@ -504,10 +505,11 @@ impl Nemesis {
         for turn in 0..FLICKERS {
             let calm = self.while_between(Duration::from_millis(200), Duration::from_millis(400));
             self.network.heal();
-            std::thread::sleep(calm); // pace: clients find the leaders
+            std::thread::sleep(calm); // pace: Give the clients time to find the leaders before the next cut.
             self.cut(harm, turn % harm.nodes.len(), true, true);
             let lasts = self.while_between(Duration::from_millis(600), Duration::from_millis(1_000));
-            std::thread::sleep(lasts); // pace: the fault holds
+            // pace: Keep the node cut off long enough for the others to elect new leaders.
+            std::thread::sleep(lasts);
         }
     }
 
@@ -531,7 +533,8 @@ impl Nemesis {
     fn delay_a_while(&mut self) {
         self.delay();
         let meanwhile = self.while_between(Duration::from_millis(300), Duration::from_millis(800));
-        std::thread::sleep(meanwhile); // pace: the fault holds
+        // pace: Keep the delay active until the clients have requests in flight.
+        std::thread::sleep(meanwhile);
     }
 
     fn lose(&mut self) {

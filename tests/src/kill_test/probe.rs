@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_millis(1000);
-/// The timeout for each of the two stages, after which the run has failed.
+/// The timeout for all processes to be up after a fault, and separately for all ranges to accept writes. If
+/// it expires, the kill test fails.
 pub(super) const GIVEN_UP: Duration = Duration::from_secs(60);
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -17,9 +18,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The recovery times of a cluster, not counting the time in which the test process itself was stalled.
 #[derive(Clone, Debug)]
 pub(super) struct Comeback {
-    /// The time from the healing until every process was up, or `None` if one never was.
+    /// The time from the end of the fault until every process was up, or `None` if one never was.
     pub(super) up: Option<Duration>,
-    /// The further time until every range accepted a write through every node, or `None` if that never
+    /// The time from `up` until every range accepted a write through every node, or `None` if that never
     /// happened.
     pub(super) served: Option<Duration>,
     /// The delay and the last error of each node that did not serve at once.
@@ -66,7 +67,7 @@ impl Comeback {
             if clock.spent() > GIVEN_UP || node.has_ended() {
                 break false;
             }
-            std::thread::sleep(PAUSE); // pace: polling, bounded by GIVEN_UP
+            std::thread::sleep(PAUSE); // pace: Retry the attempt until `GIVEN_UP` expires.
         };
         let told = last.map(|why| format!("node {} until {:.2?}: {why}", node.id, clock.spent()));
         self.obstacles.extend(told);

@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// A longer gap between two pulses means that the test process was stalled, which is not the cluster's fault.
+/// If a sleep of `PULSE` takes longer than this, the test process itself was stalled, which is not the
+/// cluster's fault.
 const PULSE_LATE: Duration = Duration::from_millis(500);
-/// The interval of the pulse that detects stalls of the test process.
+/// The duration of the repeated sleep whose lateness reveals stalls of the test process.
 const PULSE: Duration = Duration::from_millis(20);
 
 /// The shared clock, history and failure list of a run.
@@ -109,7 +110,8 @@ impl Record {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Returns the total weight of the operations so far, which the workload uses to move on to new keys.
+    /// Returns the number of operations so far, with those of unknown outcome counted several times
+    /// (`workload::weight`). The workload uses it to decide when to move on to new keys.
     pub(super) fn issued(&self) -> u64 {
         self.issued.load(Ordering::Relaxed)
     }
@@ -144,7 +146,8 @@ impl Record {
     pub(super) fn feel_pulse(&self) {
         while !self.is_stopped() {
             let before = Instant::now();
-            std::thread::sleep(PULSE); // pace: this is the pulse
+            // pace: This sleep is timed, because a late wakeup reveals a stall of the test process.
+            std::thread::sleep(PULSE);
             let late = before.elapsed();
             if late > PULSE_LATE {
                 let late = u64::try_from(late.as_nanos()).expect("a run shorter than centuries");

@@ -39,7 +39,7 @@ pub(super) fn run(record: &Record, ports: &[u16], mut draws: Draws, manner: Clie
     let mut connection = None;
     while !record.is_stopped() {
         let pause = Duration::from_micros(draws.pause_us(manner.pause_us));
-        std::thread::sleep(pause); // pace: the workload's rate
+        std::thread::sleep(pause); // pace: This pause limits the client's request rate.
         let Some(open) = connection.as_mut() else {
             node += usize::from(!manner.stays);
             connection = connect(ports[node % ports.len()], manner.patience).ok();

@@ -16,7 +16,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub(super) kind: Kind,
-    /// The time at which the fault began, on the record's clock.
+    /// The time at which the fault began, in nanoseconds since the start of the kill test.
     pub(super) began: u64,
     pub(super) healed: u64,
     pub(super) back: Comeback,
@@ -144,7 +144,8 @@ impl Report {
         asked
     }
 
-    /// Returns the longest time that a patient client waited between two answers around a fault.
+    /// Returns the longest time that an ordinary client (see `CLIENTS`) waited between two answers, during
+    /// the fault and the recovery from it.
     fn gap(&self, fault: &Fault) -> Duration {
         let Comeback { up, served, .. } = &fault.back;
         let back = up.unwrap_or_default() + served.unwrap_or_default();

@@ -31,7 +31,7 @@ pub(super) fn list_ranges(dir: &Path, nodes: &[&Node]) -> Result<Vec<Range>, Str
         match orders::ranges(dir, nodes.next().expect("some node runs")) {
             Ok(ranges) => return Ok(ranges),
             Err(refusal) if begin.elapsed() > SERVED_MAX => return Err(refusal.why),
-            Err(_) => std::thread::sleep(PAUSE), // pace: polling, bounded by SERVED_MAX
+            Err(_) => std::thread::sleep(PAUSE), // pace: Retry the listing until `SERVED_MAX` expires.
         }
     }
 }
@@ -67,7 +67,7 @@ fn unserved_through(ranges: &[Range], node: usize, port: u16) -> Vec<Unserved> {
             };
             return pending.into_iter().map(unserved).collect();
         }
-        std::thread::sleep(PAUSE); // pace: polling, bounded by SERVED_MAX
+        std::thread::sleep(PAUSE); // pace: Retry the writes until `SERVED_MAX` expires.
     }
 }
 

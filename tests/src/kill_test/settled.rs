@@ -17,7 +17,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 /// The time within which every range must accept a write, once the last fault is healed and all processes
 /// run.
 const WRITES_MAX: Duration = Duration::from_secs(10);
-/// The timeout for all other conditions.
+/// The time within which, after the last fault, all operations must finish and all replicas must be in place
+/// and equal.
 const SETTLED_MAX: Duration = Duration::from_secs(60);
 /// The timeout of one attempt to write to all ranges.
 const ATTEMPT: Duration = Duration::from_secs(2);
@@ -27,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const REPLICAS: usize = 3;
 
 /// Writes to every range. Returns an error if some range accepts no write within `WRITES_MAX` after `healed`,
-/// which is on the record's clock.
+/// which is a time from `Record::now`.
 pub(super) fn take_writes(record: &Record, cluster: &Cluster, healed: u64) -> Option<String> {
     let held_up = record.held_up();
     loop {
@@ -41,11 +42,12 @@ pub(super) fn take_writes(record: &Record, cluster: &Cluster, healed: u64) -> Op
                 "some range takes no write {since:.1?} after the last fault: {why}"
             ));
         }
-        std::thread::sleep(PAUSE); // pace: polling, bounded by WRITES_MAX
+        std::thread::sleep(PAUSE); // pace: Retry the writes until `WRITES_MAX` expires.
     }
 }
 
-/// Sends each range a write that leaves its first key unchanged, because clients use these keys.
+/// Sends `PERSIST` for the first key of each range. This write changes no value, which matters because
+/// clients use these keys.
 fn write_everywhere(cluster: &Cluster) -> Result<(), String> {
     let node = &cluster.nodes[0];
     let ranges = orders::ranges(cluster.dir.path(), node).map_err(|refusal| refusal.why)?;
@@ -69,7 +71,7 @@ pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, Strin
             Err(why) if begin.elapsed() > SETTLED_MAX => {
                 return Err(format!("{SETTLED_MAX:?} after the end: {why}"));
             }
-            Err(_) => std::thread::sleep(PAUSE), // pace: polling, bounded by SETTLED_MAX
+            Err(_) => std::thread::sleep(PAUSE), // pace: Repeat the checks until `SETTLED_MAX` expires.
         }
     }
 }

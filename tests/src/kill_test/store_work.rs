@@ -43,7 +43,8 @@ impl fmt::Display for StoreWork {
     }
 }
 
-/// The sum over all processes, whose own counters start at zero.
+/// Adds up the stores' background work over all nodes and restarts, because each process's own counters start
+/// at zero.
 #[derive(Debug, Default)]
 pub(super) struct WorkCounter {
     sum: StoreWork,

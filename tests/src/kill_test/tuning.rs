@@ -19,7 +19,8 @@ const OPTIONS: [(&str, &[&str]); 6] = [
     ("--workers", &["1", "2", "3", "4"]),
     ("--storage-memtable-bytes", &["1MiB", "2MiB"]),
     ("--storage-cache-bytes", &["1MiB", "4MiB", "64MiB"]),
-    // The size is set at the first start, and can change only after a clean stop.
+    // The ring is allocated at the first start. A new size applies only if the log's contents fit into half
+    // of it.
     ("--storage-ring-bytes", &["16MiB", "64MiB", "256MiB"]),
     // With a short log, a node that was down for a while needs snapshots.
     ("--storage-kept-log-bytes", &["1MiB", "128MiB"]),

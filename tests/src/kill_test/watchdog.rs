@@ -72,7 +72,7 @@ impl Watched {
     fn watch(&self) {
         loop {
             let before = Instant::now();
-            std::thread::sleep(TICK); // pace: the interval of the watchdog's checks
+            std::thread::sleep(TICK); // pace: The watchdog checks the current step once per `TICK`.
             let mut step = self.lock();
             if step.over {
                 return;

@@ -14,22 +14,24 @@ const KEYS: u64 = 7;
 /// The number of operations per key before the next generation starts.
 const OPERATIONS_PER_KEY: u64 = 200;
 
-/// The number of keys in each generation that are registers. They come first.
+/// The number of keys in use at a time that are registers, which get only reads and puts of unique values.
+/// They have the lowest key numbers.
 const REGISTERS: u64 = 3;
-/// The share of operations, in permille, that read an earlier register or one of the stock. Most of those are
-/// only on disk.
+/// The share of operations, in permille, that read a register that is no longer in use, or the cold data of
+/// `STOCK`. Most of those keys are only on disk.
 const LOOKS_BACK: u64 = 50;
-/// The key generations of the stock: registers of 32 KiB each that are written once, before the faults.
-/// Together they exceed a small cache.
+/// The key generations of the stock, which is cold data: values of 32 KiB that are written once, before the
+/// faults. Together they exceed a small cache.
 const STOCK: Range<u64> = 1_000_000_000..1_000_000_000 + STOCK_LENGTH;
 const STOCK_LENGTH: u64 = 100;
 /// The share of requests, in permille, that are pipelines of several operations.
 const PIPELINES: u64 = 100;
-/// The weight of an operation with an unknown outcome. It stays open forever and can make the check
-/// expensive, so keys with such operations are retired sooner.
+/// The number of operations that one of unknown outcome counts as, towards `OPERATIONS_PER_KEY`. Such an
+/// operation stays open forever and can make the linearizability check expensive, so its key is retired
+/// sooner.
 const UNKNOWN_WEIGHT: u64 = 40;
-/// The lower weight of an unknown outcome on a register, whose values are unique and whose writes are
-/// unconditional.
+/// The replacement for `UNKNOWN_WEIGHT` on register keys. It is lower because their values are unique and
+/// their writes unconditional, which keeps the check cheap.
 const UNKNOWN_WEIGHT_OF_REGISTERS: u64 = 4;
 
 /// The kinds of operation that a key receives.
@@ -41,8 +43,8 @@ enum Class {
     Conditional,
     /// Increments and gets. A duplicated or lost increment shows in every later answer.
     Counter,
-    /// A register that consists of several keys with one tag, which are written and read together. It is the
-    /// last class, because the native protocol lacks it.
+    /// A register that consists of several keys with one `{tag}`, which are written and read together. Its
+    /// keys have the highest numbers, so that native clients, which cannot use it, can leave them out.
     Tagged,
 }
 
@@ -74,10 +76,10 @@ pub(super) fn key_in_use(record: &Record, rng: &mut Rng) -> u64 {
     generation(record) * KEYS + rng.below(KEYS)
 }
 
-/// Returns the requests that write the stock.
+/// Returns the requests that write the cold data of `STOCK`.
 pub(super) fn stock() -> Vec<(u64, Ask)> {
     let keys = STOCK.flat_map(|generation| (0..REGISTERS).map(move |place| generation * KEYS + place));
-    // These numbers give the longest values (see `value_bytes`).
+    // Numbers of the form 256n + 252 give the longest values (see `value_bytes`).
     keys.zip(1..)
         .map(|(key, number)| (key, Ask::Put(number * 256 + 252)))
         .collect()
@@ -133,9 +135,9 @@ pub(super) enum Part {
     Native,
     /// The operations of Redis, including SET NX, SET XX and INCR.
     Redis,
-    /// Gets of one of the registers only.
+    /// Only gets, all of the register key with this index among the keys in use.
     Watcher(u64),
-    /// Unique puts to one of the registers only.
+    /// Only puts of unique values, all to the register key with this index among the keys in use.
     Hasty(u64),
 }
 

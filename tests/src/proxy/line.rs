@@ -180,8 +180,8 @@ impl Line {
         Some(end)
     }
 
-    /// Counts a packet of `flow` as overtaking the held ones, and releases those that have been overtaken
-    /// often enough.
+    /// Records that a packet of `flow` overtook the packets that are held back for reordering. Releases those
+    /// that have been overtaken often enough.
     fn overtake(&mut self, flow: SocketAddr, at: Instant) {
         for held in self.held.iter_mut().filter(|held| held.packet.flow == flow) {
             held.overtakers -= 1;

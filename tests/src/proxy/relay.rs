@@ -154,7 +154,8 @@ impl Relay {
     fn read_listener(&mut self) {
         for _ in 0..BURST {
             let Ok((length, client)) = self.listener.recv_from(&mut self.buffer) else {
-                return; // empty, or an error from a closed client that the next read skips
+                // The socket is empty, or reported an error from a closed client, which the next read skips.
+                return;
             };
             if self.open_flow(client).is_ok() {
                 self.take(Direction::Up, client, length);
@@ -168,7 +169,9 @@ impl Relay {
                 return; // the flow was evicted in the meantime
             };
             let Ok(length) = flow.socket.recv(&mut self.buffer) else {
-                return; // empty, or an error from a closed upstream that the next read skips
+                // The socket is empty, or reported an error from a closed upstream, which the next read
+                // skips.
+                return;
             };
             self.take(Direction::Down, client, length);
         }
@@ -220,7 +223,8 @@ impl Relay {
     }
 }
 
-/// Locks the lines. They stay consistent even if a test's thread panicked while it held the lock.
+/// Locks the proxy's shared state. Poisoning is ignored, because the state stays consistent even if a test's
+/// thread panicked while it held the lock.
 pub(super) fn lock(lines: &Mutex<Lines>) -> MutexGuard<'_, Lines> {
     lines.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -27,8 +27,8 @@ fn number(packet: &Packet) -> u64 {
     u64::from_be_bytes(*packet.bytes.first_chunk().unwrap())
 }
 
-/// Sends one packet per millisecond through a line. Returns the number and relative time of each packet that
-/// comes out, and the tally.
+/// Sends one packet per millisecond through a [`Line`] with `faults`. Returns the number and relative time of
+/// each packet that comes out, and the line's counters.
 fn through(faults: Faults, packets: u64) -> (Vec<(u64, Duration)>, Tally) {
     let begin = Instant::now();
     let mut line = Line::new(Rng::new(7));
@@ -188,7 +188,7 @@ fn delay_and_jitter_are_kept_and_keep_the_order() {
 
 #[test]
 fn a_limited_wire_keeps_its_rate_and_drops_what_waits_too_long() {
-    // One packet of 1,000 bytes is offered per millisecond, and half of them fit.
+    // One packet of 1,000 bytes is offered per millisecond, so this bandwidth carries half of them.
     let faults = Faults {
         bytes_per_second: Some(500_000),
         ..Faults::default()

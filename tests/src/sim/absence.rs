@@ -11,10 +11,11 @@ use std::collections::BTreeSet;
 
 const UNSTUCK: &str = "once faults end, no range stays frozen and no removed replica remains";
 
-/// The share, in permille, of the runs with membership changes and a meta group that have an absence.
+/// The share of runs, in permille, in which one node has a long outage. Only runs with membership changes and
+/// a meta group can have one.
 const SHARE: u64 = 400;
 
-/// The state of the run's one absence.
+/// The state of the long outage of one node, which happens at most once in a simulation run.
 #[derive(Debug, Default)]
 pub(super) enum Absence {
     #[default]
@@ -65,11 +66,13 @@ impl Options {
 }
 
 impl World {
-    /// Takes the next step of the absence. Returns `false` if there is none, so that a random change is due instead.
+    /// Takes the next step of the scenario in which a node has a long outage. Returns `false` if there is no
+    /// step, so that the caller makes a random membership change instead.
     pub(super) fn advance_absence(&mut self) -> bool {
         match &self.members.absence {
             Absence::Undecided => {
-                // A node that stays down would often prevent the disk from being turned back, and so the run would not count.
+                // Skip the outage in runs that roll disks back. A node that stays down would often prevent
+                // the rollback, which would make the run invalid.
                 let is_possible = self.bug.is_none() && self.options.hazards.old_disks.is_none();
                 let is_drawn = is_possible && self.rng.fork("absence").chance(SHARE);
                 let is_wanted = is_drawn || self.bug == Some(Bug::RemovedReplicaAsksOnlyMembers);
@@ -136,7 +139,8 @@ impl World {
     pub(super) fn fail_liveness(&mut self, name: &'static str, text: String) {
         let frozen = self.checkers.frozen();
         let frozen = frozen.map(|(group, into)| format!("{group} is frozen for {into}"));
-        // Before that phase, the node of a removed replica may still be down or may just have come back.
+        // Check for removed replicas only in these last phases. Earlier, the node of a removed replica may
+        // still be down or may just have come back.
         let is_due = matches!(self.phase, Phase::Agreement { .. } | Phase::Settling { .. });
         let removed = self.removed_replica().filter(|_| is_due);
         let removed = removed.map(|(group, node)| format!("{node} keeps a removed replica of {group}"));

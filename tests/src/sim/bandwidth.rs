@@ -13,16 +13,17 @@ use std::collections::BTreeMap;
 
 const RESENT: &str = "entries are resent only after a loss";
 
-/// raft-core repeats a probe of at most this many bytes after a timeout.
+/// The size up to which resent entries do not count as wasted bandwidth, because raft-core repeats a probe of
+/// at most this many bytes after a timeout.
 const SMALL_PROBE_BYTES: usize = 64;
 
 /// The slow link of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlowLink {
-    /// Selects the node behind the link, modulo the number of nodes.
+    /// A random number that selects the node with slow links, modulo the number of nodes.
     choice: u64,
     bytes_per_second: u64,
-    /// A lane has no room while it needs this long to send what it holds.
+    /// The backlog, as the time needed to send it, at which a slow lane accepts no more entries.
     backlog_max: Nanos,
 }
 
@@ -92,8 +93,9 @@ impl World {
         *busy_until
     }
 
-    /// Checks an append that leaves its leader. Unless the follower has reported a loss, copies may add a fifth to the
-    /// bytes, plus two appends, because a follower without room may accept only a part of one.
+    /// Checks that a leader does not resend too many entries to a follower that has reported no loss. Resent
+    /// bytes may be a fifth of the new bytes, plus two appends, because a follower without room may accept
+    /// only a part of an append.
     pub(super) fn count_resent(&mut self, GroupMessage { group, envelope }: &GroupMessage) {
         let Message::Append { entries, .. } = &envelope.message else {
             return;

@@ -26,7 +26,8 @@ pub enum Bug {
     FileLosesRows,
     /// A read treats a row that is not in memory as absent.
     ColdRowsSeemAbsent,
-    /// A read overtakes a committed write of its own key that waits for a load.
+    /// A read is answered before an earlier committed write of the same key, which waits for its rows to be
+    /// read from disk.
     ReadOvertakesWriteOfItsKey,
     /// A merge of sorted runs drops tombstones whose keys are still in older runs.
     MergeDropsTombstones,
@@ -58,9 +59,9 @@ pub enum Bug {
     NodeBuriesEarly,
     /// New replicas reuse the IDs of removed ones.
     IdsUsedAgain,
-    /// An install keeps the rows that were there, and adds the others.
+    /// Installing a snapshot keeps the replica's existing rows, and only adds those that it lacks.
     InstallMergesRows,
-    /// The disk reports an install as durable before it is.
+    /// The disk reports the installation of a snapshot as durable before it is.
     DiskReportsInstallsEarly,
     /// Two splits give their children the same ID.
     SplitReusesIds,
@@ -96,7 +97,8 @@ pub enum Bug {
     FreezeWakesNobody,
     /// A replica without a leader asks only the members that it knows whether it was removed.
     RemovedReplicaAsksOnlyMembers,
-    /// The state that a split made for a child stays, although the worker does not create the child.
+    /// A split writes the state of a child range, and that state is not deleted when the worker does not
+    /// create the child's replica.
     UnbornChildIsKept,
     /// Voters are removed from a range before they have applied its split.
     VotersLeaveBeforeSplit,

@@ -78,7 +78,7 @@ pub(super) struct Clients {
     leaders: BTreeMap<(usize, GroupId), NodeId>,
     /// The number of refusals that each client has had since its last answer or leader hint.
     refusals: BTreeMap<usize, u32>,
-    /// Requests whose clients wait.
+    /// The requests for which clients are still waiting, by request number.
     pub(super) waiting: BTreeMap<u64, Request>,
     /// Whether the clients have stopped sending requests.
     pub(super) is_quiet: bool,

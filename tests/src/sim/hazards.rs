@@ -82,7 +82,7 @@ impl Hazards {
         }
     }
 
-    /// Disables all hazards. A node that restarts may still get different options.
+    /// Disables all faults of single nodes. A node that restarts may still get different options.
     pub(super) fn end(&mut self) {
         *self = Hazards {
             revised: self.revised.take(),
@@ -132,7 +132,8 @@ impl Options {
         }
         let mut raft = draw_raft(&mut rng);
         if raft.leases || self.raft.leases {
-            // Use the longer lease promise, as a real node does by persisting it.
+            // Both sets of options use the longer lease promise (`pledge_max`). A real node achieves this by
+            // storing its longest promise across restarts.
             let longest = Some(raft.election_timeout_min.max(self.raft.election_timeout_min));
             (raft.pledge_max, self.raft.pledge_max) = (longest, longest);
         }
@@ -142,7 +143,7 @@ impl Options {
         for options in [&mut raft, &mut self.raft] {
             options.heartbeat_interval = options.heartbeat_interval.min(shortest / 2);
         }
-        // the disks are sized for the original limit
+        // The append limit must not grow, because the disks are sized for the original one.
         raft.append_bytes_max = raft.append_bytes_max.min(self.raft.append_bytes_max);
         self.hazards.revised = Some(Box::new(Revised {
             workers: rng.pick(&[1, 2, 3]),

@@ -166,7 +166,7 @@ pub(super) trait Rows: Send {
     fn write_list(&mut self, group: GroupId, key: u8, list: List);
     /// Writes the group's metadata. Called after the lists that it covers are written.
     fn write_head(&mut self, group: GroupId, head: Head);
-    /// Freezes the rows for `cut`. Later writes belong to the next checkpoint.
+    /// Sets a copy of the rows aside for the checkpoint `cut`. Later writes belong to the next checkpoint.
     fn freeze(&mut self, cut: CutId);
     /// Switches to the rows of a snapshot that was installed for the group.
     fn install(&mut self, group: GroupId);
@@ -218,7 +218,7 @@ pub(super) enum Step {
     Merged(GroupId, EntryId, Merging),
     /// The meta group knows that this group was merged away.
     Over(GroupId),
-    /// The meta group applied an admin request that did this harm.
+    /// The meta group applied an admin request that it should have rejected. The text describes the harm.
     HarmfulOrder(String),
     /// A read was answered before entries that were committed ahead of it.
     Overtaken,

@@ -73,7 +73,8 @@ impl Members {
         groups.filter(|group| self.over.get(group) != Some(&true))
     }
 
-    /// Records the members of a group that a split announced. Its voters are known only when it is created.
+    /// Records the members of a child range, as its parent's split lists them. Which of them are voters is
+    /// known only when the child's first replica is created.
     pub(super) fn on_announced(&mut self, group: GroupId, membership: Membership) {
         let begun = SplitChild::BASE.index;
         self.latest.entry(group).or_insert((begun, membership));
@@ -121,7 +122,7 @@ pub(super) struct MembershipGoal {
     group: GroupId,
     /// The changes, in which new replicas have placeholder IDs from `unnamed`.
     changes: Vec<MemberChange>,
-    /// The index of the membership that it changes.
+    /// The log index of the membership on which `changes` are based.
     since: Index,
 }
 
@@ -176,9 +177,9 @@ impl World {
         self.order_change(node, group, changes);
     }
 
-    /// Submits a membership change once its IDs have arrived. The change is dropped if another one changed
-    /// the membership first. It is also dropped after the faults end, because the set of needed nodes is
-    /// fixed then.
+    /// Submits a membership change once the IDs for its new replicas have arrived. The change is dropped if
+    /// another one changed the membership first. It is also dropped after the faults end, because the
+    /// simulator has then chosen the nodes that must form a quorum.
     pub(super) fn fulfil(&mut self, node: NodeId, wish: MembershipGoal, mut ids: Range<u64>) {
         let MembershipGoal {
             group,

@@ -26,7 +26,8 @@ impl World {
         let right = self.plan.rng().pick(&groups);
         let is_late = self.rng.fork("late freeze").chance(LATE);
         if self.is_placed && !is_late {
-            return self.order_merge(right); // as a placement operation
+            // With automatic placement, the merge is requested as a placement operation.
+            return self.order_merge(right);
         }
         let start = self.checkers.range(right).start.clone();
         let mut others = groups.iter().copied().filter(|group| *group != right);
@@ -76,7 +77,7 @@ impl World {
         self.wake(node, worker);
     }
 
-    /// Records that a node applied a step of a merge, possibly as the first one.
+    /// Records that `node` applied a step of a merge. Other nodes may or may not have applied it already.
     pub(super) fn learn_merge(&mut self, node: NodeId, (group, id): (GroupId, EntryId), merging: &Merging) {
         self.transcript
             .note(self.now, "merging", &[node.0, group.0, id.index.0], || {

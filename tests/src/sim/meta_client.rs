@@ -62,7 +62,8 @@ pub(super) struct MetaProxy {
     wishes: Vec<(MembershipGoal, Pending<Range<u64>>)>,
     /// The merges in progress, by their right-hand range.
     merges: BTreeMap<GroupId, Pending<(), String>>,
-    /// The ranges that have changed. As in the product, only such a change makes the leader look for a freeze.
+    /// The ranges whose state has changed. As in the product, a leader checks whether its range is frozen for
+    /// a merge only after such a change.
     changed: Arc<Due>,
     /// The ranges to look at again at the next visit, because a merge failed or was still running.
     unsettled: BTreeSet<GroupId>,
@@ -124,7 +125,7 @@ impl MetaProxy {
         });
         let (changed, woken) = (Arc::<Due>::default(), Arc::<Woken>::default());
         if desk.news.is_none() {
-            // a placement driver has its own listener
+            // With automatic placement, the placement driver watches for frozen ranges itself.
             watch_for_freezes(&desk, changed.clone(), woken.clone());
         }
         let placement_driver = |news| PlacementDriver::new(desk.merger.clone(), view, news, time, bug);
@@ -151,8 +152,8 @@ impl MetaProxy {
         self.desk.ids.take(count)
     }
 
-    /// Starts a visit, unless one is running. Without `is_usual`, it starts one only to join or to report a
-    /// change.
+    /// Starts a round of requests to the meta group, unless one is running. If `is_usual` is `false`, a round
+    /// starts only if the node has to join or to report a change.
     fn go(&mut self, now: Nanos, is_usual: bool, follows: bool) {
         let has_joined = self.desk.has_joined.load(Ordering::Relaxed);
         if self.visit.is_none() && (is_usual || !has_joined || !self.desk.due.is_empty()) {
@@ -244,7 +245,8 @@ impl MetaProxy {
 }
 
 impl Desk {
-    /// Does in one round what the product does every second and after each change.
+    /// Runs one round of requests to the meta group, such as joining and reporting changed ranges. The
+    /// product does this work every second and after each change.
     async fn visit(self: Arc<Desk>, follows: bool) -> Result<(), Failed> {
         let (client, node) = (&self.client, self.node);
         if client.node_list(0).await?.version == 0 {
@@ -348,8 +350,8 @@ impl World {
         self.visit_later(node);
         let (now, merges) = (self.now, self.merges);
         let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
-        // The product rereads a changed map periodically. Here that waits for the end of the run, so that
-        // routes are as stale as possible.
+        // The product periodically rereads the range map if it has changed. The simulator delays that until
+        // the end of the run, so that routes are as stale as possible.
         let is_waited_for = || merges && self.unmerged().is_some() || self.removed_replica().is_some();
         let follows = !is_busy && self.options.has_meta() && is_waited_for();
         if self.is_placed || self.members.absence.has_begun() && self.node(node).router.is_some() {

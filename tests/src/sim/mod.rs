@@ -114,11 +114,13 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     }
     options.hazards.provoke(settings.bug);
     if settings.bug == Some(Bug::MergeDropsTombstones) {
-        // Seeds with much padding and frequent checkpoints are those in which merges leave old runs alone.
+        // With much padding and frequent checkpoints, the store merges its newer sorted runs without the old
+        // ones, which this bug needs.
         (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
     }
     if settings.bug.or(settings.faults_of) == Some(Bug::ReadOvertakesWriteOfItsKey) {
-        // Reads overtake entries where rows soon leave memory, loads are slow, and a range has several keys.
+        // A read can overtake entries if rows soon leave memory, reading them from disk is slow, and a range
+        // has several keys.
         (options.load.pad, options.disk.sizes.checkpoint_bytes) = (800, 500);
         (options.load.keys, options.load.reads, options.disk.load_factor) = (4, 600, 10);
     }

@@ -192,7 +192,8 @@ impl Node {
             missing,
             view,
         } = self.medium.open(workers, options.disk.sizes);
-        self.ledgers[0].lock().records += 1; // a start counts as a record
+        // A start raises the record count by which peers detect a rolled-back disk.
+        self.ledgers[0].lock().records += 1;
         let found = parts.iter().flat_map(|part| part.restored.clone()).collect();
         self.homes = Arc::new(Homes::new(workers));
         for (number, part) in parts.into_iter().enumerate() {
@@ -220,7 +221,8 @@ impl Node {
         let births = self.births(options, number).into_iter().filter(is_new);
         sender.push_all(births.map(|birth| Event::Control(Control::Create(Box::new(birth)))));
         let mut machine = Machine::new(part.machine);
-        // A host's monotonic clock starts at 0 in each process, and this one does not. Groups are opened before the first turn.
+        // Give the state machine the time now, because groups are opened before the first turn. A real host's
+        // monotonic clock starts at 0 in each process, but the simulated one does not.
         multiraft::StateMachine::tell_time(&mut machine, self.clock.read(now));
         let seed = self.id.0 ^ (self.life << 8) ^ ((number as u64) << 32);
         let mut worker = Worker::new(
@@ -300,7 +302,8 @@ impl Node {
         seat.awake = false;
         let turn = seat.worker.turn(&mut seat.inbox, &reading);
         for group in &turn.born {
-            self.homes.settle(*group, worker); // as a host does, before anything is sent
+            // Like a real host, assign the new group to its worker before any message is sent.
+            self.homes.settle(*group, worker);
         }
         turn
     }

@@ -75,8 +75,8 @@ impl Every {
         rng.chance(on).then_some(Every { gap, length })
     }
 
-    /// Returns the schedule with a third of the frequency, for faults that need a first step and then the
-    /// right moment for a second.
+    /// Returns this schedule with a third of the frequency. It suits faults that take two steps, where the
+    /// second has to wait for the right moment.
     pub(super) fn third(self) -> Every {
         Every {
             gap: 3 * self.gap,
@@ -164,7 +164,7 @@ pub(super) struct Disk {
     pub(super) stall_max: Nanos,
     /// The factor by which one node's disk is slower.
     pub(super) slow_factor: u64,
-    /// The factor by which loads take longer than usual.
+    /// The factor by which reading rows from the disk into the cache takes longer than usual.
     pub(super) load_factor: u64,
     /// The share of crashes, in permille, in which some unsynced writes survive.
     pub(super) survivors: u64,

@@ -35,7 +35,8 @@ impl World {
                     ..Rules::default()
                 }),
             ],
-            // A wrong clock can delay the end of maintenance, and a dead node must be replaced in time.
+            // Never put the node that will fail permanently into maintenance. A wrong clock can delay the end
+            // of maintenance, and a dead node must be replaced in time.
             1 | 2 if doomed != Some(rival) => {
                 let duration = Duration::from_millis(rng.between(50, 400));
                 let node = rival.0;
@@ -85,7 +86,8 @@ fn as_read(entries: &[Entry], bug: Option<Bug>) -> Vec<Entry> {
         {
             let is_ignored = match bug {
                 Some(Bug::MetaIgnoresConditions) => true,
-                // The condition would otherwise refuse every step of a scheduler that sees no labels.
+                // Drop the conditions of new operations, because they would reject every step of a scheduler
+                // that ignores labels, and so hide the bug.
                 Some(Bug::SchedulerIgnoresLabels) => matches!(order, Command::Begin(_)),
                 _ => false,
             };
@@ -162,7 +164,8 @@ impl MetaState {
     /// Describes the harm that one admin request did by changing this state to `after`.
     fn harm_done(&self, after: &MetaState) -> Option<String> {
         let (old, new) = (&self.placement.settings, &after.placement.settings);
-        // Each request of the simulated operators sets only one of these.
+        // Each request of the simulated operators sets either `is_paused` or `ranges`. If both changed, the
+        // request has undone another one.
         if old.is_paused != new.is_paused && old.ranges != new.ranges {
             return Some(format!(
                 "it undoes another order, because the settings were {old:?}"

@@ -82,7 +82,8 @@ impl World {
             return self.copy_disk(node);
         };
         if !self.options.hazards.forgets && !self.is_known_better(node, &copy) {
-            self.past.copy = Some((node, copy)); // some node might not detect the rollback yet
+            // Keep the copy for later, because some node could not detect the rollback yet.
+            self.past.copy = Some((node, copy));
             return;
         }
         self.totals.disks_turned_back += 1;
@@ -139,8 +140,8 @@ impl World {
         })
     }
 
-    /// Returns `true` if every other node has seen more records than the copy will have after its first
-    /// start.
+    /// Returns `true` if every other node would detect a rollback to `copy`, because it has seen a higher
+    /// record count from `node` than the copy will have after its first start.
     fn is_known_better(&self, node: NodeId, copy: &Kept) -> bool {
         let records = records(&copy.ledgers);
         let mut others = self.living().into_iter().filter(|other| *other != node);
@@ -205,7 +206,8 @@ impl World {
         is_welcome
     }
 
-    /// Records on `host` the record count that `guest` reports.
+    /// Makes the node `host` remember the record count of its peer `guest`, by which it later detects a
+    /// rolled-back disk.
     pub(super) fn hear_of_records(&mut self, host: NodeId, guest: NodeId) {
         let records = records(&self.nodes[at(guest)].ledgers);
         let heard = self.past.heard.entry((host, guest)).or_default();

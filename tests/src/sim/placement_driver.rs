@@ -53,7 +53,8 @@ enum Request {
     Transfer(ReplicaId),
 }
 
-/// The simulated surroundings of a replicator, as of the world's last update.
+/// The simulated node that a `Replicator` sees: its clock, its links, the health of its peers, and its
+/// pending requests to workers. The simulator updates it periodically.
 #[derive(Default)]
 struct Played {
     time: Time,
@@ -82,7 +83,7 @@ impl Local for Played {
         self.time.hastened(HASTE)
     }
 
-    async fn pause(&self) {} // the caller then waits for the next status, which is pause enough
+    async fn pause(&self) {} // No delay is needed, because the caller then waits for the next status anyway.
 
     async fn status(&self, group: GroupId) -> Option<Status> {
         let (reply, status) = oneshot::channel();
@@ -423,8 +424,8 @@ impl World {
         node != other && self.is_linked(node, other) && self.nodes[at(other)].paused_until <= self.now
     }
 
-    /// Passes the replicator's requests to the node's workers. They are refused while only the core runs,
-    /// because the set of needed nodes is fixed then.
+    /// Passes the replicator's requests to the node's workers. They are refused in `Phase::Core`, when only
+    /// some nodes have healed, because a membership change could make a group need other nodes.
     pub(super) fn pass_requests(&mut self, node: NodeId) {
         let requests = self
             .placement_driver(node)

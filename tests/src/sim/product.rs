@@ -41,7 +41,8 @@ pub(super) fn metrics() -> Arc<Metrics> {
 /// An upper bound on the number of keys in a run.
 const KEYS_MAX: u8 = 40;
 
-/// The number of rows beside each key that padded writes fill once.
+/// The number of extra rows next to each key that hold padding. Each is written only once, so it stays in the
+/// store's old sorted runs.
 const LASTING_ROWS: u8 = 4;
 
 /// A worker's state machine, with a second handle to its rows.
@@ -177,7 +178,8 @@ impl Product {
         }
     }
 
-    /// Applies entries of the meta group, but restores its rows after each allocation of IDs.
+    /// Applies entries of the meta group, but restores its previous rows after each allocation of IDs, so
+    /// that the same IDs are allocated again (`Bug::MetaForgetsGrants`).
     fn forget_grants(&mut self, entries: &[Entry], answers: &mut Vec<Bytes>) {
         for entry in entries {
             let before = self.all_rows(GroupId::META);
@@ -204,7 +206,7 @@ impl Product {
         rows
     }
 
-    /// Deletes some lists right after they are written.
+    /// Deletes the value of some keys right after they are written, to seed a loss of rows.
     fn lose(&mut self, group: GroupId, applied: &Applied, answer: &Bytes) {
         if let Some(command) = applied.command
             && let Heard::Seen(Seen { len, .. }) = hear(answer)
@@ -362,7 +364,8 @@ impl StateMachine for Product {
     }
 
     fn tell_time(&mut self, now: Instant) {
-        // The store would notice this only if a checkpoint began in the next few turns.
+        // Check that a child range without a replica has left no rows. The store would notice such rows only
+        // if a checkpoint began in the next few turns.
         for child in std::mem::take(&mut self.unopened) {
             assert!(
                 self.all_rows(child).is_empty(),

@@ -27,7 +27,8 @@ use std::time::Duration;
 
 /// The interval at which a node checks its open requests.
 const ATTEND_EVERY: Nanos = 4 * MS;
-/// The share of forwarded requests that are held up in runs that look for a missing fence.
+/// The share of forwarded requests, in permille, that are delayed in their link to expose the seeded bug
+/// `Bug::ForwardsAreUnfenced`.
 const PROVOKED_PERMILLE: u64 = 100;
 
 /// An action that a node's router asks the world to carry out.
@@ -76,7 +77,7 @@ impl fmt::Debug for Router {
 }
 
 impl Drop for Router {
-    /// Empties the outbox, because its items hold references back to it.
+    /// Empties the outbox, because its items refer back to the outbox, and this cycle would leak memory.
     fn drop(&mut self) {
         let left = std::mem::take(&mut *self.outbox.lock());
         drop(left);
@@ -111,7 +112,8 @@ impl Router {
             worker_of: Arc::new(|_| 0),
             now: Arc::new(move || clock.instant()),
         });
-        // All simulated nodes run the same version.
+        // All simulated nodes run the same version, so they have every feature level unless a seeded bug
+        // disables fences.
         let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
         requests.set_level_check(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
         Router {

@@ -29,7 +29,8 @@ impl Cluster<'_> {
             .filter(|node| !homes.contains(node) && !self.gone.contains(node))
             .collect();
         let stays = |state| !matches!(state, NodeState::Leaving | NodeState::Left);
-        // An expected node that never joined counts towards the upper bound, but not towards the lower one.
+        // A node that is expected but has never joined raises the most replicas that the group may have, but
+        // not the fewest.
         let (least, most) = (self.wanted(group, NodeState::serves), self.wanted(group, stays));
         let is_lost =
             |home: &&NodeId| self.gone.contains(home) || self.in_state(stays).all(|node| node != **home);

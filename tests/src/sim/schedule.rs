@@ -64,7 +64,7 @@ pub(super) enum Happening {
     PlacementRound { node: NodeId, life: u64 },
     /// A part of a call between two nodes arrives.
     Pass { number: u64, what: Passing },
-    /// The faults end, at first only for the core.
+    /// The faults end, at first only for a set of nodes that holds a quorum of every group.
     Heal,
     /// The world checks whether the cluster has recovered.
     Judge,

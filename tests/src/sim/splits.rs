@@ -119,7 +119,7 @@ impl World {
         })
     }
 
-    /// Records that a node applied a split, possibly as the first one.
+    /// Records that `node` applied a split. Other nodes may or may not have applied it already.
     pub(super) fn learn_split(&mut self, node: NodeId, ranges: &[RangeDescriptor]) {
         self.transcript
             .note(self.now, "split up", &[node.0, ranges.len() as u64], || {

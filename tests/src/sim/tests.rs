@@ -199,7 +199,8 @@ fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
         ..Settings::default()
     };
     let mut others = Vec::new();
-    // Any change to the product shifts what each seed does. The search ends at the first hit, so the margin is free.
+    // Allow four times the usual number of seeds, because any change to the product shifts what each seed
+    // does. The margin costs nothing, because the search ends at the first hit.
     let seeds_max = 4 * usual_seeds;
     for seed in 1..=seeds_max {
         match run(seed, &settings).violation {

@@ -12,7 +12,8 @@ use std::sync::atomic::Ordering;
 /// The interval at which the world checks whether the cluster has recovered.
 const JUDGE_EVERY: Nanos = 20 * MS;
 
-/// The maximum time for a recovery, as a multiple of the longest allowed stall.
+/// The maximum time for the cluster's recovery, as a multiple of the longest time that it may make no
+/// progress (`Options::recovery_max`).
 const LONGEST: Nanos = 30;
 
 const LIVENESS: &str = "liveness after healing";
@@ -30,14 +31,15 @@ const WAKING: &str = "a group at rest serves though a node dies";
 pub(super) struct Core {
     /// The nodes that stay down until everything heals.
     down: BTreeSet<NodeId>,
-    /// Whether the cluster has been idle for a while, with all nodes and without one.
+    /// Whether the run has already checked that groups quiesce with all nodes up. The check is then repeated
+    /// once, with one node down.
     has_rested: bool,
     /// The ranges that each node's router has not found since everything healed. After a merge, a router may
     /// look for a range that no longer exists.
     unfound: BTreeSet<(NodeId, GroupId)>,
 }
 
-/// The condition of a node outside the core.
+/// The fault that remains on a node while the others have healed and must serve without it.
 #[derive(Clone, Copy)]
 enum Lot {
     Down,
@@ -174,7 +176,7 @@ impl World {
     /// Restores all links, while faults last.
     pub(super) fn reconnect(&mut self) {
         if !self.is_faulty() {
-            return; // the links that are cut now must stay cut
+            return; // After the fault phase, the links that are cut must stay cut until all nodes heal.
         }
         self.network.heal();
         self.transcript
@@ -229,7 +231,7 @@ impl World {
         self.phase == Phase::Safety
     }
 
-    /// Ends the faults for the nodes of the core.
+    /// Ends the faults for a random set of nodes that holds a quorum of every group (the core).
     pub(super) fn heal(&mut self) {
         if !self.past.misled_by.is_empty() {
             return self.begin_aftermath();
@@ -259,12 +261,13 @@ impl World {
         self.schedule.push(self.now + JUDGE_EVERY, Happening::Judge);
     }
 
-    /// Draws the core. It visits the nodes in random order, and usually leaves out each one that no group
-    /// needs for a quorum.
+    /// Draws the set of nodes that heal first (the core). It visits the nodes in random order, and usually
+    /// leaves out each one that no group needs for a quorum.
     fn draw_core(&mut self) -> BTreeSet<NodeId> {
         let mut core: BTreeSet<NodeId> = self.living().into_iter().collect();
         if core.iter().any(|node| self.is_change_due(*node)) {
-            return core; // no log shows yet which nodes that change will need
+            // Heal all nodes, because no log shows yet which nodes the pending membership change will need.
+            return core;
         }
         let mut order: Vec<NodeId> = core.iter().copied().collect();
         while !order.is_empty() {
@@ -293,7 +296,7 @@ impl World {
         node.is_full.store(false, Ordering::Relaxed);
     }
 
-    /// Excludes a node from the core, by stopping it or cutting its links.
+    /// Stops a node or cuts its links, so that the nodes that heal first must serve without it.
     fn leave_out(&mut self, node: NodeId) {
         // `Down` appears twice, because it also stands for a process that exits after its disk has hung for
         // too long.
@@ -319,7 +322,7 @@ impl World {
         }
     }
 
-    /// Heals the nodes outside the core.
+    /// Heals the nodes that were left out when the faults first ended.
     fn heal_all(&mut self) {
         self.transcript
             .note(self.now, "heal all", &[], || "everything heals".to_owned());
@@ -429,7 +432,8 @@ impl World {
             Phase::Rest { since } => (*since, self.noise(*since)),
             Phase::Agreement { since } | Phase::Settling { since } => (*since, self.disagreement(*since)),
         };
-        // With a journal of operations, a snapshot of the meta group takes seconds here.
+        // With automatic placement, snapshot transfers count as progress, because the meta group's journal of
+        // operations makes its snapshot take seconds in the simulator.
         let carried = if self.is_placed { self.streams.moved } else { 0 };
         match missing {
             Some((moved, text)) if now - moved.max(carried) > self.options.recovery_max() => {
@@ -445,7 +449,8 @@ impl World {
         self.schedule.push(now + JUDGE_EVERY, Happening::Judge);
     }
 
-    /// Describes the silent group that has stalled longest, and returns the time of its last progress.
+    /// Describes the group that has stalled longest among those that have not served a write yet (`silent`),
+    /// and returns the time of its last progress.
     fn silence(&self, silent: &BTreeSet<GroupId>) -> Option<(Nanos, String)> {
         let moved = |group: &&GroupId| self.progress.of_group(**group);
         let first = silent.iter().min_by_key(moved)?;

@@ -17,7 +17,8 @@ const MAY_STOP: &str = "every range serves without a node that may stop";
 impl World {
     /// Surveys the cluster from one node, and checks every node that the verdict allows to stop.
     pub(super) fn check_verdict(&mut self) {
-        // Other seeded bugs break disks and logs, which their own checkers must find.
+        // Skip this check if a bug is seeded outside the health survey. Such bugs break disks and logs, and
+        // other checkers must find them.
         let is_sound = matches!(
             self.bug,
             None | Some(Bug::SurveyIgnoresLag | Bug::SurveyIgnoresCuts)
@@ -123,8 +124,8 @@ impl World {
             *node != stopped && log.is_some_and(|log| log.replica == *id && log.last().index >= status.commit)
         };
         let able: Vec<(&ReplicaId, &NodeId)> = membership.nodes.iter().filter(|it| has_log(*it)).collect();
-        // A leader commits with its followers while its own write is in flight. Only a stop that takes a replica from the
-        // group requires the leader to have the log, too.
+        // A leader commits with its followers while its own log write is in flight. So the leader needs the
+        // committed entries on its own disk only if the stopped node has a replica of the group.
         let is_unaffected = !membership.nodes.values().any(|node| *node == stopped) && leader != stopped;
         (0..1_usize << able.len()).any(|bits| {
             let chosen = able.iter().enumerate().filter(|(at, _)| bits >> at & 1 == 1);

@@ -65,7 +65,7 @@ pub(super) struct World {
     pub(super) wrong_clocks: WrongClocks,
     /// The nodes that are gone and the operations in progress, in runs with automatic placement.
     pub(super) placing: Placing,
-    /// The nodes that are left out while the others must serve.
+    /// The state of the recovery checks, including the nodes that stay down while the others must serve.
     pub(super) core: Core,
     /// The time at which any replica last sent a message.
     pub(super) spoken: Nanos,

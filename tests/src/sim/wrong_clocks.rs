@@ -24,7 +24,7 @@ const ERRORS_MS: [i64; 4] = [30_000, 240_000, 365 * 86_400_000, -3_600_000];
 /// up to 3 s.
 const TOLERANCE_MS: u64 = 5000;
 
-/// The state of this fault in one run.
+/// The state of the fault that restarts all nodes, some of them with a wrong wall clock.
 #[derive(Debug)]
 pub(super) struct WrongClocks {
     rng: Rng,
@@ -37,11 +37,12 @@ pub(super) struct WrongClocks {
 struct Process {
     /// The nodes whose clock readings the process has received.
     heard: BTreeSet<NodeId>,
-    /// One for each worker, because each simulated state machine has a clock of its own.
+    /// The state of the clock's confirmation, once for each worker, because each simulated state machine has
+    /// a clock of its own.
     confirmations: Vec<Confirmation>,
 }
 
-/// Drops the answer to a repair.
+/// An answer sink that drops the answers to clock repair commands.
 struct Ignored;
 
 impl AnswerSink for Ignored {
@@ -59,7 +60,8 @@ impl WrongClocks {
 }
 
 impl World {
-    /// Schedules the full restart, if the run has one. Other steps of wall clocks could make a majority wrong.
+    /// Schedules the restart of all nodes with some wrong clocks, if the run has one. It is skipped if other
+    /// faults set wall clocks too, because a majority of the clocks could then be wrong.
     pub(super) fn plan_wrong_clocks(&mut self) {
         let (hazards, disk) = (&self.options.hazards, self.options.disk.kind);
         if hazards.wrong_clocks
@@ -156,7 +158,8 @@ impl World {
 
     fn check_clocks(&mut self, node: NodeId) {
         let right = NodeClock::new(0, 0, 0).stamp(self.now).0;
-        // A monotonic clock may run fast by a tenth, and a time approaches a wrong wall clock by a hundredth.
+        // Allow an eighth of the elapsed time as drift. A monotonic clock may run fast by 10 %, and a range's
+        // clock speeds up by 1 % to approach a wrong wall clock.
         let latest = right + TOLERANCE_MS + self.now / MS / 8;
         for group in self.members.groups() {
             let process = &self.nodes[at(node)];

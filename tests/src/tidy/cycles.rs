@@ -70,7 +70,8 @@ fn product_code(text: &str) -> String {
 
 /// Returns all paths in `code`. The groups of a `use` declaration are expanded into one path each.
 fn paths(code: &str) -> Vec<ItemPath> {
-    // Neither character occurs in Rust code outside comments and literals.
+    // Replace `::{` and `::` with single characters. Neither a backtick nor a backslash occurs in Rust code
+    // outside comments and literals.
     let code = code.replace("::{", "`").replace("::", "\\");
     let is_separator = |char: char| !char.is_alphanumeric() && char != '_';
     let (mut found, mut groups, mut path) = (Vec::new(), Vec::<ItemPath>::new(), ItemPath::new());

@@ -183,7 +183,7 @@ fn load(cluster: &Cluster, node: usize, duration: Duration) {
             .ignore();
         pipeline.cmd("INCR").arg(format!("{:02x}:sum", at % 256)).ignore();
         if pipeline.query::<()>(open).is_err() {
-            connection = None; // while a leader is missing
+            connection = None; // Writes fail while a range has no leader, so reconnect and go on.
         }
     }
 }

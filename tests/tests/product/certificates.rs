@@ -9,7 +9,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The number of acknowledged writes required around each step, without which the test proves nothing.
+/// The number of acknowledged writes required around each certificate reload. With fewer, the test proves
+/// nothing.
 const ENOUGH: u64 = 100;
 const RELOADED: &str = "flotilla_tls_reloads_total{result=\"ok\"}";
 const NOT_RELOADED: &str = "flotilla_tls_reloads_total{result=\"failed\"}";
@@ -93,7 +94,8 @@ fn write_until_stopped(ports: &[u16], stop: &AtomicBool, written: &AtomicU64) ->
             Ok(()) => drop(written.fetch_add(1, Ordering::Relaxed)),
             Err(error) => errors.push(error.to_string()),
         }
-        std::thread::sleep(Duration::from_millis(1)); // pace: some traffic all the time, not a load test
+        // pace: The test needs continuous light traffic, not a high load.
+        std::thread::sleep(Duration::from_millis(1));
     }
     errors
 }

@@ -68,7 +68,8 @@ fn no_range_stays_ahead_when_all_clocks_were_so_for_a_moment() {
     let mut redis = connect(&cluster.nodes[0]);
     for ahead in [0, HOUR] {
         set(ahead);
-        std::thread::sleep(Duration::from_secs(3)); // pace: the nodes compare their clocks once a second
+        // pace: Wait until the nodes have compared their clocks, which they do once a second.
+        std::thread::sleep(Duration::from_secs(3));
         let () = ask(&mut redis, "SET key value");
     }
     set(0);
@@ -90,7 +91,8 @@ fn time_to_live_passes_while_the_cluster_is_down() {
     let written = Instant::now();
     cluster.nodes.iter_mut().for_each(Node::kill);
     for node in &mut cluster.nodes[..2] {
-        std::thread::sleep(Duration::from_secs(5)); // pace: the outage, and the first node alone
+        // pace: Time must pass while all nodes are down, and again while the first node runs alone.
+        std::thread::sleep(Duration::from_secs(5));
         node.spawn();
     }
     cluster.nodes[..2].iter().for_each(Node::wait_ready);
@@ -130,7 +132,8 @@ fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
     wait_until("the others know, too", || {
         let told = ask_node(cluster.dir.path(), other, &["status"]);
         let told = String::from_utf8_lossy(&told.stdout);
-        told.contains(&format!("WRONG: node {} is 3", wrong.id)) && told.contains(" s behind") // 3600, or a little less
+        // The reported offset is 3600 s or a little less, so only its first digit is matched.
+        told.contains(&format!("WRONG: node {} is 3", wrong.id)) && told.contains(" s behind")
     });
     for key in &keys {
         let left: u64 = ask(&mut redis, &format!("TTL {key}"));
@@ -147,7 +150,7 @@ fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
 /// One key in each of eight ranges.
 const KEYS: [&str; 8] = ["1", "3", "5", "7", "9", "b", "d", "f"];
 
-/// Fails unless a deadline that is given as a date has the right distance in every range.
+/// Checks in every range that a key that expires at an absolute time (`EXAT`) gets the right time to live.
 fn assert_dates_are_right(redis: &mut redis::Connection) {
     for key in KEYS {
         let date = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 1000;
@@ -157,7 +160,8 @@ fn assert_dates_are_right(redis: &mut redis::Connection) {
     }
 }
 
-/// Restarts `count` nodes at once for each error, the first `wrong` of them with a clock that is ahead by that error.
+/// For each clock error in `errors`, restarts all `count` nodes at once. The wall clocks of the first `wrong`
+/// nodes are ahead by that many milliseconds.
 fn restart_with_wrong_clocks(count: usize, wrong: usize, errors: &[i64]) {
     let Some((mut cluster, clocks)) = start(count, KEYS.len(), 0) else {
         return;
@@ -200,7 +204,7 @@ fn a_wrong_clock_at_a_full_restart_moves_no_range() {
 
 #[test]
 fn a_repair_sets_the_clocks_of_ranges_back_and_keys_keep_their_time_to_live() {
-    /// More than one step of a repair moves.
+    /// The number of expiring keys in one range. It is more than one step of a clock repair can process.
     const LOCKS: usize = 5000;
     let Some((mut cluster, clocks)) = start(3, KEYS.len(), 48 * HOUR) else {
         return;
@@ -236,7 +240,8 @@ fn a_repair_sets_the_clocks_of_ranges_back_and_keys_keep_their_time_to_live() {
         list["items"].as_array().expect("a list").len()
     };
     restart(&mut cluster);
-    // The range with the locks may split meanwhile.
+    // The number of repaired ranges has only a lower bound, because the range with the `LOCKS` keys may split
+    // meanwhile.
     assert!(repair(&cluster, &["--all", "--dry-run"]) > KEYS.len());
     assert_eq!(repair(&cluster, &["2"]), 1);
     assert!(repair(&cluster, &["--all"]) >= KEYS.len());

@@ -39,7 +39,7 @@ fn json(text: &[u8]) -> Value {
 
 #[test]
 fn the_command_line_keeps_files_whole_and_hides_nothing() {
-    // An unwritable log must not make the node exit either.
+    // The node's log goes to `/dev/full`, which also checks that an unwritable log does not make it exit.
     let cluster = Cluster::start_prepared(1, 4, |node| node.log = "/dev/full".into());
     keep_a_file(&cluster);
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", cluster.nodes[0].resp_port));

@@ -70,8 +70,8 @@ fn every_encoding_is_taken_and_stands_in_the_corpus_as_it_always_was() {
     }
 }
 
-/// Fails if a seed differs from its stored copy. A changed seed means a changed format, so old bytes must
-/// still be accepted, or be rejected by a new version number.
+/// Fails if the sample encoding `seed` differs from its copy in the corpus. A difference means that a format
+/// has changed, so old bytes must still be accepted, or be rejected by a new version number.
 fn assert_unchanged(path: &Path, seed: &[u8]) {
     let stored = std::fs::read(path).unwrap_or_default();
     let why = "UPDATE_GOLDENFILES=1 writes it anew; then tell how older bytes are read";
@@ -98,11 +98,11 @@ enum Edit {
     Truncate(Index),
     Insert(Index, Vec<u8>),
     Remove(Index, usize),
-    /// Writes the largest possible length of this many bytes.
+    /// Overwrites this many bytes with 0xff, which is the largest value of a length field of that width.
     Huge(Index, usize),
     /// Writes a varint of at least 2^63.
     HugeVarint(Index),
-    /// Replaces the rest with bytes from another file.
+    /// Replaces the bytes from this position on with bytes from another corpus file.
     Splice(Index, Index),
 }
 

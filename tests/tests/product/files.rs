@@ -5,7 +5,8 @@ use flotilla_tests::cluster::{Cluster, flotilla};
 use std::path::Path;
 use std::process::Command;
 
-/// The number of keys, which is more than a stop flushes.
+/// The number of keys to write. It is too large for a stopping node to flush them to the state file, so they
+/// stay in the log.
 const KEYS: usize = 20_000;
 
 fn connect(port: u16) -> redis::Connection {

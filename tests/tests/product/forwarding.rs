@@ -26,7 +26,7 @@ impl Rig {
             let operations = items(&cluster, 0, "ops ls");
             operations.iter().all(|operation| operation["state"] != "running")
         });
-        // The reported voters can lag behind a move, so the leader's own replica is asked.
+        // The voters that another node reports can lag behind a move, so ask the range's leader.
         let mut range = Value::Null;
         wait_until("the leader reports three voters", || {
             let leader = index_of(&items(&cluster, 0, "range ls")[0]["leader"]);
@@ -109,7 +109,8 @@ fn read(connection: &mut Connection, key: &str) -> Option<String> {
 #[test]
 fn an_abandoned_write_does_not_replace_a_later_one() {
     let rig = Rig::start(&["--limits-request-timeout", "500ms"]);
-    // A follower forwards the writes, because it learns of the successor before its link to the leader times out.
+    // Send the writes through a follower, because it learns of a new leader before its link to the old one
+    // times out.
     let (leader, gateway, successor) = (rig.replicas[0], rig.replicas[1], rig.replicas[2]);
     let mut client = rig.connect(gateway);
     // On a busy machine the link can be idle when it is cut. The write is then never sent, and the scenario starts again.
@@ -124,7 +125,8 @@ fn an_abandoned_write_does_not_replace_a_later_one() {
     rig.lead(rig.range, successor);
     write(&mut client, "key", "second");
     rig.lead(rig.range, leader);
-    // Only the direct link remains, so the next write arrives behind the abandoned one.
+    // Leave the forwarding node only its direct link to the leader, so that the next write arrives behind the
+    // abandoned one.
     for other in (0..NODES).filter(|node| ![gateway, leader].contains(node)) {
         rig.cut(gateway, other);
     }
@@ -135,7 +137,8 @@ fn an_abandoned_write_does_not_replace_a_later_one() {
 
 #[test]
 fn a_node_without_a_replica_fails_over_almost_as_fast_as_a_replica() {
-    // A node that waits for its link to time out lags by more than four seconds.
+    // The most by which a node without a replica may fail over later than a replica. If it waited for its
+    // link to time out, it would be more than four seconds later.
     const LAG_MAX: Duration = Duration::from_millis(2500);
     let mut rig = Rig::start(&[]);
     let leader = rig.replicas[0];

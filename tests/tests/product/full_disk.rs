@@ -27,7 +27,8 @@ const WRITERS: u64 = 4;
 const VALUE_BYTES: usize = 1_900;
 /// The number of reads or deletes in flight at a time.
 const PIPELINED: usize = 100;
-/// The minimum number of writes that must fit at first, and of refusals that must be seen.
+/// The minimum number of writes that must be acknowledged before the disks are full, at first and again after
+/// the disks were enlarged.
 const ENOUGH: usize = 500;
 
 /// A separate tmpfs, which is unmounted when dropped.
@@ -61,7 +62,7 @@ fn mount(options: &[&str], at: &Path) {
     assert!(done.status.success(), "{options:?}: {said}");
 }
 
-/// The environment variable that is set in the process that may mount.
+/// The environment variable that is set when the test reruns itself in a private mount namespace.
 const INSIDE: &str = "FLOTILLA_TESTS_MAY_MOUNT";
 
 /// The `unshare` flags to try: as an ordinary user, and as root on systems without user namespaces.
@@ -411,7 +412,8 @@ fn full_disks_keep_no_log_for_a_node_that_is_down() {
         answer.status.success()
     });
     cluster.nodes[2].kill();
-    // The data is tiny. Its log is larger than the disks, but smaller than `storage.kept_log_bytes`.
+    // Write and delete one large value many times. The stored data stays tiny, while the log written is
+    // larger than the disks but smaller than `storage.kept_log_bytes`.
     let mut connection = connect(port).expect("a ready node takes connections");
     let value: String = (0..50).map(|part| value_of(&part.to_string())).collect();
     for _ in 0..450 {
@@ -444,7 +446,7 @@ fn deletes_free_a_follower_that_is_stuck_on_a_full_disk() {
     let cluster = Cluster::start_in(dir, NODES, 1, &options);
     let (follower, mut written) = (&cluster.nodes[2], 0);
     let mut connection = connect(cluster.nodes[0].resp_port).expect("a ready node takes connections");
-    // The other two nodes accept more than the whole disk of the follower holds.
+    // Only the follower's disk is small, so the other two nodes accept more data than it has room for.
     wait_until("16 MB are written", || {
         let mut sets = redis::pipe();
         for key in (written..written + 1000).map(|number| number.to_string()) {

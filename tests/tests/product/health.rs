@@ -61,7 +61,8 @@ fn a_node_that_waits_for_a_snapshot_is_not_ready_and_no_other_node_may_stop() {
     assert!(code == 503 && checks.contains("[-]caught_up"), "{checks}");
     assert_eq!(readyz(&cluster, 1).0, 200);
 
-    // The snapshot takes 20 s. To stop the node that receives it does no harm.
+    // Node 3 needs 20 s to receive its snapshot. It is safe to stop in that time, because the other two nodes
+    // have all the data.
     assert_eq!(run(&cluster, 1, "node safe-to-stop 3 --wait=60s").0, 0);
     assert_eq!(run(&cluster, 1, "node safe-to-stop 1 --wait=1ms").0, 7);
     assert_eq!(run(&cluster, 1, "node safe-to-stop 9").0, 3);

@@ -230,7 +230,8 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
             .iter()
             .any(|range| range["leader"] == 3)
     });
-    // The log reports changes between two samples, which are a second apart.
+    // A node logs the changes between two samples of the cluster's health, which are a second apart. So let
+    // node 1 take a sample before the kill.
     let uptime = || items(&cluster, 0, "status")[0]["uptimeSeconds"].as_u64().unwrap();
     let since = uptime();
     wait_until("node 1 has looked", || uptime() > since + 2);

@@ -162,7 +162,8 @@ fn a_node_tries_every_address_of_a_name_and_resolves_it_again() {
     let [founder, joiner] = &mut cluster.nodes[..] else {
         unreachable!("two nodes")
     };
-    // Both nodes use the same port, and the first address of the name is that of the joining node.
+    // Both nodes use the same port, and the host name that they share resolves first to the joining node's
+    // own address.
     let port = joiner.quic_port;
     founder.forget("--listen-quic");
     let listen = format!("127.0.0.200:{port}");
@@ -194,7 +195,8 @@ fn a_node_that_advertises_the_address_of_another_is_refused() {
     let refusal = format!("node 3 advertises {taken}, but node 2 answers at that address");
     assert!(log(&cluster.nodes[2]).contains(&refusal));
 
-    // The owner of the address is down. Node 1 learns of a new member up to a second after it has joined.
+    // Next, try to join while node 2, which owns the address, is down. First wait for node 1 to list node 2,
+    // because it learns of a new member up to a second after the join.
     wait_until("node 1 lists node 2", || {
         let nodes = ask(cluster.dir.path(), &cluster.nodes[0], &["node", "ls"]).stdout;
         String::from_utf8_lossy(&nodes).contains(&taken)
@@ -206,7 +208,7 @@ fn a_node_that_advertises_the_address_of_another_is_refused() {
     });
     cluster.nodes[2].kill();
 
-    // A member is restarted with the address of another one.
+    // Finally, restart a member with the address of another member, which must make it exit.
     let taken = address(&cluster.nodes[0]);
     cluster.nodes[1].tell(&["--advertise", &taken]);
     assert_eq!(exit_code(&mut cluster.nodes[1]), Some(75));

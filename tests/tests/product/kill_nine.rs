@@ -46,7 +46,8 @@ fn write_until_stopped(load: &Load, writer: u64, ports: &[u16]) {
             connection = connect(ports[node % ports.len()]).ok();
         }
         let Some(open) = connection.as_mut() else {
-            std::thread::sleep(Duration::from_millis(10)); // pace: the node is down, do not spin on connect
+            // pace: Avoid a busy loop of connection attempts while the node is down.
+            std::thread::sleep(Duration::from_millis(10));
             continue;
         };
         match redis::cmd("SET").arg(&key).arg(value_of(&key)).query::<()>(open) {

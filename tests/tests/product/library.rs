@@ -103,7 +103,8 @@ async fn the_largest_command_is_taken_again_and_again_by_as_many_workers_as_may_
     let node = start(1, directory(), &network, 4).unwrap();
     let raft = node.raft(GROUP);
     raft.found([NodeId(1)]).await.unwrap();
-    let most = node.command_bytes_max() - 6; // minus the entry's kind and the text's length prefix
+    // The longest text is the command limit minus 6 bytes, for the entry's kind and the text's length prefix.
+    let most = node.command_bytes_max() - 6;
     for round in 0..20 {
         raft.write("x".repeat(most / (1 + round % 3))).await.unwrap();
     }
@@ -112,7 +113,8 @@ async fn the_largest_command_is_taken_again_and_again_by_as_many_workers_as_may_
         Err(Error::TooLarge { .. })
     ));
 
-    // Save a state of several pieces and then a state of one piece. No old piece may be left over.
+    // Save a state so large that it is stored in several pieces, and then one that fits into a single piece.
+    // No piece of the first may be left over.
     for text in ["y".repeat(most), "z".to_owned()] {
         raft.write(text).await.unwrap();
         raft.compact().await.unwrap();

@@ -21,7 +21,8 @@ fn ping(port: u16) -> (TcpStream, String) {
 
 #[test]
 fn clients_beyond_the_open_files_hear_so_and_the_rest_goes_on() {
-    // The limit is too low for all clients, even after the node has raised it to the hard limit.
+    // The limit on open files is too low for 500 clients, even after the node has raised it to the hard
+    // limit.
     let cluster = Cluster::start_prepared(1, 4, |node| node.limit("ulimit -S -n 300; ulimit -H -n 600"));
     let node = &cluster.nodes[0];
     let clients: Vec<_> = (0..500).map(|_| ping(node.resp_port)).collect();

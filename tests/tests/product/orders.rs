@@ -55,7 +55,8 @@ fn row(cluster: &Cluster, node: usize, id: u64) -> Option<Value> {
 
 /// Starts two command lines at once, through different nodes, and returns their exit codes.
 fn at_once(cluster: &Cluster, lines: [&str; 2]) -> [i32; 2] {
-    // With a released binary here, the test shows that nodes check the requests of older command lines.
+    // If `FLOTILLA_TESTS_CLI` names a released binary, the test shows that nodes also check the requests of
+    // older command lines.
     let program = std::env::var_os("FLOTILLA_TESTS_CLI").map_or_else(flotilla, PathBuf::from);
     let children = [0, 1].map(|at| {
         let mut command = connected(cluster, at, program.clone());
@@ -112,7 +113,8 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
 fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_end() {
     let mut cluster = Cluster::start(4, 4, &["--placement-dead-after", "2s"]);
     insist(&cluster, 0, "balance pause");
-    // The node in maintenance leads the meta group, so the announcement must survive a change of the leader.
+    // Put the meta group's leader into maintenance, so that the record of the maintenance must survive a
+    // change of leader.
     let mut id = 0;
     wait_until("the meta group has a leader", || {
         let status = items(&cluster, 0, "meta status");

@@ -7,7 +7,8 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The script counts ranges, so none may split by itself. It also needs some requests to count as slow.
+/// Flags for the nodes. The browser script (`page.cjs`) counts ranges, so none may split by itself. It also
+/// needs some requests to count as slow.
 const OPTIONS: [&str; 6] = ["--split-bytes", "0", "--split-requests", "0", "--log-slow", "1ms"];
 
 /// Returns the folder in which `tests/run` installs the npm packages.

@@ -30,7 +30,8 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String
 fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let mut said = said(cluster, node, line);
     while matches!(&said, Err(why) if why.contains("responded recently") || why.contains("is under way in")) {
-        std::thread::sleep(Duration::from_millis(200)); // pace: heartbeats come once a second
+        // pace: Pause before the retry, because nodes exchange heartbeats only once a second.
+        std::thread::sleep(Duration::from_millis(200));
         said = self::said(cluster, node, line);
     }
     said

@@ -315,7 +315,8 @@ fn of_two_nodes_that_are_left_the_one_with_more_goes_on_and_the_other_begins_ane
     wait_until("every range has five voters", || {
         for range in ["2", "3"] {
             let words = ["range", "add-replica", range];
-            ask(&dir, &cluster.nodes[0], &words); // refused once the range has all its replicas
+            // Ignore the result, because the request is refused once the range has all its replicas.
+            ask(&dir, &cluster.nodes[0], &words);
         }
         have_voters(&cluster, RANGES, 5)
     });

@@ -204,13 +204,13 @@ fn a_reset_leaves_the_connection_open() {
         assert_eq!(String::from_utf8_lossy(&reply), expected);
     };
     ask("AUTH secret\r\n", "+OK\r\n");
-    // pace: wait longer than the authentication timeout.
+    // pace: Wait longer than the authentication timeout, which must not close an authenticated connection.
     thread::sleep(Duration::from_millis(500));
     ask(
         "RESET\r\nGET a\r\n",
         "+RESET\r\n-NOAUTH Authentication required.\r\n",
     );
-    // pace: wait longer than the authentication timeout again.
+    // pace: Wait longer than the authentication timeout, which must not apply again after `RESET`.
     thread::sleep(Duration::from_millis(500));
     ask("AUTH secret\r\nGET a\r\n", "+OK\r\n$-1\r\n");
 }

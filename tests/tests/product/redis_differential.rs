@@ -115,7 +115,8 @@ fn keys_expire_as_in_redis() {
     ]);
     names.extend(["pxat", "pexpireat", "far"]);
     for wait in [0, 3000] {
-        // pace: keys expire by real time, in steps far coarser than the scheduler.
+        // pace: Keys expire by real time. The wait is far longer than scheduling delays, so both servers
+        // agree on which keys have expired.
         thread::sleep(Duration::from_millis(wait));
         for name in &names {
             pair.both(&[
@@ -449,7 +450,7 @@ impl Redis {
                 started.elapsed() < Duration::from_secs(20),
                 "redis-server did not start"
             );
-            // pace: polling, bounded by the deadline above.
+            // pace: Poll until redis-server is up, or the deadline expires.
             thread::sleep(Duration::from_millis(20));
         }
     }
@@ -799,8 +800,8 @@ fn deadline_in(milliseconds: u64) -> u64 {
 /// A generator of random commands, most of them valid.
 struct Generator {
     seed: u64,
-    /// The lifetimes used so far, in thousands of seconds. Each is used once, so that GT and LT do not depend
-    /// on milliseconds.
+    /// The times to live used so far, in thousands of seconds. Each is used once, so that the `GT` and `LT`
+    /// options of `EXPIRE` do not depend on milliseconds.
     lifetimes: BTreeSet<u64>,
     now: u64,
 }
@@ -848,8 +849,8 @@ impl Generator {
             3 => command[0] = String::from_utf8_lossy(&command[0]).to_lowercase().into_bytes(),
             _ => {}
         }
-        // Avoid excepted commands that change state or are not compared, because they would hide later
-        // differences.
+        // Replace commands on which Flotilla is known to differ from Redis, if they change state or are not
+        // compared, because they would hide later differences.
         let name = command
             .first()
             .map(|name| name.to_ascii_lowercase())
@@ -930,8 +931,8 @@ impl Generator {
                 .map(|_| self.next().to_le_bytes()[0])
                 .collect(),
             1 => self.next().to_string().into_bytes(),
-            // Avoid exponents, because APPEND could make them large enough to expose the documented
-            // difference.
+            // Avoid exponents, because APPEND could make a number large enough to expose the difference in
+            // INCRBYFLOAT that `redis_exceptions.toml` lists.
             2 => self.decimal(),
             _ => self
                 .pick(&[

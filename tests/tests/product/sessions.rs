@@ -29,7 +29,8 @@ async fn count(client: Client, key: String, stop: Arc<AtomicBool>) -> Result<u64
             .await?
         {
             Swapped::Yes(now) => (count, version) = (count + 1, Some(now)),
-            // No other client writes the key, so this write has already taken effect and was applied again.
+            // No other client writes the key, so a mismatch means that this write had already taken effect
+            // and was applied a second time.
             Swapped::No(found) => panic!("{key}: write {value} finds version {found:?}, not {version:?}"),
         }
     }
@@ -87,7 +88,7 @@ fn split(clients: &Clients, client: &Client, writer: usize) {
         keys: vec![key(writer).into_bytes()],
         ..SplitOrder::default()
     };
-    // The split may fail because of the kill. The next round then splits the range.
+    // The split may fail because a node was just killed. A later round then tries again.
     let _ = clients.runtime.block_on(client.split(&order));
 }
 

@@ -66,7 +66,8 @@ impl Scenario {
             }
         };
         let (mut cluster, links) = Cluster::start_behind_links(3, self.ranges, flags, 1);
-        // A leader that moves would discard what is in flight, and would disturb the count of elections.
+        // Pause balancing, because a leadership transfer would discard the data in flight and disturb the
+        // count of elections.
         wait_until("balancing is paused", || {
             ask(cluster.dir.path(), &cluster.nodes[0], &["balance", "pause"])
                 .status
@@ -118,7 +119,8 @@ impl Scenario {
         cluster.nodes[SLOW].spawn();
         let line_time = Duration::from_secs(self.missing_bytes() / self.bytes_per_second);
         while !self.has_caught_up(&cluster.nodes[SLOW]) && begin.elapsed() < 4 * line_time + WAIT_TIMEOUT {
-            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by a timeout
+            // pace: Poll until the slow node has caught up, or the timeout expires.
+            std::thread::sleep(Duration::from_millis(200));
         }
         let ratio = (sent() - before) as f64 / self.missing_bytes() as f64;
         println!(

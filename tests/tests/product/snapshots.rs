@@ -56,7 +56,8 @@ fn write_round(port: u16, round: usize) {
     write(port, round, 0..KEYS);
 }
 
-/// Deletes some keys that the node holds while it is down. They must not come back.
+/// Deletes every tenth key while one node, which still holds those keys, is down. They must not come back
+/// when it catches up.
 fn delete_some(port: u16) {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");

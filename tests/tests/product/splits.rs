@@ -186,7 +186,8 @@ fn ordinary_keys_are_soon_led_by_all_nodes_of_a_new_cluster() {
     };
     let kinds = ["session", "user", "order", "job"];
     write(&kinds);
-    // The split points depend on how many keys had been written by then.
+    // Check a spread of keys, because the split points depend on how many keys had been written at the time
+    // of each split.
     let some = kinds.map(|kind| [100, 300, 500, 700, 900].map(|key| format!("{kind}:{key}")));
     wait_until("each node leads some of them", || {
         leaders(&cluster, &some.concat().join(" ")).len() == 3

@@ -78,7 +78,8 @@ fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
     place(&cluster, 2, &[1, 2, 3]);
     assert!(cluster.nodes[2].stop().success());
     place(&cluster, 2, &[1, 2, 4]);
-    // These writes cause checkpoints, so the replicas that are added later never see the one on node 3 leave.
+    // These writes cause checkpoints, so the replicas that are added later never see the log entry that
+    // removed node 3's replica.
     let (mut connection, value) = (connect(&cluster, 1), vec![0_u8; 500_000]);
     for key in 0..12 {
         wait_until("the key is written", || {
@@ -102,7 +103,8 @@ fn a_removed_replica_ends_although_all_members_that_it_knew_have_left() {
 
 #[test]
 fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
-    // The leader must still lead, without its followers, when it learns of the merge.
+    // Use long election timeouts, because the range's leader must still lead, with its followers killed, when
+    // it learns of the merge.
     let timeouts = [
         "--raft-election-timeout-min",
         "1500ms",
@@ -150,7 +152,8 @@ fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
 /// Lets range 3 commit its freeze while range 2 has no majority, checks how that is reported, and restores the majority.
 fn freeze_without_left_range(cluster: &mut Cluster, key: &[u8]) {
     cluster.nodes[3..].iter_mut().for_each(|node| node.kill());
-    // Only node 1 has the freeze in its log, and node 2 alone cannot overrule it.
+    // Only node 1 has the freeze in its log. Restart only node 2, which cannot elect a leader without node 1,
+    // so the freeze is committed.
     cluster.nodes[1].spawn();
     wait_until("`range show` reports the freeze", || {
         run(cluster, 1, "range show 3 --timeout 1s")

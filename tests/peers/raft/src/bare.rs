@@ -1,5 +1,5 @@
 //! Benchmarks multiraft without its host, threads and handles, as three workers that take turns in a loop.
-//! The difference from this baseline is the cost of the public handle.
+//! Comparing this baseline with `ours.rs` shows the overhead of multiraft's public handle.
 
 use crate::MEMBERS;
 use crate::drive::{self, Mark, Plan};
@@ -14,7 +14,8 @@ use serde_json::Value;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// One node's network, which also delivers its log's completions.
+/// One node's in-process network. It pushes messages for other nodes, and the completions of the node's own
+/// log writes, directly into the workers' inboxes.
 #[derive(Clone)]
 struct Link {
     node: NodeId,
@@ -45,7 +46,7 @@ impl CompletionSink for Link {
     }
 }
 
-/// The writers whose requests were answered.
+/// The numbers of the simulated clients whose write requests have been answered.
 #[derive(Default)]
 struct Answered(Mutex<Vec<u64>>);
 

@@ -89,10 +89,10 @@ pub async fn measure<C: Cluster>(plan: Plan) -> Value {
     let bytes_per_replica = (resident_bytes() as f64 - before as f64) / replicas;
     let mut idle = Value::Null;
     if !plan.idle.is_zero() {
-        // pace: let the idle cost settle before it is measured
+        // pace: Let the CPU use settle after the groups were formed, before the idle CPU use is measured.
         tokio::time::sleep(Duration::from_secs(2)).await;
         let mark = Mark::now();
-        // pace: the measured idle period
+        // pace: The CPU use of the idle groups is measured during this sleep.
         tokio::time::sleep(plan.idle).await;
         let (cpu, wall) = mark.elapsed();
         idle = json!(cpu / wall);
@@ -125,10 +125,10 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan) -> Value {
             .map(|counter| counter.0.load(Ordering::Relaxed))
             .sum::<u64>()
     };
-    // pace: the warm-up period
+    // pace: The writers warm up during this sleep, which is not measured.
     tokio::time::sleep(plan.seconds / 5).await;
     let (mark, before) = (Mark::now(), total());
-    // pace: the measured period
+    // pace: The write rate is measured during this sleep.
     tokio::time::sleep(plan.seconds).await;
     let line = rates(total() - before, mark.elapsed());
     is_over.store(true, Ordering::Relaxed);

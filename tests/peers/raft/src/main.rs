@@ -92,7 +92,7 @@ fn measure<C: Cluster>(threads: usize, plan: Plan) {
     }
     let runtime = builder.enable_all().build().expect("a runtime");
     let line = runtime.block_on(async move {
-        // runs on a worker thread, if the runtime has any
+        // Spawn the measurement, so that it runs on one of the runtime's worker threads if there are any.
         let driven = tokio::spawn(drive::measure::<C>(plan));
         driven.await.expect("the driver does not panic")
     });

@@ -297,7 +297,7 @@ impl RaftNetworkV2<Types> for Link {
     }
 }
 
-/// The groups of a process.
+/// All Raft groups of the benchmark, whose members all run in this process.
 pub struct Nodes {
     groups: Vec<Group>,
 }
@@ -369,7 +369,8 @@ impl Group {
 
     /// Finds the current leader, after a write went to a member that does not lead.
     async fn look(&self) {
-        // pace: leaders change rarely
+        // pace: Leaders change rarely, so a pause before looking for the new one does not distort the
+        // measurement.
         tokio::time::sleep(Duration::from_millis(10)).await;
         let before = self.leader.load(Ordering::Relaxed);
         if let Some(leader) = self.rafts[before].current_leader().await {

@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 /// The command of every write.
 pub const COMMAND: Bytes = Bytes::from_static(b"\0\0\0\0\0\0\0\x01");
 
-/// The hosts of a process.
+/// All Raft groups of the benchmark, and the three multiraft hosts that run them in this process.
 pub struct Nodes {
     groups: Vec<Group>,
     _hosts: Vec<Host>,
@@ -60,7 +60,8 @@ pub fn options(plan: &Plan, seed: u64) -> WorkerOptions {
             election_timeout_max,
             heartbeat_interval: plan.heartbeat,
             rests: true,
-            append_bytes_max: 1 << 20, // nothing is encoded
+            // Appends can be large, because messages are passed in memory and never encoded into frames.
+            append_bytes_max: 1 << 20,
             ..Options::default()
         },
         ..WorkerOptions::default()
@@ -158,7 +159,7 @@ impl Cluster for Nodes {
                 }
                 Some(failure) => eprintln!("a write failed: {failure}"),
             }
-            // pace: leaders change rarely
+            // pace: Leaders change rarely, so a pause before the retry does not distort the measurement.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }

@@ -105,10 +105,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
             tokio::spawn(one_client(client, arguments.clone(), number as u64, begin))
         })
         .collect();
-    // pace: exclude the warm-up from the CPU time
+    // pace: Wait for the end of the warm-up, so that it is not included in the CPU time.
     tokio::time::sleep(Duration::from_secs(arguments.warmup)).await;
     let cpu = cpu_time();
-    // pace: the measured period
+    // pace: The CPU time is measured during this sleep.
     tokio::time::sleep(Duration::from_secs(arguments.duration)).await;
     let cpu = cpu_time() - cpu;
     let (mut total, mut errors) = (Histogram::<u64>::new(3)?, 0);

@@ -1,9 +1,10 @@
 //! Measures the lower bound for the latency of one replicated write on this machine.
 //!
-//! A client sends a request to A over QUIC, A passes it to B over QUIC, B writes 4 KiB with `RWF_DSYNC`, and
-//! the answer travels back. The three processes use mutual TLS 1.3 with the cluster's own certificates. Each
-//! has one thread, and each hop has one stream that stays open. There is no batching and no queue, so no
-//! system that replicates a write can be faster.
+//! There are three processes: a client, a stand-in for the leader (called A), and a stand-in for a follower
+//! (called B). The client sends a request to A over QUIC, A passes it to B over QUIC, B writes 4 KiB with
+//! `RWF_DSYNC`, and the answer travels back. The processes use mutual TLS 1.3 with the cluster's own
+//! certificates. Each has one thread, and each hop has one stream that stays open. There is no batching and
+//! no queue, so no system that replicates a write can be faster.
 //!
 //! `path-probe client --certs DIR --file DIR/probe` starts A and B itself, and prints one line of JSON.
 
@@ -34,7 +35,8 @@ const REQUEST: usize = 300;
 /// The size of an answer in bytes.
 const ANSWER: usize = 16;
 const BLOCK: usize = 4096;
-/// The number of blocks in the file, which has the size of a small ring and is written cyclically.
+/// The number of 4 KiB blocks in the file that the probe writes. Like a node's log ring, the file is small
+/// and is written cyclically.
 const BLOCKS: u64 = 4096;
 const ALPN: &[u8] = b"flotilla-probe";
 

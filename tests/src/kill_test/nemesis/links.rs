@@ -17,9 +17,11 @@ const RATES: [u64; 3] = [250_000, 500_000, 1_250_000];
 const BULK_BYTES: usize = 100_000;
 /// The response to a write may take this long. The node's own timeout is shorter.
 const RESPONSE_MAX: Duration = Duration::from_secs(15);
-/// The link that holds a write back is repaired after this time at the latest, because it times out after five seconds.
+/// The longest time for which `Kind::LateForward` keeps a link cut to hold a write back. It is below the five
+/// seconds after which the link times out.
 const HELD_MAX: Duration = Duration::from_millis(4_500);
-/// The number of attempts to set up the scenario, in case the later write fails.
+/// The number of attempts to make a later write overtake a forwarded one (`Kind::LateForward`), because the
+/// later write may fail.
 const ATTEMPTS: usize = 4;
 
 impl Nemesis {
@@ -98,12 +100,14 @@ impl Nemesis {
         (!candidates.is_empty()).then(|| candidates.swap_remove(self.rng.index(candidates.len())))
     }
 
-    /// Writes `first` and `second` to the key through one connection, while the link to the old leader holds the first.
+    /// Sets `key` to "first" and then to "second" through one connection to the node `door`. The first write
+    /// is held back in the cut link to `leader`, while the second goes to the new leader `other`.
     fn overtake(&self, range: &Range, [door, leader, other]: [usize; 3], key: &str) -> RedisResult<()> {
         let nodes = &self.cluster.nodes;
         let transfer = |to: usize| {
             let line = format!("range transfer-leader {} --to {}", range.id, nodes[to].id);
-            // If another operation blocks the transfer, the scenario is harmless, and the check still holds.
+            // If another operation blocks the transfer, no write is overtaken, and the final check of the key
+            // still holds.
             let _ = say(self.cluster.dir.path(), &nodes[other], &line);
         };
         let mut connection = connect(nodes[door].resp_port, RESPONSE_MAX)?;
@@ -111,14 +115,15 @@ impl Nemesis {
         let cut = Instant::now();
         connection.send_packed_command(&redis::cmd("SET").arg(key).arg("first").get_packed_command())?;
         transfer(other);
-        connection.recv_response()?; // success or an error
+        connection.recv_response()?; // Either success or an error is acceptable.
         connection.set::<_, _, ()>(key, "second")?;
         transfer(leader);
         let is_back = |now: &Range| now.id == range.id && now.leader == range.leader;
         let leads_again =
             || ranges(self.cluster.dir.path(), &nodes[leader]).is_ok_and(|all| all.iter().any(is_back));
         while cut.elapsed() < HELD_MAX && !leads_again() {
-            std::thread::sleep(Duration::from_millis(50)); // pace: polling, bounded by HELD_MAX
+            // pace: Poll until the old leader leads again, or `HELD_MAX` expires.
+            std::thread::sleep(Duration::from_millis(50));
         }
         Ok(())
     }
@@ -143,6 +148,6 @@ pub(super) fn read_patiently(port: u16, key: &str) -> RedisResult<Option<String>
         if read.is_ok() || begin.elapsed() > UP_MAX {
             return read;
         }
-        std::thread::sleep(Duration::from_millis(10)); // pace: polling, bounded by UP_MAX
+        std::thread::sleep(Duration::from_millis(10)); // pace: Retry the read until `UP_MAX` expires.
     }
 }

@@ -22,12 +22,13 @@ fn prlimit(_: Option<Pid>, _: Resource, _: Rlimit) -> rustix::io::Result<Rlimit>
 const STEPS: [u64; 4] = [300, 3_000, 60_000, 3_600_000];
 /// Milliseconds that a clock may be ahead when all nodes start: a plausible four minutes, or a year.
 const STEPS_AT_START: [i64; 2] = [240_000, 31_536_000_000];
-/// The time to live of keys that must survive such a start: longer than the start, and shorter than any of the steps.
+/// The time to live of keys that must survive a restart with a wrong clock. It is longer than the restart
+/// takes, and shorter than each clock error in `STEPS_AT_START`.
 const SURVIVOR_SECONDS: u64 = 200;
 /// The number of connections opened to each node while accepts fail.
 const GUESTS: usize = 8;
 
-/// A process that cannot open any more descriptors, and its previous limit.
+/// A process that cannot open any more file descriptors, and the limit to restore when the fault is healed.
 pub(super) struct Full {
     process: Pid,
     limit: Rlimit,

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// The number of moves in each direction during which a node is killed.
+/// The number of replica moves to a node, and of moves away from it, that are started just before it is
+/// killed.
 const MOVES: usize = 2;
 /// The number of attempts to kill a node before its moves finish, because small ranges move fast.
 const ATTEMPTS: usize = 4;
@@ -56,7 +57,7 @@ impl Nemesis {
             let at = harm.nodes[0];
             let begun = self.begin_moves(at);
             let soon = self.while_between(Duration::ZERO, Duration::from_millis(100));
-            std::thread::sleep(soon); // pace: kill it at a random point of the moves
+            std::thread::sleep(soon); // pace: Kill the node at a random point of the replica moves.
             self.kill(harm, 1);
             if self.is_any_under_way(at, &begun) {
                 return;
@@ -98,7 +99,7 @@ impl Nemesis {
                 let mut running = all.iter().filter(|one| one["state"] == "running");
                 return running.any(|one| operations.contains(&number(one, "id")));
             }
-            std::thread::sleep(Duration::from_millis(100)); // pace: polling, bounded by UP_MAX
+            std::thread::sleep(Duration::from_millis(100)); // pace: Retry the query until `UP_MAX` expires.
         }
         false
     }
@@ -106,7 +107,8 @@ impl Nemesis {
     /// Kills a node and deletes its disk. A node with an unused ID starts on the same machine, and the old
     /// one is removed from the cluster.
     pub(super) fn lose_disk(&mut self, harm: &mut Harm) {
-        // Only links between founders can be cut one by one, so a majority of the founders stays.
+        // Only links between the initial nodes can be cut one by one. To keep those nodes in the majority,
+        // replace a node that joined later once enough have joined.
         if harm
             .nodes
             .iter()
@@ -130,7 +132,7 @@ impl Nemesis {
         self.insist(at, &format!("node replace {lost}"));
     }
 
-    /// Lets a new node join at index `at`, with the ports and the gate of the previous one.
+    /// Lets a new node join at index `at`, with the ports and the proxy of the node that it replaces.
     fn join_at(&mut self, at: usize) {
         self.newest += 1;
         let (id, dir) = (self.newest, self.cluster.dir.path());
@@ -176,7 +178,8 @@ impl Nemesis {
                     format!("node {newcomer} came for node {id}, and has no replica after {REPLACED_MAX:?}");
                 return self.dead.push(why);
             }
-            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by REPLACED_MAX
+            // pace: Poll for the replacement until `REPLACED_MAX` expires.
+            std::thread::sleep(Duration::from_millis(200));
         }
     }
 
@@ -207,7 +210,7 @@ impl Nemesis {
                     .push(format!("refused for {:.1?}: {}", begin.elapsed(), refusal.why));
                 return false;
             }
-            std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by UP_MAX
+            std::thread::sleep(Duration::from_millis(200)); // pace: Retry the command until `UP_MAX` expires.
         }
     }
 

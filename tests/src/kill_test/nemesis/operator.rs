@@ -144,7 +144,7 @@ impl Nemesis {
                 let why = format!("node {} {otherwise}; its log: {}", node.id, node.log.display());
                 return self.dead.push(why);
             }
-            std::thread::sleep(Duration::from_millis(20)); // pace: polling, bounded by UP_MAX
+            std::thread::sleep(Duration::from_millis(20)); // pace: Poll the condition until `UP_MAX` expires.
         }
     }
 }
@@ -163,7 +163,8 @@ fn is_refused(node: &mut Node) -> Option<String> {
                 node.id
             ));
         }
-        std::thread::sleep(Duration::from_millis(20)); // pace: polling, bounded by UP_MAX
+        // pace: Poll for the process's exit until `UP_MAX` expires.
+        std::thread::sleep(Duration::from_millis(20));
     };
     let log = fs::read_to_string(&node.log).unwrap_or_default();
     let is_named = log

@@ -8,8 +8,8 @@ use crate::kill_test::orders::{Range, say};
 use crate::kill_test::serving::{describe, list_ranges, unserved};
 use std::collections::BTreeSet;
 
-/// Returns whether the range has the same voters in the other list. Replicas move all the time, and a verdict says
-/// nothing about the voters that a range gets afterwards.
+/// Returns `true` if `others` lists `range` with the same voters. Replicas move all the time, and a safety
+/// check of the product says nothing about the voters that a range gets afterwards.
 fn is_unmoved(range: &Range, others: &[Range]) -> bool {
     others
         .iter()

@@ -36,7 +36,8 @@ impl CommitQuorum {
         }
     }
 
-    /// Checks that a majority holds `top` durably. `status` belongs to the replica that reports the commit.
+    /// Checks that a majority durably holds `top`, the newly committed entry. `status` belongs to the replica
+    /// that reports the commit.
     ///
     /// A leader commits under the membership that it has in force, which it may have changed in the same
     /// turn. Any other replica may have led until a moment ago, under a membership that has since been

@@ -30,7 +30,7 @@ fn at(index: Index) -> usize {
 }
 
 impl Committed {
-    /// Starts the log of a group that a split created at the group's base entry.
+    /// If a split created the group, records the group's base entry as the first entry of its committed log.
     pub(super) fn on_born(&mut self, birth: &Birth) {
         if birth.split.is_some() {
             let begun = Agreed {
@@ -67,8 +67,9 @@ impl Committed {
             compare(agreed, node, group, index, held)?;
         }
         let top = agreed.last().map_or(EntryId::ZERO, |entry| entry.id);
-        // A leader commits through an entry of its own term (I7). If its report was missed because it stepped
-        // down in the same turn, the reporting replica's term is at least as high.
+        // A leader commits through an entry of its own term (I7). If the leader stepped down in the same
+        // turn, the checker first sees the commit on a replica that does not lead. That replica's term is at
+        // least as high as the leader's.
         let in_term = if status.role == RoleKind::Leader {
             top.term
         } else {

@@ -50,7 +50,7 @@ struct Open {
     arrived: Nanos,
 }
 
-/// One key's list as the replicas agree on it.
+/// The list of writes to one key, in the order in which all replicas applied them.
 #[derive(Debug)]
 struct Agreed {
     /// The list after each of its writes; the first is the empty one.

@@ -232,7 +232,8 @@ impl Checkers {
         }
         if let Some(top) = committed.on_status(view, node, group, status)? {
             if !self.ranges.is_over(group) {
-                // otherwise some replicas may be gone
+                // Copies are counted only while the range exists, because the replicas of a range that was
+                // merged away may be gone.
                 self.commit_quorum.on_committed(view, group, status, top)?;
             }
             own_term::on_committed(group, status, top)?;

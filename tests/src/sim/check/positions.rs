@@ -53,7 +53,8 @@ impl Positions {
             format!("{node} {group}: the machine applied {machine}, {status:?}")
         })?;
         let durable = view.durable(node, group, |log| log.last().index);
-        // The state that a split created is as durable as the split, because a replay creates it again.
+        // The initial state of a split's child counts as durable once the split is, because replaying the
+        // parent's log creates it again.
         let begun = view.accepted(node, group, |log| log.truncated.index.min(SplitChild::BASE.index));
         let durable = durable.max(begun).unwrap_or_default();
         // Entries that a write in flight replaces are still on the disk, so the disk may hold more, but never

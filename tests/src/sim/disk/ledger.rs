@@ -240,7 +240,8 @@ pub(in crate::sim) struct Books {
     /// The batches that are submitted but not durable, in order.
     pub(super) pending: VecDeque<Arc<Noted>>,
     news: News,
-    /// The number of batches that ever became durable, plus the number of starts.
+    /// The disk's record count, by which peers detect a rollback: the number of batches that ever became
+    /// durable, plus the number of starts.
     pub(in crate::sim) records: u64,
 }
 
@@ -303,8 +304,8 @@ impl Books {
         self.accepted.contains_key(&group) || self.durable.contains_key(&group)
     }
 
-    /// Returns `true` if the creation of every replica is durable. A checkpoint may write a group's row only
-    /// after that.
+    /// Returns `true` if the creation of every replica is durable. A checkpoint may store a group's metadata
+    /// only after that.
     pub(super) fn are_all_born(&self) -> bool {
         let is_born = |(group, log): (&GroupId, &GroupLog)| {
             let durable = self.durable.get(group);

@@ -34,9 +34,9 @@ const PIECE_BYTES: usize = 48;
 pub(super) enum Work {
     /// Submitted batches become durable.
     Sync,
-    /// The state that the workers froze becomes durable.
+    /// A checkpoint is written, so the copy of the state that the workers set aside for it becomes durable.
     Checkpoint,
-    /// Cold entries are read.
+    /// Log entries that are no longer in memory are read from the disk.
     Fetch,
     /// Rows that a worker waits for are read into the cache.
     Load,
@@ -74,7 +74,7 @@ pub(super) struct Found {
     pub(super) staging: Arc<dyn SnapshotStaging>,
     /// A description of durable data that was not recovered.
     pub(super) missing: Option<String>,
-    /// The view of ranges that the product's state machines update.
+    /// The node's view of its ranges, which the product's state machines update. A modelled disk has none.
     pub(super) view: Option<View>,
 }
 

@@ -366,8 +366,8 @@ impl Contents {
         }
     }
 
-    /// Asserts that every group whose state changed since its last row has a new row, which names the last
-    /// entry in the frozen state.
+    /// Asserts that a checkpoint has a `GroupRow` for every group whose state changed since the previous
+    /// checkpoint, and that the row names the last entry applied to `image`.
     fn check_rows(&self, rows: &[GroupRow], image: &Image) {
         let books = self.ledger.lock();
         for (group, state) in image {
@@ -522,7 +522,8 @@ fn installed(install: &Install, is_installed: bool) -> Completion {
     }
 }
 
-/// Makes every row name the entry before the one its state reflects.
+/// Makes a checkpoint name, for each group, the entry before the last one that its state reflects
+/// (`Bug::CheckpointRunsAhead`).
 fn claim_less(rows: &mut [GroupRow], books: &Books, image: &mut Image) {
     for row in rows {
         let log = books.durable.get(&row.group);

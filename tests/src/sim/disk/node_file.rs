@@ -35,7 +35,8 @@ const KILLS: u64 = 400;
 /// The share of starts, in permille, that find the rows in format 2. The store converts them while it runs.
 const DOWNGRADES: u64 = 200;
 
-/// The sizes of the cache that a process may have. The smaller one holds hardly a block, so most reads need a load.
+/// The cache sizes that a process may have. The smaller one holds hardly any rows, so most reads must wait
+/// for the disk.
 const CACHE_BYTES: [usize; 2] = [4 << 10, 1 << 20];
 
 /// Sizes of a store.
@@ -176,10 +177,11 @@ impl NodeFile {
         }
     }
 
-    /// Replaces the disk with the state that the crash left.
+    /// Replaces the disk with the contents that a crash at the moment chosen by `cut` would have left.
     fn survive(&mut self, cut: Cut) {
         let remains = cut.end(&self.disk);
-        self.disk.cut_power(); // so that handles that are still open skip their cleanup
+        // Cut the old disk's power, so that handles that are still open skip their cleanup.
+        self.disk.cut_power();
         let mut random = Random::new(self.rng.next());
         self.disk = Arc::new(match self.rng.chance(KILLS) {
             true => remains.kill(&mut random),
@@ -298,7 +300,8 @@ impl Medium for NodeFile {
             Work::Sync => {
                 self.is_syncing = false;
                 if !self.store().commit_once() {
-                    self.store().want_checkpoint(); // the ring is full
+                    // The commit failed because the ring is full, and only a checkpoint frees space in it.
+                    self.store().want_checkpoint();
                 }
                 true
             }
@@ -364,7 +367,8 @@ struct Kept {
 }
 
 impl Kept {
-    /// Considers one moment. Reservoir sampling gives every moment the same chance of being kept.
+    /// Considers the current moment as the time of the crash. Reservoir sampling gives every moment the same
+    /// chance of being chosen.
     fn see(&mut self, remains: impl FnOnce() -> Remains) {
         self.seen += 1;
         if self.rng.below(self.seen) == 0 {
@@ -391,7 +395,7 @@ impl Cut {
     fn end(self, disk: &SimDisk) -> Remains {
         disk.unwatch();
         let mut kept = self.0.lock().expect("one thread runs the world");
-        kept.see(|| disk.remains()); // the moment after the last call
+        kept.see(|| disk.remains()); // The crash may also happen after the last call to the disk.
         kept.remains.take().expect("one was seen")
     }
 }

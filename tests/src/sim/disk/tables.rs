@@ -65,7 +65,8 @@ impl GroupState {
 /// The state of a worker's groups.
 pub(super) type Image = BTreeMap<GroupId, GroupState>;
 
-/// A worker's rows in memory, for the machine that writes them and the disk that takes them over.
+/// A worker's rows in memory. They are shared by the state machine, which writes them, and the modelled disk,
+/// which checkpoints them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tables(Arc<Mutex<Written>>);
 
@@ -98,7 +99,7 @@ impl Tables {
         self.lock().arrived.insert(group, state);
     }
 
-    /// Removes and returns the state that was frozen for `cut`.
+    /// Removes and returns the copy of the state that was set aside for the checkpoint `cut`.
     pub(super) fn take_frozen(&self, cut: CutId) -> Image {
         let frozen = self.lock().frozen.remove(&cut);
         frozen.expect("a machine freezes before its rows are handed over")
@@ -220,7 +221,7 @@ impl SnapshotWriter for Writer {
     }
 }
 
-/// A staged snapshot that has not been handed over yet.
+/// A received snapshot that is staged, but has not been handed to a worker for installation yet.
 #[derive(Debug)]
 struct Kept {
     staging: Staging,

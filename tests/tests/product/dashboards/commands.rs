@@ -11,7 +11,7 @@ fn in_prose(text: &str) -> impl Iterator<Item = String> {
     quoted.filter(|it| it.starts_with("flotilla ")).map(str::to_owned)
 }
 
-/// Returns the mentioned commands that change nothing.
+/// Returns the read-only commands that the runbooks, the dashboards' README and the panels mention.
 fn read_only() -> BTreeSet<String> {
     let (runbooks, readme) = (read("docs/operating/runbooks.md"), read("dashboards/README.md"));
     let blocks = runbooks
@@ -63,12 +63,12 @@ pub(super) fn all_work(cluster: &Cluster, codes: &[i32]) {
                 "{line}: {}\n{said}",
                 output.status
             );
-            std::thread::sleep(Duration::from_millis(300)); // pace: between two tries
+            std::thread::sleep(Duration::from_millis(300)); // pace: Pause before retrying the command.
         }
     };
     let lines = read_only();
     assert!(lines.len() > 15, "{lines:?}");
-    // Run them in parallel, because many wait for a node that is down.
+    // Run the commands in parallel, because many wait for a node that is down.
     std::thread::scope(|scope| {
         for line in &lines {
             scope.spawn(|| works(line));

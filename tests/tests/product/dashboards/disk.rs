@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The environment variable that is set in the process that may mount.
+/// The environment variable that is set when the test reruns itself in a private mount namespace.
 const INSIDE: &str = "FLOTILLA_TESTS_MAY_MOUNT";
 /// The `unshare` flags to try: as an ordinary user, and as root on systems without user namespaces.
 const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--mount"]];

@@ -10,7 +10,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// The alerts that depend on the machine's load. Only the idle scene checks that they stay quiet.
+/// The alerts that depend on the machine's load. Only the idle scene of `scenes.txt` checks that they do not
+/// fire.
 const OF_THE_MACHINE: [&str; 3] = ["RequestsSlow", "LogWritesSlow", "ElectionsDoNotEnd"];
 /// The series that are derived from the first query of their panel, and are covered by its check.
 const DERIVED: [&str; 2] = ["median", "highest other"];
@@ -66,7 +67,8 @@ pub(super) struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Waits until the scene's first expectation holds, and then until each of the others has held.
+    /// Checks the expectations that `scenes.txt` lists under `name`. Waits until the first one holds, and
+    /// then until each of the others has held.
     pub(super) fn scene(&self, name: &str) {
         let (scenes, begin) = (scenes(), Instant::now());
         let mut scenes = scenes.split("\n== ").map(str::lines);
@@ -89,7 +91,8 @@ impl Judge<'_> {
                     "{name}:\n{wrong}"
                 );
                 if !open.is_empty() {
-                    std::thread::sleep(Duration::from_millis(300)); // pace: the polling interval
+                    // pace: Poll Prometheus until the expectations hold.
+                    std::thread::sleep(Duration::from_millis(300));
                 }
             }
         }
@@ -205,7 +208,8 @@ impl Judge<'_> {
         let (query, node) = (self.query(name), only.parse::<usize>().ok());
         let mut asked = self.substituted(&query.text, node.unwrap_or(1));
         if expected.starts_with("ever ") {
-            // Use a longer window, because an event between failed scrapes would otherwise be missed.
+            // Compute rates over a longer window, because an event between failed scrapes would otherwise be
+            // missed.
             let rate = asked.replace(&format!("[{WINDOW:?}]"), "[1m]");
             asked = format!("max_over_time(({rate})[10m:1s])");
         }
@@ -266,7 +270,8 @@ impl Judge<'_> {
                 .unwrap_or_else(|_| panic!("no number: {expected}"))
         };
         let (low, high) = expected.split_once("..").unwrap_or((expected, expected));
-        // Before the load runs, any multiple of it is 0.
+        // A bound such as `2W` is a multiple of the test's write rate. It is 0 before the load runs, so it
+        // must not match then.
         (number(low)..=number(high)).contains(&value) && (self.writes() > 0.0 || !expected.contains('W'))
     }
 }

@@ -54,7 +54,7 @@ impl Drop for Load {
 fn work(shared: &Shared, ports: &[u16]) {
     let mut connections: Vec<Option<Connection>> = ports.iter().map(|_| None).collect();
     for round in (0..).take_while(|_| !shared.stop.load(Ordering::Relaxed)) {
-        std::thread::sleep(Duration::from_millis(15)); // pace: the load is meant to be light
+        std::thread::sleep(Duration::from_millis(15)); // pace: This pause keeps the load light.
         let Some(at) = usize::checked_rem(round, shared.nodes.load(Ordering::Relaxed)) else {
             continue;
         };

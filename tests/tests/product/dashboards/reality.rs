@@ -101,7 +101,7 @@ fn bad_time_keeping(judge: &Judge<'_>, cluster: &Cluster, preload: &Preload) {
         ]);
         node.hang_up();
     };
-    // A client also connects with the certificate of another cluster.
+    // Also connect with a client certificate from another cluster's CA, which the node must reject.
     let other = tempfile::tempdir().expect("a directory");
     for kind in ["ca", "client"] {
         cluster::run(&["cert", kind, "--dir", other.path().to_str().expect("text")]);
@@ -135,7 +135,7 @@ fn lost_nodes(judge: &Judge<'_>, cluster: &mut Cluster, links: &Links) {
     judge.scene("node 3 is cut off");
     cluster.nodes[2].kill();
     links.heal();
-    // 4: a drain is refused. 5: the cluster is not healthy.
+    // Besides 0, accept the exit codes 4 (a drain is refused) and 5 (the cluster is not healthy).
     commands::all_work(cluster, &[0, 4, 5]);
     judge.scene("node 3 is killed");
     cluster.nodes[1].kill();
@@ -176,7 +176,8 @@ fn metrics_exist(judge: &Judge<'_>, cluster: &Cluster) {
         for (at, name) in metric_names(text) {
             let rest = &text[at + name.len()..];
             let labels = rest.strip_prefix('{').and_then(|rest| rest.split('}').next());
-            // Check each alternative separately, because the others would hide a misspelt one.
+            // Check each alternative of a label pattern (`a|b`) separately, because the others would hide a
+            // misspelt one.
             for label in labels
                 .unwrap_or_default()
                 .split(", ")

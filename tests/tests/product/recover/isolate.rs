@@ -55,7 +55,7 @@ fn isolated_copies_serve_the_backup_beside_the_running_cluster() {
     };
     let original = format!("1=127.0.0.1:{}", cluster.nodes[0].quic_port);
     assert_eq!((isolate(1, &original), isolate(2, &original)), (Some(4), Some(2)));
-    // Node 3 is not copied, and the copies must not connect to the original either.
+    // Only nodes 1 and 2 are copied. The copies must not connect to the original node 3 either.
     let ports = free_ports(2);
     let nodes = format!("1=127.0.0.1:{},2=127.0.0.1:{}", ports[0][0], ports[1][0]);
     let start = |(id, ports): (usize, &[u16; 3])| {

@@ -166,7 +166,8 @@ fn gone_ranges_and_a_gone_meta_group_are_replaced_and_a_second_recovery_works() 
 #[test]
 fn an_outdated_replica_serves_the_keys_of_its_lost_children_around_one_that_is_left() {
     let mut cluster = start(5);
-    // The replica stops during a clock repair, which rewrites one of these values in each step.
+    // The replica on node 3 will be left in the middle of a clock repair. These values are so large that each
+    // step of the repair rewrites only one of them.
     let (large, mut client) = (["t2", "t3", "t4"], connection(running(&cluster)));
     for key in large {
         let set = redis::cmd("SETEX")
@@ -176,7 +177,7 @@ fn an_outdated_replica_serves_the_keys_of_its_lost_children_around_one_that_is_l
             .query::<()>(&mut client);
         set.expect("the key is written");
     }
-    // Node 3 has received the whole log once it leads the range.
+    // Make node 3 the leader, which ensures that it has received the range's whole log.
     order(&cluster, "range transfer-leader 6 --to 3 --wait");
     cluster.nodes[2].stop();
     let time = SystemTime::UNIX_EPOCH
@@ -296,7 +297,8 @@ fn half_finished_splits_and_merges_are_finished_by_one_recovery() {
         .encode()
     });
     append(&cluster, 5, |ranges| {
-        let (generation, into) = (ranges[&5].generation, 900); // the neighbour is gone
+        // Freeze range 5 for a merge into a range that does not exist.
+        let (generation, into) = (ranges[&5].generation, 900);
         Merge::Freeze { generation, into }.encode()
     });
     append(&cluster, 6, |ranges| {
@@ -307,7 +309,8 @@ fn half_finished_splits_and_merges_are_finished_by_one_recovery() {
     let found = recover(&mut cluster, &[1]);
     assert_eq!(verdicts(&found, "recovered"), [1, 2, 3, 4, 5, 6, 1000]);
     check(&cluster, |_| Some("old"));
-    // Range 2 refuses every other neighbour until it has declined range 3.
+    // Range 2 refuses to merge with any other neighbour until it has declined the unfinished merge of
+    // range 3. So a successful merge shows that it has done so.
     order(&cluster, "range split --at c");
     order(&cluster, "range merge 2 --wait");
     cluster.nodes[0].kill();
