@@ -62,10 +62,11 @@ impl TcpLinks {
 impl RaftNetwork for TcpLinks {
     fn send(&self, outgoing: Outgoing) {
         let Some(queue) = self.queues.get(&outgoing.to) else {
-            return; // unknown node: the contract allows dropping the frame
+            return; // `RaftNetwork` allows dropping a frame for an unknown node.
         };
         if queue.try_send(outgoing.frame).is_err() && outgoing.lane == Lane::Entries {
-            (self.lost)(outgoing.to); // the leader then probes before it sends more
+            // Report the dropped entries, so that the leader probes the peer before it sends more.
+            (self.lost)(outgoing.to);
         }
     }
 }
@@ -113,7 +114,8 @@ fn receive_all(mut stream: TcpStream, receive: &Receive) -> io::Result<()> {
     loop {
         let length = u32::from_le_bytes(read_array(&mut stream)?) as usize;
         if length > FRAME_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into()); // before allocating the buffer
+            // Reject an oversized frame before a buffer is allocated for it.
+            return Err(io::ErrorKind::InvalidData.into());
         }
         let mut frame = vec![0; length];
         stream.read_exact(&mut frame)?;
@@ -142,7 +144,8 @@ fn listeners() -> io::Result<(Vec<TcpListener>, BTreeMap<NodeId, SocketAddr>)> {
     Ok((listeners, addresses))
 }
 
-/// Starts one node. Its listener delivers frames to the intake, and its worker sends through `TcpLinks`.
+/// Starts one node. Its listener delivers incoming frames to the worker through an `Intake`, and the worker
+/// sends through `TcpLinks`.
 fn start(node: NodeId, listener: TcpListener, peers: &BTreeMap<NodeId, SocketAddr>) -> Host {
     let intake = Intake::new(1, InboxLimits::default());
     let way_in = intake.clone();

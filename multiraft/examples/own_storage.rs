@@ -124,7 +124,7 @@ impl RaftStorage for JournalStorage {
     }
 
     fn is_settled(&self, _group: GroupId) -> bool {
-        true // this program splits no groups
+        true // This program never splits a group, so no other group depends on this group's log.
     }
 }
 
@@ -202,7 +202,7 @@ fn command_bytes(entry: &Entry) -> usize {
     }
 }
 
-// The file is a sequence of records. Each record consists of text lines, followed by a line with its
+// The journal file is a sequence of records. Each record consists of text lines, followed by a line with its
 // checksum.
 
 fn record_of(batch: &LogBatch) -> String {
@@ -248,7 +248,7 @@ fn put_birth(record: &mut String, birth: &Birth) {
 fn put_write(record: &mut String, write: &GroupWrite) {
     let group = write.group.0;
     if let Some(HardState { term, vote }) = write.hard_state {
-        let vote = vote.map_or(0, |vote| vote.0); // replicas are numbered from 1
+        let vote = vote.map_or(0, |vote| vote.0); // Replica IDs start at 1, so 0 can stand for no vote.
         put(record, format_args!("vote {group} {} {vote}", term.0));
     }
     for Entry { id, payload } in &write.entries {
@@ -324,7 +324,8 @@ impl Contents {
             }
             "entry" => {
                 let entry = entry(&mut words)?;
-                found.entries.retain(|old| old.id.index < entry.id.index); // drops the overwritten suffix
+                // A new entry replaces the stored entries at and after its index.
+                found.entries.retain(|old| old.id.index < entry.id.index);
                 found.entries.push(entry);
             }
             "commit" => found.commit = found.commit.max(Index(number(words.next()?)?)),
@@ -525,7 +526,9 @@ mod tests {
         let before = found(&path);
         let whole = std::fs::read(&path).unwrap();
         let end = whole.windows(4).position(|bytes| bytes == b"end ").unwrap();
-        let torn = [whole.as_slice(), &whole[..end + 6]].concat(); // in the middle of the record's last line
+        // Simulate a torn write by appending a copy of the first record that stops in the middle of its last
+        // line.
+        let torn = [whole.as_slice(), &whole[..end + 6]].concat();
         std::fs::write(&path, torn).unwrap();
         assert_eq!(found(&path), before);
         assert_eq!(std::fs::read(&path).unwrap(), whole);
@@ -538,7 +541,8 @@ mod tests {
         run(folder.path()).unwrap();
         let path = folder.path().join("node-1");
         let mut bytes = std::fs::read(&path).unwrap();
-        let last = bytes.len() - 15; // the last digit before the last record's checksum
+        // The byte to corrupt is the last digit before the last record's checksum.
+        let last = bytes.len() - 15;
         bytes[last] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
         drop(found(&path));

@@ -18,7 +18,8 @@ pub struct Counters {
     pub resting: u64,
     /// The number of Raft messages received.
     pub messages_in: u64,
-    /// The number of notices about replica creation and removal that were received.
+    /// The number of received notices, which are the messages with which nodes report that a replica was
+    /// added or removed.
     pub notices_in: u64,
     /// The number of replicas that were created because a member on another node announced them.
     pub created: u64,
@@ -40,7 +41,7 @@ pub struct Counters {
     pub unroutable: u64,
     /// The number of messages that replicas ignored, by reason.
     pub ignored: BTreeMap<Ignored, u64>,
-    /// The number of completions that were addressed to a replica instance that had been destroyed.
+    /// The number of storage completions that were dropped because their replica had been destroyed.
     pub stale_completions: u64,
     /// The number of log batches that were submitted to the store.
     pub batches: u64,

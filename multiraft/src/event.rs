@@ -31,7 +31,7 @@ pub enum Event {
     },
     /// A peer node reported that it is short of disk space.
     Short(NodeId),
-    /// Frames with entries for this node were dropped before they were sent.
+    /// Frames with entries for the given peer node were dropped before they were sent.
     Unreachable(NodeId),
     /// A snapshot was offered or has arrived, or an outgoing snapshot stream has completed.
     Snapshot(Box<SnapshotEvent>),
@@ -68,9 +68,9 @@ pub enum Control {
     /// Creates a replica, unless it exists or has existed. The payload is boxed so that this rare event does
     /// not make all events larger.
     Create(Box<Birth>),
-    /// Destroys the local replica of a group if its ID is below `lowest`, and prevents any replica with a
-    /// lower ID from being created here. Has no effect while a split is creating the replica, or while a
-    /// child of the group needs its log.
+    /// Destroys the local replica of a group if its ID is below `lowest`, and prevents any replica with an ID
+    /// below `lowest` from being created on this node. Has no effect while a split is creating the replica,
+    /// or while a group that was split off this one needs its log.
     Remove {
         /// The group whose replica is destroyed.
         group: GroupId,

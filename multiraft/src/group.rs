@@ -38,7 +38,7 @@ pub(crate) struct Group {
     /// The deadline for which the group is armed in the worker's timers.
     pub(crate) armed: Option<Instant>,
     visit: Visit,
-    /// Whether the group has written to its log or applied an entry since its last checkpoint row.
+    /// Whether the group has written to its log or applied an entry since a checkpoint last recorded it.
     pub(crate) dirty: bool,
     /// For a replica that waits for its first snapshot, the time of the last message that it received. `None`
     /// once it has a state.
@@ -107,7 +107,8 @@ impl Group {
     }
 
     /// Marks the group as having work, and returns whether it was unmarked before, together with the mutable
-    /// replica. `disk` is passed to [`Replica::on_disk`].
+    /// replica. `disk` is the time since which the store has had a pending write without completing any. It
+    /// is passed to [`Replica::on_disk`], so that the replica can detect a hung disk.
     pub(crate) fn enter(&mut self, disk: Option<Instant>) -> (bool, &mut Replica) {
         self.replica.on_disk(disk);
         (!std::mem::replace(&mut self.visit.is_on, true), &mut self.replica)
@@ -170,7 +171,8 @@ impl Group {
         answers: &mut Answers,
     ) {
         if change.leader.is_some() {
-            // Stop campaigning, or the replica could take back a leadership that it transfers later.
+            // The group has a leader, so stop the campaigns that follow a split. Otherwise the replica could
+            // take back a leadership that it transfers later.
             self.campaigns = None;
             self.removal_check_at = None;
         }
@@ -253,7 +255,8 @@ impl Group {
         self.members.on_heard(replica, now);
     }
 
-    /// Returns the removed replicas that are due for a `Gone` notice. Returns none unless this replica leads.
+    /// Returns the removed replicas that are due for a `Gone` notice, which informs them of their removal.
+    /// Returns none unless this replica leads.
     pub(crate) fn ask_departed(&mut self, now: Instant) -> Vec<(ReplicaId, NodeId)> {
         match self.waiters.leads {
             true => self.members.ask_departed(now),
@@ -335,7 +338,7 @@ impl Group {
         let all = [
             self.replica.deadline(),
             self.waiters.deadline(),
-            // The remaining deadlines belong to `worker::lifecycle` and `worker::splits`.
+            // `worker::lifecycle` and `worker::splits` act on this deadline and the following ones.
             self.members.departed_at().filter(|_| self.waiters.leads),
             self.uninitialized.map(|heard| heard + STATELESS_PATIENCE),
             self.membership_check_at(),
@@ -349,7 +352,7 @@ impl Group {
         refusal(&self.replica, refused)
     }
 
-    /// Returns the group's row for a checkpoint.
+    /// Returns the record that describes the group in a checkpoint.
     pub(crate) fn row(&self, group: GroupId, descriptor: Bytes) -> GroupRow {
         GroupRow {
             group,

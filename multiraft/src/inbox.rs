@@ -136,7 +136,7 @@ impl Inbox {
         queues.sleeps
     }
 
-    /// Calls [`sleep`](Self::sleep) and ignores the argument.
+    /// A deprecated alias of [`sleep`](Self::sleep). The argument is ignored.
     #[deprecated(note = "use `Inbox::sleep`, which does the same")]
     pub fn listen(&mut self, _reports_can_wait: bool) -> bool {
         self.sleep()
@@ -343,7 +343,8 @@ impl Queues {
     fn admit_messages(&mut self, count: usize, bytes: usize, limits: &InboxLimits) -> bool {
         let fits = self.messages + count <= limits.messages_max
             && self.message_bytes + bytes <= limits.message_bytes_max;
-        // An inbox without messages accepts a frame of any size, which could otherwise never be delivered.
+        // An inbox that holds no messages accepts a frame of any size. Otherwise a frame that exceeds the
+        // limits could never be delivered.
         if fits || self.messages == 0 {
             self.messages += count;
             self.message_bytes += bytes;

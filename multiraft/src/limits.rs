@@ -17,23 +17,26 @@ pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 /// that were not served go first in that turn.
 pub const APPLY_TIME_SOFT: Duration = Duration::from_millis(10);
 
-/// The number of times a read, or a batch of committed entries, waits for a load from the disk. The next
-/// attempt blocks, so that a cache that is too small cannot starve it.
+/// The most times that a read, or a batch of committed entries, waits for a background load from the disk.
+/// The next attempt reads the disk directly and blocks, so that a cache that is too small cannot starve the
+/// read or the batch.
 pub const LOAD_ROUNDS_MAX: u8 = 6;
 
 /// The most entries that are prepared and applied as one batch. The rows of a longer batch could evict each
 /// other from the state machine's cache before they are used.
 pub(crate) const BATCH_ENTRIES_MAX: u32 = 512;
 
-/// The limit for a batch falls to this while batches need many rounds of loads. It is not lower, so that a
-/// group whose rows are always evicted still applies this many entries for each [`LOAD_ROUNDS_MAX`] waits.
+/// The lower bound for the size limit of a batch of committed entries. That limit shrinks while batches
+/// repeatedly wait for disk loads. The bound ensures that a group whose rows are always evicted from the
+/// cache still applies this many entries for each [`LOAD_ROUNDS_MAX`] waits.
 pub(crate) const BATCH_ENTRIES_MIN: u32 = 32;
 
-/// A follower whose entries wait for loads takes no more appends while this many bytes are committed and not
-/// applied.
+/// The limit for a follower's committed but unapplied bytes while its entries need disk loads. Above it, the
+/// follower accepts no more appends.
 pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
 
-/// After a group has needed a load, this many of its log writes start their loads before they are committed.
+/// The number of log writes that are prefetched after a group has needed a disk load. Prefetching starts the
+/// loads for a write's entries before they are committed.
 pub(crate) const PREFETCHED_WRITES: u8 = 32;
 
 /// The bytes that each read counts against [`READS_BYTES_SOFT`] besides its query and its answer.
@@ -71,11 +74,12 @@ pub const MEMBERS_MAX: usize = 64;
 /// The most non-member replicas whose nodes a group remembers so that it can respond to them.
 pub const STRANGERS_MAX: usize = 16;
 
-/// The most removed replicas that a member tracks until their nodes confirm that they are destroyed.
+/// The most removed replicas that a member tracks while it waits for their nodes to confirm their
+/// destruction.
 pub const DEPARTED_MAX: usize = 16;
 
-/// The number of times that a leader repeats the `Gone` notice to a removed replica. The interval doubles
-/// each time, up to [`GONE_INTERVAL_MAX`].
+/// The number of times that a leader repeats the `Gone` notice, which informs a replica of its removal. The
+/// interval doubles each time, up to [`GONE_INTERVAL_MAX`].
 pub const GONE_ASKS_MAX: u32 = 1000;
 
 /// The interval between the first two `Gone` notices to a removed replica.
@@ -90,7 +94,8 @@ pub const LONELY_PATIENCE: Duration = Duration::from_secs(5);
 /// How often a replica without a leader asks nodes outside its membership whether it was removed.
 pub(crate) const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The timeout after which an uninitialized replica that has received no messages becomes dormant.
+/// The timeout after which an uninitialized replica that has received no messages becomes dormant, which
+/// means that it is stopped until the next message arrives.
 pub const STATELESS_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The most uninitialized replicas that one worker runs at a time. It creates no more while it is at this
@@ -124,16 +129,16 @@ pub const WAITING_PER_GROUP_MAX: usize = 1 << 16;
 /// The most reads and proposals of all groups that a worker may have accepted and not answered yet.
 pub const WAITING_PER_WORKER_MAX: usize = 1 << 18;
 
-/// The time after which the parent's leader repeats its first campaign in a newly split group. The interval
-/// doubles with each campaign.
+/// The time after which the leader of a group that was split repeats its first campaign in the new group. The
+/// interval doubles with each campaign.
 pub(crate) const CHILD_CAMPAIGN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The most campaigns that the parent's leader starts in a newly split group before election timeouts take
-/// over.
+/// The most campaigns that the leader of a group that was split starts in the new group. After that, normal
+/// election timeouts apply.
 pub(crate) const CHILD_CAMPAIGNS_MAX: u32 = 6;
 
-/// The fairness factor for limits that groups share. A group that holds more than this many times the
-/// remaining capacity gets no more.
+/// The fairness factor for limits that groups share, such as the length of a queue. A group's requests are
+/// refused while it holds more than this many times the remaining capacity.
 pub const GREED: usize = 4;
 
 /// The default budget in bytes for the log tails that all groups of a worker keep in memory.
@@ -146,10 +151,11 @@ pub const TAIL_BYTES_PER_GROUP_MIN: usize = 64 << 10;
 /// however many groups it leads.
 pub(crate) const WAKES_PER_HEARTBEAT_MAX: u32 = 8;
 
-/// The interval at which a worker with deferred appends asks the network for its free capacity.
+/// The interval at which a worker asks the network for its free capacity while appends wait for a full link.
 pub(crate) const DEFERRED_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A group whose deferred append has at most this many bytes resumes before the groups with larger ones.
+/// The size in bytes up to which an append that waits for a full link counts as small. Groups with small
+/// appends resume sending before the others.
 pub(crate) const SMALL_APPEND_BYTES_MAX: usize = 4 << 10;
 
 /// The default number of snapshots that one worker sends at a time. Further ones are queued.

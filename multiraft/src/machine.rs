@@ -191,9 +191,9 @@ pub trait StateMachine {
         let _ = (group, query, stamp, unapplied);
         Ok(None)
     }
-    /// Returns the ID up to which all loads have completed. Called at the end of every turn in which
-    /// something waits for a load. When the value next advances, the machine must wake the worker with an
-    /// event, such as a [`Completion::Checkpointed`](crate::Completion::Checkpointed) without rows.
+    /// Returns the ID up to which all disk loads have completed. Called at the end of every turn in which a
+    /// read or an entry waits for a load. When the value next advances, the machine must wake the worker with
+    /// an event, such as a [`Completion::Checkpointed`](crate::Completion::Checkpointed) without rows.
     fn loaded(&mut self) -> LoadId {
         LoadId(u64::MAX)
     }
@@ -220,8 +220,8 @@ pub trait StateMachine {
         command.len() as u64
     }
     /// Returns `true` if a command whose [`growth`](Self::growth) is 0 may still add a little to the state,
-    /// as setting a deadline does. It is accepted while disk space is short, but refused before it can take
-    /// the space that deletes need.
+    /// as setting a key's expiry time does. Such a command is accepted while disk space is short, but refused
+    /// before it can take the space that deletes need.
     fn may_grow_slightly(&self, command: &[u8]) -> bool {
         let _ = command;
         false

@@ -20,8 +20,8 @@ pub(crate) struct Members {
     standing: Standing,
     /// The time at which the replica last received a message or asked whether it was removed.
     last_heard: Instant,
-    /// The members that need no `Contact` notice, because they have sent a message to this replica or can
-    /// never be created.
+    /// The members that need no `Contact` notice, which asks a node to create its replica. They have either
+    /// sent a message to this replica or can never be created.
     heard: Vec<ReplicaId>,
     /// The replicas that were removed from the group and whose destruction is not confirmed yet.
     departed: BTreeMap<ReplicaId, Departed>,
@@ -151,7 +151,7 @@ impl Members {
         }
     }
 
-    /// Returns `true` if no other member needs a `Contact` notice.
+    /// Returns `true` if no other member needs a `Contact` notice, which asks a node to create its replica.
     fn has_heard_all(&self) -> bool {
         self.heard.len() + 1 >= self.applied.nodes.len()
     }
@@ -177,7 +177,8 @@ impl Members {
     pub(crate) fn on_absent(&mut self, node: NodeId, replica: ReplicaId, is_final: bool) -> bool {
         if self.applied.nodes.get(&replica) == Some(&node) {
             self.heard.retain(|heard| *heard != replica);
-            // A member that can never be created needs no `Contact` notice.
+            // A member that its node will never create needs no further `Contact` notice, so it counts as
+            // having sent a message.
             self.heard.extend(is_final.then_some(replica));
             return false;
         }

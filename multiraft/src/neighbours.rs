@@ -32,8 +32,8 @@ use std::time::Duration;
 pub struct Beat {
     /// A number that is unique to this start of the sending node.
     pub incarnation: u64,
-    /// The number of times since the sender started that one of its leaders stopped, so that quiescent
-    /// followers had to check their leader.
+    /// The number of times that a leader replica has stopped on the sending node since that node started. An
+    /// increase makes the receiver's quiescent followers check their leader.
     pub breaks: u64,
     /// The sequence number of this beat.
     pub number: u64,
@@ -46,8 +46,8 @@ pub struct Beat {
 pub struct Presence {
     /// Whether the node is up, which means that beats arrive in both directions.
     pub is_there: bool,
-    /// The number of times that the node went down, restarted or stopped a leader. The groups that rely on it
-    /// must check their peers after each.
+    /// The number of times that the node went down, restarted or stopped a leader replica. Whenever this
+    /// increases, the quiescent groups with a member on that node must check their peers.
     pub losses: u64,
 }
 
@@ -102,7 +102,8 @@ impl Liveness {
         for neighbour in self.nodes.values_mut() {
             if !neighbour.is_heard(number, patience) {
                 neighbour.lose();
-                // The incarnation that was treated as stale may in fact be the current one.
+                // The node is silent, so accept beats from its previous incarnation again. That incarnation
+                // was treated as stale, but may in fact be the current one.
                 neighbour.before = 0;
             }
         }
@@ -161,9 +162,10 @@ impl Liveness {
 }
 
 impl Neighbour {
-    /// Returns `true` if the node has recently sent a beat that acknowledges a recent beat of ours. The
-    /// acknowledgement may be twice as old, because it lags by one of the node's intervals plus the transit
-    /// time.
+    /// Returns `true` if the node's last beat arrived within `patience` intervals, and the node has
+    /// acknowledged one of our last `2 * patience` beats. The second limit is larger because an
+    /// acknowledgement lags by one of the node's intervals plus the transit time. `number` is our current
+    /// beat number.
     fn is_heard(&self, number: u64, patience: u64) -> bool {
         self.echoed > 0 && self.heard_at + patience >= number && self.echoed + 2 * patience >= number
     }

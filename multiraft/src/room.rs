@@ -50,8 +50,8 @@ pub enum Space {
     /// Followers also drop appends that grow the state. The remaining space is reserved for commands that
     /// shrink it.
     Low,
-    /// Not even commands that shrink the state can be written. Only hard states and similar records are
-    /// accepted.
+    /// Not even commands that shrink the state can be written. Only Raft's term and vote, and similar
+    /// records, are accepted.
     Gone,
 }
 
@@ -170,9 +170,10 @@ impl Allowance {
         Ok(())
     }
 
-    /// Admits a proposal of `bytes` that may add a little to the state, as setting a deadline does. Such
-    /// proposals must stop before they take the space that deletes need. Peers do not report how short of
-    /// space they are, so only a fixed amount is sent to a majority that is short.
+    /// Admits a proposal of `bytes` that may add a little to the state, as setting a key's expiry time does.
+    /// Such proposals must be refused before they take the space that deletes need. Peers do not report how
+    /// much space they have left, so while a majority is short of space, these proposals may use only
+    /// `1 / RATION_SHARE` of this node's free log space.
     pub(crate) fn admit_slight_growth(
         &mut self,
         membership: &Membership,

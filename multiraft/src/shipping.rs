@@ -59,8 +59,8 @@ struct Sending {
 }
 
 impl Shipping {
-    /// Creates a queue that sends `most` snapshots at a time, and one more to another node if all of them go
-    /// to one node.
+    /// Creates a queue that sends up to `most` snapshots at a time. If all of them go to the same node, one
+    /// additional snapshot may go to another node.
     pub(crate) fn new(most: usize) -> Shipping {
         Shipping {
             back: None,
@@ -120,8 +120,9 @@ impl Shipping {
         (self.sending.len(), self.waiting.values().map(VecDeque::len).sum())
     }
 
-    /// Takes the next request that may start, for the node with the fewest streams in flight. One node never
-    /// gets the last slot, because a node whose disk hangs holds its streams until they time out.
+    /// Takes the next request that may start, for the node with the fewest streams in flight. If one node
+    /// occupies all slots, another node gets an extra slot, because a node whose disk hangs holds its streams
+    /// until they time out.
     fn next(&mut self) -> Option<Order> {
         let sent_to = |node: &NodeId| self.sending.values().filter(|it| it.node == *node).count();
         let node = *self.waiting.keys().min_by_key(|node| sent_to(node))?;
@@ -168,7 +169,7 @@ impl Shipping {
 struct Source {
     reader: Box<dyn SnapshotReader>,
     is_open: bool,
-    /// Whether the store has no checkpoint that is recent enough for this snapshot.
+    /// Whether the store lacks a checkpoint that is recent enough for this snapshot.
     is_behind: bool,
     /// The index of the last entry that the snapshot reflects.
     holds: Index,

@@ -207,8 +207,9 @@ impl SnapshotFailure {
 
     /// Parses the reason that a worker reported for a failed snapshot.
     pub fn parse(reason: &str) -> SnapshotFailure {
-        // Receivers of 0.1.1 send the second message. Their store has another message that stands for both a
-        // full disk and too many snapshots, so that one does not count as a lack of space.
+        // Receivers that run 0.1.1 send "disk space is short". Their store also has a message that stands for
+        // both a full disk and too many snapshots. That message is ambiguous, so it does not count as a lack
+        // of space.
         match reason.strip_prefix(SnapshotFailure::REFUSED) {
             Some(SnapshotFailure::NO_SPACE | "disk space is short") => SnapshotFailure::NoSpace,
             _ => SnapshotFailure::Other,

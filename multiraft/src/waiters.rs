@@ -34,7 +34,8 @@ pub(crate) struct Waiters {
     reads: usize,
     /// The payload bytes of the proposals that were accepted and not answered yet.
     bytes: usize,
-    /// The payload bytes that the worker's total still includes for this group.
+    /// The payload bytes of this group that the worker's total of pending bytes still includes. The total is
+    /// reduced later, through `released_bytes`.
     counted: usize,
 }
 
@@ -115,8 +116,8 @@ struct Granted {
     stamp: Stamp,
     /// The time at which a replica that does not lead refuses these reads if `index` is still not applied.
     until: Instant,
-    /// The applied index at which these reads last failed to overtake entries. They try again when it has
-    /// advanced.
+    /// The applied index at which these reads last could not be answered ahead of the unapplied entries. They
+    /// are tried again when the applied index has advanced.
     held_at: Option<Index>,
     queries: Vec<Query>,
 }
@@ -210,7 +211,8 @@ impl Waiters {
         answers: &mut Answers,
     ) -> u64 {
         if !self.arriving.tickets.is_empty() && replica.is_leader() {
-            // A leader's log ends with an entry of its own term.
+            // The term of the last entry is the current term, because a leader's log ends with an entry of
+            // its own term.
             self.refuse_withdrawn(replica.last().term, answers);
         }
         if self.arriving.tickets.is_empty() {
@@ -225,7 +227,7 @@ impl Waiters {
                 0
             }
         };
-        self.arriving.tickets = tickets; // Reuses the allocation.
+        self.arriving.tickets = tickets; // Put the empty vector back to reuse its allocation.
         taken
     }
 
@@ -317,8 +319,8 @@ impl Waiters {
     ) {
         self.leads = change.is_self;
         if change.is_self {
-            // The log may never grow to the positions of these proposals again, so their outcome might never
-            // become known.
+            // Answer the proposals beyond the end of the log with `Unknown`. The log may never grow to their
+            // positions again, so their outcome might never become known.
             self.give_up_from(last.next(), answers);
         }
         self.give_up_at = if change.is_self || !self.has_proposals() {

@@ -89,9 +89,9 @@ pub struct Notice {
 /// The kind of a [`Notice`], and its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Saying {
-    /// In the sender's applied membership, `to` is a member and the only one on the receiving node. This
-    /// notice accompanies vote requests and heartbeats to a member from which the sender has never received a
-    /// message.
+    /// Announces that the receiving node should host the replica `to`. In the sender's applied membership,
+    /// `to` is a member and the only one on that node. This notice accompanies vote requests and heartbeats
+    /// to a member from which the sender has never received a message.
     Contact {
         /// The group's descriptor according to the sender's state machine.
         descriptor: Bytes,

@@ -79,8 +79,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Worker<S, N, M> {
     options: WorkerOptions,
-    /// The options of the most recently started replica. The next replica shares them if its tail limit is
-    /// equal.
+    /// The options of the most recently started replica. The next replica shares them if it has the same
+    /// limit for its in-memory log tail.
     replica_options: Arc<Options>,
     storage: S,
     network: N,
@@ -122,8 +122,8 @@ type Groups = IndexMap<GroupId, Box<Group>, BuildHasherDefault<IdHasher>>;
 struct Busy {
     /// The groups that have work in this turn or in the next one.
     groups: Vec<GroupId>,
-    /// The time since which a batch has been in flight without the store completing any. `None` if no batch
-    /// is in flight.
+    /// The time since which a log batch has been in flight without the store completing any batch. `None` if
+    /// no batch is in flight.
     waiting_since: Option<Instant>,
 }
 
@@ -223,8 +223,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub fn turn(&mut self, inbox: &mut Inbox, clock: &impl Clock) -> Turn {
         let events = inbox.drain();
         self.touched.clear();
-        // The clock is read after the drain, so that a pause between the two cannot make an expired lease
-        // look valid.
+        // Read the clock only after draining the inbox, so that a pause of the process between these two
+        // steps cannot make an expired lease look valid.
         self.begin(clock);
         self.check_liveness();
         for event in events {
@@ -240,7 +240,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let room = std::mem::take(&mut self.touched);
         let touched = std::mem::replace(&mut self.busy.groups, room);
         for &group in &touched {
-            self.advance(group, clock); // Passes in the group's requests and collects its output.
+            // Passes the group's new requests to its replica, and collects the replica's output.
+            self.advance(group, clock);
         }
 
         self.send(); // Sends one frame per node and lane.
@@ -255,8 +256,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.answer();
         self.checkpoint();
         self.shipping.start(&mut self.storage, &self.network);
-        // This check follows the turn's last queued load, so that the completion of that load wakes the
-        // worker.
+        // Check for completed disk loads again after the turn has queued its last load, so that the state
+        // machine wakes the worker when that load completes.
         self.resume_loaded();
         self.end(touched, clock)
     }
@@ -299,7 +300,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.stopped
     }
 
-    /// Always returns `false`.
+    /// Always returns `false`. This deprecated method exists only so that older programs still compile.
     #[deprecated(note = "has no effect: a worker wakes for every report")]
     pub fn can_reports_wait(&self) -> bool {
         false
@@ -402,13 +403,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// the other groups.
     fn advance(&mut self, id: GroupId, clock: &impl Clock) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
-        // Updates the replica's view of the disk, because a batch may have completed since the group was
-        // touched.
+        // Update the time since which the replica's disk counts as stalled, because a log batch may have
+        // completed earlier in this turn.
         group.enter(self.busy.waiting_since);
         group.ask(self.moment.now, &mut self.ids.read, &mut self.requests.answers);
         let stamp = match (group.waiters.need_stamp(), group.replica().is_leader()) {
             (true, true) => self.machine.stamp(id, self.moment.wall(clock)),
-            // A follower needs a stamp only for reads.
+            // A follower needs a timestamp only for reads, because it accepts no proposals.
             (true, false) => self.moment.wall(clock).max(self.machine.clock(id)),
             (false, _) => Stamp(0),
         };
@@ -450,8 +451,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.counters.reads += group.serve(id, &mut self.machine, now, room, &mut self.requests.answers);
         let has_reads_left = self.requests.reads_room == 0 && group.has_reads_left();
         if group.replica().has_ready() || has_reads_left {
-            // The group gets another turn at once, because output may only be emitted in the order of a
-            // turn's steps.
+            // The group has more work, so give it another turn at once. Its output cannot be emitted here,
+            // because the steps of this turn that send and write are already over.
             touch(&mut self.busy, id, group);
         }
         self.applying.wait(id, group.waiters.awaited_load());

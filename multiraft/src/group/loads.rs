@@ -11,15 +11,16 @@ use raft_core::Replica;
 /// The disk loads that the committed entries of one group need before they can be applied.
 #[derive(Debug, Default)]
 pub(crate) struct GroupLoads {
-    /// The load that must complete before the replica hands out more committed entries.
+    /// The disk load that must complete before the replica passes more committed entries to the worker.
     pub(crate) awaited: Option<LoadId>,
-    /// The index of the last entry in the most recently deferred batch.
+    /// The index of the last entry in the most recent batch that had to wait for a disk load.
     batch_end: Index,
-    /// The number of times that the deferred batch has waited for a load.
+    /// The number of times that the current batch of committed entries has waited for a disk load.
     pub(crate) rounds: u8,
     /// The number of times that `BATCH_ENTRIES_MAX` is halved to get this group's batch size.
     halvings: u32,
-    /// The number of further log writes that are prefetched if none of them needs a load.
+    /// The number of upcoming log writes for whose entries the worker starts disk loads before they are
+    /// committed. It counts down while those entries need no load, and is reset when one does.
     pub(crate) prefetches: u8,
 }
 
@@ -29,13 +30,14 @@ impl GroupLoads {
         self.awaited.is_some()
     }
 
-    /// Returns `true` if the group has needed loads recently and is too far behind to take more entries.
+    /// Returns `true` if the group has needed disk loads recently, and has too many unapplied bytes to accept
+    /// more entries.
     pub(crate) fn is_backlogged(&self, replica: &Replica) -> bool {
         self.prefetches > 0 && replica.unapplied_bytes() > UNAPPLIED_BYTES_MAX
     }
 
-    /// Returns the entries to try now: those of the batch that was deferred, or else the first ones of
-    /// `committed`, which is not empty.
+    /// Returns the next batch of entries to apply. This is the batch that waited for a disk load, if there is
+    /// one, or else the first entries of `committed`, which must not be empty.
     pub(crate) fn batch<'e>(&mut self, committed: &'e [Entry]) -> &'e [Entry] {
         if committed[0].id.index > self.batch_end {
             self.halvings = match std::mem::take(&mut self.rounds) {

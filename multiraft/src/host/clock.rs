@@ -64,7 +64,8 @@ impl Monotonic {
                 LAST.fetch_max(now, Ordering::SeqCst);
                 return Monotonic(Duration::from_nanos(now));
             }
-            // The first thread that sees the jump increases the offset for all threads.
+            // The system's clock has jumped back. The first thread that notices increases the shared offset
+            // `AHEAD` by the size of the jump.
             let _ = AHEAD.compare_exchange(ahead, ahead + (last - now), Ordering::SeqCst, Ordering::SeqCst);
         }
     }

@@ -18,7 +18,7 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 /// Panics if `workers` is zero.
 pub fn worker_of(group: GroupId, workers: usize) -> usize {
     if workers == 1 {
-        return 0; // avoids a division on every request
+        return 0; // The shortcut for a single worker avoids a division on every request.
     }
     usize::try_from(group.0 % workers as u64).expect("less than a usize")
 }

@@ -122,7 +122,7 @@ impl Intake {
             self.notify(from, notices);
         }
         if messages.is_empty() {
-            return; // a node heartbeat alone wakes no worker
+            return; // A frame without Raft messages, such as a node heartbeat, need not wake a worker.
         }
         if self.slots.len() == 1 {
             return self.slots[0].sender.push(Event::Messages { from, messages });

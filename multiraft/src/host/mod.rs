@@ -221,7 +221,9 @@ impl Host {
     pub fn stop(self) {
         self.intake.stop();
         let ended = self.ended.into_inner().expect("nobody locks it");
-        let _ = ended.recv(); // returns when the last worker drops its sender
+        // Nothing is sent on this channel. `recv` returns when the last worker has exited and dropped its
+        // sender.
+        let _ = ended.recv();
     }
 
     /// Stops all groups, and waits until their workers have answered all pending requests. Pending writes
@@ -240,7 +242,7 @@ impl Host {
             .collect();
         self.intake.stop();
         for mut watch in watches {
-            while watch.changed().await.is_ok() {} // the channel closes when the worker has stopped
+            while watch.changed().await.is_ok() {} // The channel closes when the worker has stopped.
         }
     }
 

@@ -221,7 +221,7 @@ impl Raft {
     }
 
     /// Makes the local replica start an election now, which is useful for a newly bootstrapped group. Does
-    /// nothing while the replica has promised a leader's lease not to vote.
+    /// nothing while the replica is bound by its promise not to vote during a leader's lease.
     pub fn campaign(&self) {
         self.intake.order(Control::Campaign(self.group));
     }
@@ -281,7 +281,7 @@ impl Raft {
     pub async fn shutdown(&self) {
         let mut metrics = self.metrics();
         self.intake.stop();
-        while metrics.changed().await.is_ok() {} // the channel closes when the worker has stopped
+        while metrics.changed().await.is_ok() {} // The channel closes when the worker has stopped.
     }
 }
 
@@ -383,7 +383,8 @@ impl Watches {
             ..
         } = &mut *state;
         for (group, sender) in asked.extract_if(.., |(group, _)| self.homes.of(*group) == number) {
-            let _ = sender.send(worker.status(group)); // fails if the caller stopped waiting
+            // Sending fails only if the caller has stopped waiting for the status.
+            let _ = sender.send(worker.status(group));
         }
         senders.retain(|_, sender| !sender.is_closed());
         let fresh = fresh.extract_if(.., |group| worker.status(*group).is_some());

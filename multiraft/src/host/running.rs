@@ -62,7 +62,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
     pub(super) async fn run(mut self) {
         loop {
             match self.step() {
-                Next::Turn => tokio::task::yield_now().await, // the network may share this thread
+                // Yield between turns, because the network's tasks may run on the same thread.
+                Next::Turn => tokio::task::yield_now().await,
                 Next::Wait(None) => self.wakeup.task.notified().await,
                 Next::Wait(Some(due)) => {
                     let woken = self.wakeup.task.notified();
@@ -76,7 +77,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
 
     fn step(&mut self) -> Next {
         let Turn { now, deadline, .. } = self.turn();
-        self.worker.write_here(); // for stores without their own thread, unlike store-redb
+        // A store without its own writer thread writes its batch in this call. store-redb has such a thread.
+        self.worker.write_here();
         let is_due = deadline.is_some_and(|due| due <= now);
         if self.worker.is_stopped() {
             Next::End
@@ -91,7 +93,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         let panics = AbortOnDrop;
         let turn = self.worker.turn(&mut self.inbox, &self.clock);
         for &group in &turn.born {
-            // Assign the group before it sends anything, so that replies reach this worker.
+            // Assign a group that a split has created to this worker before the group sends anything, so that
+            // the replies reach this worker.
             self.homes.settle(group, self.number);
         }
         self.observer.on_turn(self.number, &turn, self.worker.counters());

@@ -278,7 +278,7 @@ fn write_beside_other_threads(is_here: bool) {
             raft.shutdown().await;
         });
     });
-    drop(runtime); // also drops the workers that run on it
+    drop(runtime); // Dropping the runtime also drops the workers that run on it.
     hosts.into_iter().for_each(Host::stop);
 }
 
@@ -289,7 +289,9 @@ fn who_waits_for_a_worker_whose_runtime_ends_is_answered() {
     let raft = hosts[0].raft(GroupId(1));
     runtime().block_on(async {
         let waits = tokio::spawn(async move { raft.write(Tally::add(1)).await });
-        tokio::task::yield_now().await; // submits the write, but the worker is not running
+        // Let the spawned task submit its write. The write stays queued, because no thread drives the
+        // workers' runtime.
+        tokio::task::yield_now().await;
         programs.shutdown_background();
         let answer = tokio::time::timeout(PATIENCE, waits).await;
         assert_eq!(

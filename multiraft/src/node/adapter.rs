@@ -62,7 +62,8 @@ impl Living {
     }
 }
 
-/// The other nodes of the roster. Workers read this copy, because the roster is locked while it is written to disk.
+/// The other nodes of the roster. Workers read this copy, because the roster is locked while it is written to
+/// disk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerList(Arc<Mutex<Vec<NodeId>>>);
 

@@ -29,7 +29,8 @@ impl Background {
 
     pub(super) fn after(&self, time: Duration) -> Sleep {
         let _entered = self.runtime.enter();
-        tokio::time::sleep(time) // pace: the caller chooses the delay
+        // pace: This is the timer behind the node's timeouts and backoff, so the caller chooses the delay.
+        tokio::time::sleep(time)
     }
 
     /// Runs `work` with a timeout of `time`. Returns `None` if the timeout expires first.

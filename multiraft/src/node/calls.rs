@@ -39,7 +39,8 @@ pub(super) enum Request {
     Transfer(GroupId, NodeId),
     /// Asks the receiver to promise that, for `PROMISE_TIME`, only these nodes may bootstrap the group.
     Promise(GroupId, BTreeSet<NodeId>),
-    /// Makes the receiver create its replica of the group, after all nodes have given their promise.
+    /// Makes the receiver create its replica of a new group with the given founders. It is sent after the
+    /// `Promise` requests have succeeded.
     Bear(GroupId, BTreeSet<NodeId>),
     /// Checks that the given node can be forgotten. Fails if it is a member of any group on the receiver.
     Release(NodeId),

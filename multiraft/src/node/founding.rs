@@ -31,7 +31,8 @@ use tokio::time::Instant;
 /// The lifetime of a promise that only the listed founders may bootstrap a group. Promises expire so that a
 /// wrong list can be corrected. The node that collects them relies on them for only half of this time.
 const PROMISE_TIME: Duration = Duration::from_secs(10);
-/// The timeout for the promise of a node that is not a founder, if its response is optional.
+/// How long a bootstrap waits for the promise of a node that is not a founder, when it may continue without
+/// that node's response.
 const BYSTANDER_TIME: Duration = Duration::from_millis(500);
 
 impl Shared {

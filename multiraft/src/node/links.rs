@@ -59,7 +59,7 @@ impl Arrivals for ArrivalHandler {
     }
 
     fn call(&self, _from: NodeId, payload: Bytes, reply: Box<dyn FnOnce(Bytes) + Send>) {
-        let _ = self.calls.send((payload, reply)); // fails only if the node has stopped
+        let _ = self.calls.send((payload, reply)); // Sending fails only if the node has stopped.
     }
 
     fn rejected(&self, why: String) {

@@ -155,7 +155,9 @@ impl Shared {
                 obstacle = why;
                 pauses.wait(self).await?;
             }
-            self.runs() // stopped workers report no groups, which proves nothing
+            // Fail if this node has stopped. Stopped workers report no groups, so the check above would prove
+            // nothing.
+            self.runs()
         };
         let outcome = self.background.within(self.options.timeout, attempts).await;
         outcome.unwrap_or(Err(Error::Unavailable(obstacle)))?;
@@ -192,7 +194,8 @@ impl Shared {
             };
             if replica_on(&status.membership, node).is_some() {
                 let why = format!("{node} is a member of {group}: remove or replace it first");
-                // A follower's error is retryable, because it may not have received the removal yet.
+                // On a follower the error is retryable, because the follower may not have received the entry
+                // that removes `node` yet.
                 return Err(match status.role {
                     RoleKind::Leader => Error::Invalid(why).into(),
                     _ => Miss::Later(why),

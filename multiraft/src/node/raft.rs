@@ -134,7 +134,8 @@ impl<M: Machine> Raft<M> {
             return self.add_voter(self.shared.id).await;
         }
         match self.promote(self.shared.id).await {
-            Err(Error::Invalid(_)) => Ok(()), // this node was removed
+            // `Invalid` means that this node was removed from the group, so it must not join again.
+            Err(Error::Invalid(_)) => Ok(()),
             promoted => promoted,
         }
     }

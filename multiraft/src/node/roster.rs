@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard};
 
-/// The number of recent starts that a node stores and announces.
+/// The number of its own recent process starts that a node stores and announces, so that its peers can detect
+/// a rolled-back disk.
 const STARTS_MAX: usize = 8;
 
 /// The identity that a node announces when a link is established.
@@ -43,7 +44,7 @@ pub(super) struct Known {
     pub(super) forgotten: BTreeSet<NodeId>,
     /// The reason why this disk was rejected. If it is set, the node refuses to start.
     pub(super) rejected: Option<String>,
-    /// The last incarnation in which this node admitted another node.
+    /// The last incarnation in which this node accepted a link with another node.
     pub(super) last_meeting: u64,
 }
 
@@ -113,8 +114,8 @@ impl Roster {
                 storage.keep_roster(&encode_plain(&known))?;
                 return Err(why.into());
             }
-            // Keep the last start that a peer saw, even if later starts that no peer saw would push it out of
-            // the list.
+            // Keep the last process start that a peer has seen in this node's list of starts, even if later
+            // starts that no peer has seen would push it out.
             let recent = before.starts.len().saturating_sub(STARTS_MAX - 1);
             let (old, recent) = before.starts.split_at(recent);
             let seen = old.iter().filter(|start| start.0 == known.last_meeting);

@@ -111,10 +111,12 @@ impl Journey<'_> {
         }
     }
 
-    /// Asks the nodes outside the local replica's membership, if `miss` shows that this replica knows no working leader.
-    /// It may have been removed without learning of it. Returns `miss` if no other node hosts the group.
+    /// Sends the request to the nodes outside the local replica's membership, if `miss` shows that this
+    /// replica knows no working leader. The replica may have been removed without learning of it. Returns
+    /// `miss` if no other node hosts the group.
     ///
-    /// The members are not asked, because one of them is probably down, and a write that is sent there ends as `Unknown`.
+    /// The members are skipped, because one of them is probably down, and a write that is sent to it would
+    /// fail with `Unknown`.
     async fn ask_non_members(&self, miss: Miss) -> Attempt {
         if matches!(miss, Miss::Failed(_) | Miss::Leader(_)) {
             return Err(miss);

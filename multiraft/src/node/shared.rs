@@ -16,7 +16,8 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-/// The promises that this node has given. Each maps a group to its list of founders and an expiry time.
+/// The promises that this node has given about which nodes may bootstrap a group. Each maps a group to its
+/// list of founders and an expiry time.
 pub(super) type Promises = Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>;
 
 /// The shared state of a running node, which is independent of its state machine's type.

@@ -149,7 +149,8 @@ impl Cluster {
 
     async fn until(&self, id: u64, holds: impl Fn(Option<&Status>) -> bool) {
         let mut watch = self.raft(id).watch();
-        self.raft(id).status().await; // waits until the watch has its first status
+        // Requesting the status waits for a turn, in which the watch gets its first value.
+        self.raft(id).status().await;
         let waited = tokio::time::timeout(PATIENCE, watch.wait_for(|status| holds(status.as_ref()))).await;
         waited.expect("in time").expect("the node runs");
     }

@@ -313,7 +313,7 @@ fn a_stream_without_an_end_leaves_nothing<H: NetworkHarness>(harness: &mut H) {
     pair.recorder.hold(false);
     assert!(matches!(watch.outcome(), BulkOutcome::Cancelled(_)));
     pair.dropped();
-    handle.cancel(); // cancelling a stream that has ended must be harmless
+    handle.cancel(); // Cancelling a stream that has already ended must be harmless.
 }
 
 fn a_slow_receiver_holds_the_sender_and_no_frame<H: NetworkHarness>(harness: &mut H) {

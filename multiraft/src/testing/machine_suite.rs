@@ -191,11 +191,12 @@ fn a_freeze_is_not_seen<H: MachineHarness>(harness: &mut H, trace: &Trace) {
     let cut = run.freeze();
     run.check(trace, 20);
     for at in 20..40 {
-        run.follow(trace, at, at + 1); // writes on top of the frozen state
+        // Apply more entries while the checkpoint is frozen but not yet durable.
+        run.follow(trace, at, at + 1);
     }
     run.keep(cut, &[(trace, 20)]);
     run.check(trace, 40);
-    run.follow(trace, 40, ENTRIES); // writes on top of the checkpoint
+    run.follow(trace, 40, ENTRIES); // Apply the remaining entries after the checkpoint has become durable.
 }
 
 /// Checks that a restart resumes exactly at the last checkpoint. Each process applies further entries both
@@ -226,7 +227,7 @@ fn a_restart_goes_on_after_what_it_kept<H: MachineHarness>(harness: &mut H, trac
 fn what_was_never_kept_is_applied_again<H: MachineHarness>(harness: &mut H, trace: &Trace) {
     let mut run = Run::begin(harness, &[trace.group]);
     run.follow(trace, 0, 30);
-    run.freeze(); // the process crashes before this checkpoint is durable
+    run.freeze(); // The process crashes before this checkpoint is durable.
     run.follow(trace, 30, 35);
     run.restart(&[(trace, 0)]);
     run.follow(trace, 0, ENTRIES);
@@ -236,7 +237,8 @@ fn what_was_never_kept_is_applied_again<H: MachineHarness>(harness: &mut H, trac
 pub(super) struct Run<'h, H: MachineHarness> {
     pub(super) harness: &'h mut H,
     machine: Option<H::Machine>,
-    /// The last event that the state had to survive, which failure messages name.
+    /// A description of the last event that the state had to survive, such as a crash. It appears in failure
+    /// messages.
     pub(super) survived: &'static str,
 }
 

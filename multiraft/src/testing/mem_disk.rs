@@ -126,7 +126,8 @@ impl MemDisk {
         let found = done.is_some();
         if let Some((sink, completions)) = done {
             for completion in completions {
-                sink.complete(completion); // unlocked, because the sink may call the disk
+                // The disk's lock is not held here, because the sink may call back into the disk.
+                sink.complete(completion);
             }
         }
         found

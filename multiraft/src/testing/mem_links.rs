@@ -108,7 +108,7 @@ impl OpenNetwork for Open {
             .up
             .retain(|way| ![(self.0, node), (node, self.0)].contains(way));
         if let (Some(Some(we)), Some(Some(they))) = (links.nodes.get(&self.0), links.nodes.get(&node)) {
-            we.admits(they); // simulates the reconnect at which the node is rejected
+            we.admits(they); // Simulate a reconnect of the removed peer, at which this node rejects it.
         }
     }
 

@@ -78,10 +78,11 @@ fn chunks_arrive_as_one_frame<H: NetworkHarness>(harness: &mut H) {
 
 fn sending_never_blocks_and_order_survives_drops<H: NetworkHarness>(harness: &mut H) {
     let [(one, _), (two, _)] = harness.ends();
+    // Nothing is received during this loop, so a `send` that blocks would hang the test.
     for number in 0..20_000 {
         harness.ends()[0]
             .1
-            .send(numbered(two, Lane::Entries, number, 4096)); // the test does not receive in the meantime
+            .send(numbered(two, Lane::Entries, number, 4096));
     }
     let numbers = receive_all(harness, two, one);
     assert!(!numbers.is_empty(), "something arrives");

@@ -52,7 +52,7 @@ pub(super) fn snapshots_and_stops<H: SnapshotHarness>(make: &mut impl FnMut() ->
 /// The number of entries that the transferred snapshot covers.
 const SENT: usize = 40;
 /// The number of entries that the snapshot's receiver has applied. Its checkpoint covers `BEHIND_KEPT` of
-/// them. The snapshot must replace both states.
+/// them. The snapshot must replace both the applied state and the checkpointed state.
 const BEHIND: usize = 15;
 const BEHIND_KEPT: usize = 9;
 
@@ -73,7 +73,8 @@ fn a_snapshot_is_of_the_checkpoint<H: SnapshotHarness>(
         );
         assert_eq!(head.membership, membership(trace.group));
         assert_eq!(head.descriptor, run.harness.descriptor(trace.group));
-        run.follow(trace, SENT + 7, SENT + 12); // applies more while the snapshot is open
+        // Apply more entries while the snapshot's reader is open. They must not appear in the snapshot.
+        run.follow(trace, SENT + 7, SENT + 12);
         std::iter::from_fn(|| reader.next().expect("a snapshot can be read")).collect()
     })
 }

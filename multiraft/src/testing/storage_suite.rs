@@ -398,7 +398,8 @@ fn a_child_needs_its_parent_until_a_checkpoint_holds_it<H: StorageHarness>(harne
     assert_eq!(found.after, Some(GROUP));
     assert_eq!(found.restored.hard_state, hard_state(8), "a vote is kept");
     assert_eq!(found.restored.truncated, EntryId::new(5, 5));
-    run.harness.split_state(GROUP, CHILD, b"k"); // replays the split after the restart
+    // Repeat the split, as the replay of the parent's log does after a restart.
+    run.harness.split_state(GROUP, CHILD, b"k");
     run.checkpoint_all(&[(GROUP, EntryId::new(1, 3)), (CHILD, EntryId::new(5, 5))]);
     assert!(run.storage().is_settled(GROUP));
     run.bury(71);

@@ -112,7 +112,8 @@ struct Queue(Sender<Completion>);
 
 impl CompletionSink for Queue {
     fn complete(&self, completion: Completion) {
-        let _ = self.0.send(completion); // fails after a simulated crash
+        // Sending fails after a simulated crash, when the completion is no longer needed.
+        let _ = self.0.send(completion);
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Tally {
     inherited: BTreeMap<GroupId, Sum>,
     split_off: Vec<SplitChild>,
     is_closed: bool,
-    /// The result of `possible_hosts`.
+    /// The nodes that `possible_hosts` returns for every group.
     pub(crate) hosts: Vec<NodeId>,
     #[cfg(test)]
     pub(crate) cache: Cache,
@@ -161,7 +161,7 @@ impl StateMachine for Tally {
         self.cache.read(query).map(|()| self.query(group, query, stamp))
     }
 
-    /// Lets the query `ahead` overtake commands that add 0.
+    /// Answers the special query `ahead` before the unapplied entries, if their commands all add 0.
     #[cfg(test)]
     fn try_query_ahead(
         &mut self,

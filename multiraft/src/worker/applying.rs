@@ -37,9 +37,9 @@ use raft_core::Replica;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
-/// The most committed entries that a replica hands out at once after the worker has returned unapplied
-/// entries to it. This covers the batch that waited and the next one, whose loads then start in the same
-/// turn. The rest of a backlog is therefore not copied in every round.
+/// The most committed entries that a replica passes to the worker at once, after the worker has returned
+/// unapplied entries to it. This covers the batch that waited for a disk load and the next batch, whose loads
+/// then start in the same turn. The rest of a backlog is therefore not copied on every attempt.
 const RESUMED_ENTRIES_MAX: NonZeroU32 =
     NonZeroU32::new(2 * BATCH_ENTRIES_MAX).expect("batches are not empty");
 
@@ -52,7 +52,8 @@ pub(super) struct Applying {
     results: Vec<Bytes>,
     /// The groups to visit when a disk load completes. A listed group may have been removed in the meantime.
     waiting: BTreeSet<(LoadId, GroupId)>,
-    /// The entries that were appended in this turn and are to be prefetched.
+    /// The entries that were appended in this turn and whose disk loads are started before they are
+    /// committed.
     appended: Vec<(GroupId, Entries)>,
     /// The first group whose entries the last turn had no time to apply.
     postponed: Option<GroupId>,
@@ -82,7 +83,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if !self.applying.committed.is_empty() {
             self.apply_from(postponed, clock);
         }
-        self.prefetch(); // Prefetching comes last, because loads run in order and these are the least urgent.
+        // Prefetch last, because disk loads run in order, and those for uncommitted entries are the least
+        // urgent.
+        self.prefetch();
     }
 
     fn apply_from(&mut self, first: Option<GroupId>, clock: &impl Clock) {
@@ -102,11 +105,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.apply_group(id, &entries, &is_late, &mut born);
             }
         }
-        self.applying.committed = committed; // Reuses the allocation.
+        self.applying.committed = committed; // Put the empty vector back to reuse its allocation.
         self.start_children(born);
     }
 
-    /// Applies batches until one needs a load, the replica is removed, or the turn `is_late`.
+    /// Applies a group's `committed` entries in batches. Stops early if a batch needs a disk load, the
+    /// replica is removed, or `is_late` reports that the turn's time is used up.
     fn apply_group(
         &mut self,
         id: GroupId,
@@ -169,7 +173,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             };
             match prepared {
                 Err(_) => group.loads.prefetches = PREFETCHED_WRITES,
-                // The entries of a backlog may need loads again by the time they are applied.
+                // Keep prefetching while the group waits for a disk load. These entries need no load now, but
+                // may need one by the time they are applied.
                 Ok(()) if group.loads.awaited.is_some() => {}
                 Ok(()) => group.loads.prefetches = group.loads.prefetches.saturating_sub(1),
             }

@@ -30,8 +30,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn bar(&mut self, id: GroupId) {
         let found = self.groups.get(&id);
         if found.is_none_or(|found| found.uninitialized.is_some() || found.installing.is_some()) {
-            // The replica was destroyed in the meantime, is uninitialized, or is about to have its state
-            // replaced by a snapshot.
+            // There is no state to quarantine, because the replica was destroyed after the host's request, is
+            // uninitialized, or is about to have its state replaced by a snapshot.
             return;
         }
         let barred = self.drop_group(id).expect("the group was just looked up");

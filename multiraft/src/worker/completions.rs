@@ -16,8 +16,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 writes,
                 then_send,
             } => {
-                // The list is empty when a `Host` runs the worker, because its completion sink has already
-                // sent these frames.
+                // `then_send` is empty when a `Host` runs the worker, because the host's completion sink has
+                // already sent the frames that waited for the fsync.
                 then_send
                     .into_iter()
                     .for_each(|outgoing| self.network.send(outgoing));

@@ -101,7 +101,7 @@ pub(super) struct Barred {
     pub(super) replica: ReplicaId,
     /// A log position at or after the entry that added the replica. See `Group::horizon`.
     pub(super) horizon: EntryId,
-    /// The replica's last checkpoint row, until a checkpoint takes it.
+    /// The replica's last record for a checkpoint. It is `None` once a checkpoint has taken it.
     pub(super) row: Option<GroupRow>,
 }
 
@@ -129,10 +129,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for notice in notices {
             match &notice.saying {
                 _ if self.stopped => {}
-                // The sender will repeat the notice.
+                // Ignore notices for a group that waits for the replay of its parent's log. The sender will
+                // repeat them.
                 _ if self.lifecycle.held_back.contains_key(&notice.group) => {}
-                // Both notices can destroy the replica, which must apply its split first (B5). The sender
-                // repeats them.
+                // `Contact` and `Gone` can destroy the replica, so ignore them until it has applied its
+                // committed split (rule B5 of `worker::splits`). The sender repeats them.
                 Saying::Contact { .. } | Saying::Gone if self.has_committed_split(notice.group) => {}
                 Saying::Contact { descriptor } => self.on_contact(from, &notice, descriptor),
                 Saying::Gone => self.on_gone(from, &notice),
@@ -156,8 +157,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let has_state = self.groups.contains_key(&group) || self.lifecycle.barred.contains_key(&group);
         if here.is_some_and(|here| here < to) && has_state {
-            // The sender's applied membership has no replica on this node other than `to`, so the older one
-            // was removed (R1, R2).
+            // The sender's applied membership has no replica on this node other than `to`, so the older
+            // replica that this node hosts was removed (R1, R2).
             let lowest = to;
             return self.destroy(Removal {
                 group,
@@ -278,12 +279,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn on_gone(&mut self, from: NodeId, notice: &Notice) {
         let Notice { group, to, .. } = *notice;
         if self.lifecycle.leaving.contains_key(&group) {
-            return; // The tombstone is not durable yet. The sender will repeat the notice.
+            // Do not confirm the removal until the replica's tombstone is durable. The sender will repeat the
+            // notice.
+            return;
         }
         if self.lowest(group, to) > to {
             return self.send_absent(from, notice);
         }
-        // If a replica with a lower ID runs here, it gets a `Gone` notice of its own.
+        // Do not destroy a running replica whose ID is below `to`. It gets a `Gone` notice of its own.
         let is_other = self.groups.get(&group).is_some_and(|found| found.id != to);
         if !is_other {
             self.destroy(Removal {
@@ -292,8 +295,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 asker: Some((from, notice.clone())),
             });
         }
-        // If the replica still exists, the child of a split needs its log. Mark it for destruction after the
-        // next checkpoint, because the notice might not be repeated, and a learner would take long to ask.
+        // If the replica still exists, a group that was split off it needs its log. Mark the replica for
+        // destruction after the next checkpoint, because the `Gone` notice might not be repeated, and a
+        // learner would take long to ask whether it was removed.
         if let Some(found) = self.groups.get_mut(&group).filter(|found| found.id == to) {
             found.is_removed = true;
             self.lifecycle.removed.push(group);
@@ -308,13 +312,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let Some(found) = self.groups.get_mut(&notice.group) else {
             return;
         };
-        // A node without quiescent groups sends no node heartbeats, so only this notice shows a quiescent
-        // leader that the sender is back.
+        // Treat the sender's node as up. A node without quiescent groups sends no node heartbeats, so this
+        // `Ask` is the only sign for a quiescent leader that the node is back.
         let replica = touch(&mut self.busy, notice.group, found);
         replica.on_support(now, notice.from, true);
         if replica.is_resting() && !replica.is_leader() {
-            // The sender may not know the current leader. This read has no waiter, and only makes the leader
-            // contact all members.
+            // The sender of the `Ask` may not know the current leader. Issue a read whose result is ignored,
+            // only to make the leader contact all members.
             self.ids.read += 1;
             let _ = replica.read_as(now, ReadId(self.ids.read), ReadPolicy::Here);
         }
@@ -328,8 +332,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         };
         self.counters.removals_confirmed += u64::from(found.members.on_absent(node, from, lowest > from));
-        // The peer's node is up even if it sends no node heartbeats, so the leader keeps sending to it until
-        // the replica exists.
+        // The `Absent` notice shows that the peer's node is up, even if it sends no node heartbeats. Report
+        // that to the replica, so that a leader keeps sending to the node until the missing replica exists.
         touch(&mut self.busy, group, found).on_support(self.moment.now, from, true);
     }
 
@@ -446,7 +450,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if group.is_removal_check_due(now, !members.is_empty()) {
             let mut hosts = self.machine.possible_hosts(id, from);
             let known = &group.members.applied().nodes;
-            // The nodes of known members are asked anyway.
+            // Skip the nodes of known members, because the loop below covers them.
             hosts.retain(|host| !known.values().any(|node| node == host));
             let notice = removal_check(id, from, group.horizon());
             for host in hosts {
@@ -469,7 +473,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         }
         if !group.replica().is_durable() {
-            group.uninitialized = Some(now); // The term and vote must be durable first, so try again later.
+            // The replica may become dormant only when its term and vote are durable, so restart its timeout.
+            group.uninitialized = Some(now);
         } else {
             let hard_state = group.replica().status().hard_state;
             self.lifecycle.dormant.insert(id, (from, hard_state));
@@ -495,14 +500,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 asker: None,
             });
             if self.groups.contains_key(&id) {
-                // The child of a split still needs the log. The next checkpoint wakes the worker, which then
-                // retries.
+                // The replica was not destroyed, because a group that was split off it still needs its log.
+                // The next checkpoint wakes the worker, which then retries.
                 self.lifecycle.removed.push(id);
             }
         }
         if !self.output.batch.tombstones.is_empty() {
-            // Submit before this turn freezes for a checkpoint, so that no checkpoint row contradicts a
-            // tombstone.
+            // Submit the tombstones before this turn freezes the state for a checkpoint, so that the
+            // checkpoint's records do not contradict them.
             self.submit();
         }
     }
@@ -537,8 +542,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let mut row = None;
         if let Some(ended) = self.drop_group(group) {
-            // Waking followers disturbs every quiescent group that is led on this node. Skip it if the whole
-            // group is deleted, because it needs no new leader.
+            // Waking the destroyed replica's followers disturbs every quiescent group that is led on this
+            // node. Skip that step if the whole group is deleted, because the group then needs no new leader.
             if lowest != ReplicaId(u64::MAX) {
                 self.wake_followers(ended.replica());
             }

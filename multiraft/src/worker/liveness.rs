@@ -70,8 +70,8 @@ impl PeerLiveness {
         }
         for (member, node) in &replica.membership().nodes {
             if *member != own {
-                // This call starts monitoring a node that has never sent a node heartbeat, which would
-                // otherwise never count as down.
+                // The result is ignored. The call starts monitoring a node that has never sent a node
+                // heartbeat, which would otherwise never count as down.
                 self.is_there(*node);
             }
         }

@@ -37,7 +37,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 && !entries.is_empty()
             {
                 if found.loads.is_backlogged(found.replica()) {
-                    continue; // The leader will send the entries again.
+                    // Drop the append, because this replica is too far behind in applying. The leader will
+                    // send the entries again.
+                    continue;
                 }
                 let (machine, most) = (&self.machine, self.options.payload_bytes_max);
                 let full = self.allowance.refusals.appends_full;
@@ -45,7 +47,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                     .allowance
                     .append(entries, most, |command| machine.growth(command));
                 if self.allowance.refusals.appends_full > full {
-                    // An idle node would never take a checkpoint to free log space by itself.
+                    // The append did not fit, so request a checkpoint to free log space. An idle node would
+                    // never take one by itself.
                     self.storage.want_checkpoint();
                 }
                 if taken == 0 {

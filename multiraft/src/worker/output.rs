@@ -103,7 +103,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.turn.has_submitted = true;
         let usual = self.output.batch.writes.len();
         self.storage.submit(std::mem::take(&mut self.output.batch));
-        self.output.batch.writes.reserve_exact(usual); // The next batch will have about as many writes.
+        // Reserve capacity for the next batch, which will have about as many writes as the one just
+        // submitted.
+        self.output.batch.writes.reserve_exact(usual);
     }
 }
 

@@ -52,7 +52,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             Err(refusal) => ticket.answer(Outcome::Refused(refusal)),
         }
         if self.allowance.refusals.log > full {
-            // An idle node would never take a checkpoint by itself, so a large proposal would never fit.
+            // The proposal did not fit into the log, so request a checkpoint to free space. An idle node
+            // would never take one by itself, so a large proposal would never fit.
             self.storage.want_checkpoint();
         }
     }

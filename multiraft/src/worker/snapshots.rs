@@ -32,8 +32,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.counters.snapshots_failed += 1;
                 let applied = self.status(sent.group).map(|status| status.applied);
                 if sent.too_old.is_some_and(|held| applied > Some(held)) {
-                    // The snapshot may have been too old, and an idle node would never take a newer
-                    // checkpoint by itself.
+                    // Request a new checkpoint, because the snapshot may have failed for being too old. An
+                    // idle node would never take a checkpoint by itself.
                     self.storage.want_checkpoint();
                 }
                 let why = (sent.group, sent.peer, sent.reason.clone());
@@ -136,7 +136,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             ));
         }
         if !self.storage.is_settled(group) {
-            // An idle node would never take a checkpoint by itself, and so would never accept the snapshot.
+            // The snapshot can be accepted only after a checkpoint, so request one. An idle node would never
+            // take one by itself.
             self.storage.want_checkpoint();
             return Err(format!(
                 "a group that was split off {group} needs its log until the next checkpoint"

@@ -38,8 +38,8 @@ use raft_core::ReadId;
 #[derive(Debug)]
 pub(super) struct HeldBack {
     found: RestoredGroup,
-    /// The `lowest` ID of a `Control::Remove` that arrived in the meantime. The removal is executed as soon
-    /// as the child starts.
+    /// The `lowest` ID of a `Control::Remove` that arrived while the child was held back. The removal is
+    /// executed as soon as the child starts.
     removed_below: Option<ReplicaId>,
 }
 
@@ -101,7 +101,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// member on this node, or if that replica exists or has existed already.
     fn birth(&self, parent: GroupId, child: SplitChild) -> Option<Birth> {
         let parent_group = self.groups.get(&parent).expect("touched groups exist");
-        // The node is known even if an entry after the split removed the parent's replica in the same turn.
+        // `home` returns this node's ID even if an entry after the split removed the parent's replica in the
+        // same turn.
         let here = parent_group.members.home()?;
         let mut members = child.membership.nodes.iter();
         let (&replica, _) = members.find(|(_, node)| **node == here)?;
@@ -159,8 +160,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         else {
             return;
         };
-        // This read has no waiter. It triggers a round of heartbeats, which carries the commit index to the
-        // followers.
+        // Issue a read whose result is ignored. It triggers a round of heartbeats, from which the parent's
+        // followers learn that the split is committed.
         self.ids.read += 1;
         let _ = touch(&mut self.busy, parent, found).read(now, ReadId(self.ids.read));
         let created = self.groups.get_mut(&child).expect("it was just created");

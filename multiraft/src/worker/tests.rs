@@ -588,7 +588,8 @@ fn proposals_beyond_the_log_of_a_leader_that_won_it_back_are_given_up() {
     let tickets = [1, 2, 3].map(|number| trio.propose(0, GROUP, Tally::add(number)));
     let leader = trio.await_leader(1..NODES);
     trio.cut_off.clear();
-    trio.pass(Duration::from_millis(200)); // One entry of the next leader replaces all three proposals.
+    // The new leader's first entry replaces the three proposals in node 0's log.
+    trio.pass(Duration::from_millis(200));
     let order = Control::Transfer {
         group: GROUP,
         target: ReplicaId(11),
@@ -598,7 +599,8 @@ fn proposals_beyond_the_log_of_a_leader_that_won_it_back_are_given_up() {
     trio.settle();
     assert_eq!(trio.status(0, GROUP).role, RoleKind::Leader);
     assert_eq!(trio.status(0, GROUP).last.index, Index(3));
-    trio.pass(trio.options.patience); // No further proposal fills their positions.
+    // Wait for the proposal timeout. No new entry reaches the index of the third proposal during this time.
+    trio.pass(trio.options.patience);
     for ticket in &tickets[..2] {
         let outcome = trio.outcome(*ticket);
         assert!(
@@ -619,7 +621,9 @@ fn votes_may_arrive_before_the_report_that_the_request_for_them_could_leave() {
         .sender
         .push(Event::Control(Control::Campaign(GROUP)));
     trio.turn(0);
-    trio.nodes[0].disk.sync(); // The sync sends the requests. Its completion is held back from the worker.
+    // Syncing the disk sends the vote requests. The test then withholds the disk's completion from the
+    // worker.
+    trio.nodes[0].disk.sync();
     let report: Vec<Event> = trio.nodes[0].inbox.drain().collect();
     assert!(matches!(report[..], [Event::Storage(Completion::Durable { .. })]));
     trio.deliver(0);
@@ -810,7 +814,8 @@ fn a_stalled_group_holds_no_more_than_its_limit_and_leaves_the_others_theirs() {
     trio.turn(0);
     assert_eq!(overloaded(&trio, &more), 1, "nothing was committed");
 
-    // Reads have no limit of that kind, so they are accepted until they would starve other groups.
+    // Reads do not count against `uncommitted_bytes_max`, so they are accepted until they would starve other
+    // groups.
     let reads: Vec<u64> = (0..50).map(|_| trio.read(0, GROUP, b"")).collect();
     let others: Vec<u64> = (0..5).map(|_| trio.propose(0, GroupId(2), payload())).collect();
     trio.turn(0);
@@ -936,7 +941,7 @@ fn a_follower_is_visited_for_a_durable_write_that_is_committed_already() {
     trio.turn(0);
     trio.deliver(0);
     trio.turn(1);
-    // The other two nodes commit the entry and announce that, while this follower's disk is slow.
+    // Nodes 0 and 2 commit the entry, and the leader announces the commit, before node 1 has synced its disk.
     for node in [0, 2] {
         trio.turn(node);
         while trio.nodes[node].disk.sync_one() {}

@@ -143,7 +143,8 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
         if let Some(found) = look() {
             return Some(found);
         }
-        std::thread::sleep(Duration::from_millis(50)); // pace: polls another process
+        // pace: The condition depends on another process, so the test can only poll it.
+        std::thread::sleep(Duration::from_millis(50));
     }
     None
 }

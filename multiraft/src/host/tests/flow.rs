@@ -76,7 +76,8 @@ impl Scene {
 async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let polling = async {
         while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await; // pace: polling, bounded by PATIENCE
+            // pace: The condition can only be polled. `PATIENCE` limits the total wait.
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
     let held = tokio::time::timeout(PATIENCE, polling).await;

@@ -74,8 +74,8 @@ async fn a_write_whose_answer_is_lost_is_not_sent_again() {
     let before = cluster.raft(1).read(None).await.unwrap().count;
     (1..=3).for_each(|id| cluster.network.set_cut(NodeId(id), NodeId(4), true));
     let mut lost = 0;
-    // Try each node in turn. The node that is asked may only redirect to the leader, and that response is
-    // lost too.
+    // Let node 4 reach each member in turn. A member that is not the leader only responds with a redirect,
+    // and that response is lost too.
     for id in 1..=3 {
         (1..=3).for_each(|to| cluster.network.set_cut(NodeId(4), NodeId(to), to != id));
         lost += u64::from(cluster.raft(4).write(note("once")).await == Err(Error::Unknown));
@@ -117,7 +117,8 @@ async fn what_cannot_be_read_or_kept_is_refused_and_ends_nobody() {
 async fn a_query_sees_time_pass_in_an_idle_group() {
     let cluster = Cluster::founded(3).await;
     let first = cluster.raft(2).read(None).await.unwrap().clock;
-    tokio::time::sleep(Duration::from_millis(20)).await; // pace: lets the clock advance
+    // pace: Real time must pass, so that the second read sees a later clock.
+    tokio::time::sleep(Duration::from_millis(20)).await;
     let later = cluster
         .raft(2)
         .read_as(None, ReadPolicy::Here)

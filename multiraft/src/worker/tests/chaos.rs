@@ -58,7 +58,8 @@ impl Chaos {
     fn new(seed: u64) -> Chaos {
         let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         for _ in 0..5 {
-            dice.below(2); // Discard the first numbers, because they are similar for adjacent seeds.
+            // Discard the generator's first numbers, because they are similar for adjacent seeds.
+            dice.below(2);
         }
         let groups = 1 + dice.below(3);
         let mut options = WorkerOptions {

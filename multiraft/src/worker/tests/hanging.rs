@@ -5,8 +5,8 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Trio {
-    /// Returns the leader of each group. If several nodes claim to lead, the last one wins, because these
-    /// tests hang the first node's disk.
+    /// Returns the leader of each group. If several nodes claim to lead, returns the one with the highest
+    /// index, because these tests hang the disk of node 0, which may be a stale leader.
     fn leaders(&self, groups: u64) -> Vec<Option<usize>> {
         let leads = |node: &usize, group| self.status(*node, GroupId(group)).role == RoleKind::Leader;
         let leader = |group| (0..NODES).rev().find(|node| leads(node, group));
@@ -20,7 +20,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_everyone_is_answered() {
     trio.hanging = vec![0];
     let write = trio.propose(0, GROUP, Tally::add(1));
     trio.pass(SECOND);
-    // The read must reflect the write, which the other nodes have committed.
+    // This read must reflect the preceding write, which the other nodes have committed.
     let read = trio.read(0, GROUP, b"");
     trio.pass(SECOND);
     assert_eq!(trio.leaders(1), [Some(0)], "it may be slow");

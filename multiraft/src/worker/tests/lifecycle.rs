@@ -337,7 +337,8 @@ fn r6_who_left_before_it_heard_that_it_was_added_asks() {
     trio.settle_with(stream);
     assert_eq!(trio.counters(2).snapshots_installed, 1);
     assert!(!trio.status(2, GROUP).membership.nodes.contains_key(&id(3)));
-    // A member in the same term may not have applied the addition yet.
+    // This `Ask` must get no `Gone` from a member in the same term, because such a member may not have
+    // applied the entry that added the replica yet.
     let (from, to, saying) = (id(3), id(1), Saying::Ask { last: trio.horizon() });
     let ask = Notice {
         group: GROUP,
@@ -534,7 +535,7 @@ fn a_disk_that_hangs_keeps_nobody_awake() {
     (trio.cut_off, trio.hanging) = (vec![2], vec![2]);
     trio.tell(contact(id(3)));
     trio.hear(vote(id(1), id(3)));
-    // The cluster must settle at every step of this period.
+    // `pass` panics if a timer keeps a worker busy at any step of this period.
     trio.pass(STATELESS_PATIENCE + Duration::from_secs(1));
     assert_eq!(trio.lives(2), Some(id(3)));
     trio.hanging.clear();
@@ -559,7 +560,7 @@ fn left_behind(is_voter: bool, is_barred: bool) -> Trio {
         trio.crash(2);
     }
     trio.cut_off = vec![2];
-    // Create the group as it would be after these changes: on node 2 alone, with a log that has advanced.
+    // Simulate the move of the group by creating it on node 2 alone, with a log that has advanced.
     let replica = ReplicaId(id(3).0 + 10);
     let moved = Birth {
         replica,

@@ -169,7 +169,7 @@ fn a_receiver_that_crashes_before_the_install_is_durable_is_where_it_was() {
 fn a_snapshot_that_is_no_news_is_declined_before_its_bytes_travel() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
-    // Hold the first stream back, while a second request brings node 2 up to date.
+    // Hold the first snapshot stream back, while a second snapshot brings node 2 up to date.
     let late = trio.nodes[0].wire.bulks.lock().unwrap().remove(0);
     let order = order_of(&trio);
     trio.nodes[0].worker.shipping.order(order);

@@ -231,7 +231,8 @@ fn who_is_told_to_go_while_a_child_needs_its_replay_goes_after_the_next_checkpoi
     });
     trio.turn(2);
     assert!(trio.nodes[2].worker.status(GROUP).is_some(), "it is needed");
-    trio.turn(2); // The worker freezes its part of the checkpoint that it requested.
+    // In this turn, the worker freezes its state for the checkpoint that it requested in the previous turn.
+    trio.turn(2);
     trio.nodes[2].disk.commit_checkpoint();
     trio.turn(2);
     assert!(
