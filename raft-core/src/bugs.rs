@@ -6,8 +6,8 @@
 
 /// A known bug that a test can inject. `tests/ledger.rs` lists the script that detects each one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// Each variant is defined by the line that checks for it. The type is only exported with the feature
-// `testing`.
+// The variants have no documentation, because the one line of code that checks for each variant shows what
+// that bug does. The type is only exported with the feature `testing`.
 #[allow(missing_docs, unreachable_pub)]
 pub enum Bug {
     VotesTwice,

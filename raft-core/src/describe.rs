@@ -1,7 +1,7 @@
-//! The text form of this crate's types.
+//! Formats this crate's types as text.
 //!
-//! Scripts, panics and logs use it, so any change here changes the expected transcripts of the scripts.
-//! `types.rs` formats IDs, such as `r1` and `42@3`.
+//! Panics, logs and the test scripts in `testscripts/` use this text, so any change here changes the expected
+//! transcripts of those scripts. `types.rs` formats IDs, such as `r1` and `42@3`.
 
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::ready::{
@@ -279,7 +279,8 @@ impl Display for RoleKind {
     }
 }
 
-/// Omits the indexes that are 0, and the durable index if it equals the last one.
+/// Formats a replica's status on one line. Omits the indexes that are 0, and the durable index if it equals
+/// the last index of the log.
 impl Display for Status {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let HardState { term, vote } = self.hard_state;

@@ -81,7 +81,8 @@ impl Replica {
         } else if self.is_write_due() {
             self.send_after_write(from, reply);
         }
-        // Otherwise the write with this vote is already in flight, and the grant is attached to it.
+        // If neither branch above applies, the vote was granted before and its write is still in flight. The
+        // earlier response is attached to that write, so no second response is needed.
         Ok(())
     }
 
@@ -139,8 +140,8 @@ impl Replica {
         match (outcome, &self.role) {
             (Outcome::Pending, _) => {}
             (Outcome::Won, Role::PreCandidate(_)) => self.become_candidate(false),
-            // The votes arrived before the host reported that this replica's own vote is durable.
-            // `count_own_vote` concludes the campaign when that report arrives.
+            // The candidate won before the host reported that the candidate's own vote is durable, so it
+            // cannot lead yet. `count_own_vote` concludes the campaign when the host's report arrives.
             (Outcome::Won, _) if self.writes.hard_durable() != self.hard => {}
             (Outcome::Won, _) => self.become_leader(),
             (Outcome::Lost, _) => self.become_follower(self.hard.term, None),
@@ -298,8 +299,8 @@ impl Replica {
     fn may_vote_for(&self, candidate: ReplicaId) -> bool {
         match self.hard.vote {
             Some(_) if bugs::is_on(Bug::VotesTwice) => true,
-            // A candidate that already leads this term gets no vote. If it asks again, it has lost its state,
-            // including the entries that it proposed.
+            // A candidate that already leads this term gets no second vote. A leader only requests votes for
+            // its own term again if it has lost its state, including the entries that it proposed.
             Some(vote) => {
                 let leads = self.leader() == Some(candidate);
                 vote == candidate && !leads && !bugs::is_on(Bug::RepeatedVoteRefused)

@@ -51,8 +51,8 @@ impl Entries {
 }
 
 impl Entries {
-    /// Copies the entries into their own allocation if they use at most half of the shared one, which they
-    /// would otherwise keep in memory.
+    /// Copies the entries into their own allocation if they use at most half of the shared allocation.
+    /// Otherwise a few entries would keep all of a large allocation in memory.
     pub(crate) fn trimmed(self) -> Entries {
         let whole = self.run.as_ref().map_or(0, |run| run.len());
         match self.len() * 2 <= whole {

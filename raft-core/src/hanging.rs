@@ -96,7 +96,8 @@ impl Replica {
         if quorum::agreed(self.memberships.members(), is_there) != Some(true) {
             return false;
         }
-        // wakes quiescent followers, so that they campaign if the successor misses its message
+        // Wake quiescent followers with a heartbeat. They then campaign by themselves if the request that
+        // asks the successor to campaign is lost.
         self.broadcast_heartbeat();
         self.name_successor();
         self.become_follower(self.hard.term, None);

@@ -91,8 +91,8 @@ impl Replica {
         self.installing = Some(id.index);
         self.is_stateless = false;
         if let Role::Follower(follower) = &mut self.role {
-            // A pending acknowledgement refers to the old log, and the snapshot's acknowledgement supersedes
-            // it.
+            // Drop any pending acknowledgement, because it refers to the log that the snapshot has just
+            // replaced. The acknowledgement of the snapshot supersedes it.
             (follower.matched, follower.owed) = (Index(0), None);
         }
         self.confirm_position(from);
@@ -107,7 +107,7 @@ impl Replica {
         }
     }
 
-    /// Returns the last index that may be handed out to be applied.
+    /// Returns the last index that `ready` may pass to the host for applying.
     pub(crate) fn committed_through(&self) -> Index {
         match self.installing.is_some() || self.marks.is_deferred {
             true => self.marks.handed,

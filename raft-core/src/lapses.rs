@@ -65,13 +65,13 @@ impl Replica {
     /// committed. The first `known` of them are already in the log or truncated from it.
     pub(crate) fn deny_committed(&self, previous: EntryId, entries: &Entries, known: usize) -> bool {
         if previous.index >= self.marks.commit {
-            return false; // the common case
+            return false; // usually all entries follow the commit index, so none can conflict
         }
         let base = self.log.truncated();
         let gone = base.index.0.saturating_sub(previous.index.0);
         let gone = usize::try_from(gone).unwrap_or(usize::MAX).min(entries.len());
-        // Terms never decrease along a log, so it is enough to check the last of the entries that are
-        // truncated here.
+        // Some of the received entries may be truncated from this replica's log. Terms never decrease along a
+        // log, so it is enough to compare the last of them with the log's truncation point.
         let last_gone = gone.checked_sub(1).map_or(previous, |last| entries[last].id);
         let is_other = match last_gone.index == base.index {
             true => last_gone.term != base.term,
@@ -90,7 +90,8 @@ impl Replica {
     }
 
     /// Returns `true` if `candidate` lacked committed entries when it led `term`, which is the term of its
-    /// last entry. It has received nothing newer since, so it would lack them again if elected.
+    /// last entry. The candidate has received no newer entry since, so it would still lack the committed
+    /// entries if it were elected again.
     pub(crate) fn denied(&self, candidate: ReplicaId, term: Term) -> bool {
         let is_it = |lapse: &Lapse| {
             lapse.member == candidate && lapse.term == term && lapse.sign == Sign::LacksCommitted
@@ -98,8 +99,8 @@ impl Replica {
         self.lapses.iter().any(is_it)
     }
 
-    /// Detects that this replica has lost entries, given that its leader knows that it acknowledged the log
-    /// up to `index`.
+    /// Checks whether this replica has lost entries, and reports the loss if so. `index` comes from the
+    /// leader, which knows that this replica had acknowledged the log up to there.
     pub(crate) fn recall(&mut self, index: Index) {
         if index > self.log.last().index && !bugs::is_on(Bug::LossForgotten) {
             let term = self.hard.term;

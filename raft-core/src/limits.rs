@@ -14,7 +14,7 @@ pub(crate) const TAIL_STRETCH: u64 = 4;
 pub(crate) const MILESTONE_BYTES: u64 = 64 << 10;
 
 /// The size, in bytes, up to which the log combines individually pushed or copied entries into one shared
-/// run.
+/// allocation (a `Run` in `log.rs`).
 pub(crate) const RUN_BYTES_MAX: u64 = 1 << 20;
 
 /// The number of heartbeat rounds whose send time a leader remembers. It exceeds the number of rounds in
@@ -30,8 +30,9 @@ pub(crate) const DISK_TIMEOUTS: u32 = 4;
 /// The number of reported state losses that a replica remembers, so that it does not report them again.
 pub(crate) const LAPSES_MAX: usize = 16;
 
-/// A probe with at most this many bytes of entries is resent after a timeout, because an empty append that
-/// checks for loss would hardly be smaller.
+/// The largest size, in bytes of entries, of a probing append that is sent again after a timeout. For a
+/// larger one, the leader sends an empty append that checks whether it was lost. Up to this size, that check
+/// would hardly be smaller than the entries.
 pub(crate) const REPEATED_PROBE_BYTES_MAX: u64 = 64;
 
 /// The timeout for appends doubles with each retry, up to this many times `election_timeout_max`.

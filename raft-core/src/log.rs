@@ -33,14 +33,16 @@ pub(crate) struct Log {
     /// `open`.
     cold: Index,
     tail: VecDeque<Run>,
-    /// Entries that were pushed individually and are not part of a run yet.
+    /// The newest entries, which were pushed one by one and have not been combined into a shared slice
+    /// (`Run`) yet.
     open: Vec<Entry>,
-    /// The total cost of all entries ever appended, up to and including `cold`.
+    /// The total size in bytes (`Entry::cost`) of all entries ever appended, up to and including index
+    /// `cold`.
     cost_through_cold: u64,
-    /// The total cost of all entries ever appended, up to and including `last`.
+    /// The total size in bytes (`Entry::cost`) of all entries ever appended, up to and including `last`.
     cost_through_last: u64,
-    /// Samples of the total cost at some indexes that are not in memory, oldest first. Indexes before the
-    /// first sample use the total at the base.
+    /// Samples of the log's cumulative size in bytes at some indexes whose entries were evicted from memory,
+    /// oldest first. Indexes before the first sample use the cumulative size at the truncation point.
     milestones: VecDeque<(Index, u64)>,
     cost_through_base: u64,
     last: EntryId,
@@ -53,8 +55,9 @@ struct Beginning {
     term: Term,
 }
 
-/// A shared slice of entries, with its last index and the total cost up to that index. These two are stored
-/// here so that searching for a run does not touch entries, which may not be in the CPU caches.
+/// A shared slice of entries, with its last index and the log's cumulative size in bytes up to that index.
+/// The index and the size are stored here so that searching for a slice does not touch its entries, which may
+/// not be in the CPU caches.
 #[derive(Clone, Debug)]
 struct Run {
     entries: Entries,
@@ -72,7 +75,7 @@ impl Run {
         self.entries.part(first.0 - self.first().0, last.0 + 1 - first.0)
     }
 
-    /// Returns the cost of this run's entries after index `after`.
+    /// Returns the size in bytes of those entries of this slice that follow index `after`.
     fn cost_after(&self, after: Index) -> u64 {
         let count = usize::try_from(self.last.0 - after.0).expect("a part of a run");
         cost_of(&self.entries[self.entries.len() - count..])
@@ -115,8 +118,8 @@ impl Log {
         self.last
     }
 
-    /// Returns the term at `index`, or `None` if the index is before the base or after the last entry. The
-    /// term of the base itself is known.
+    /// Returns the term at `index`, or `None` if the index is before the last truncated entry or after the
+    /// end of the log. The term of the last truncated entry itself is known.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == self.last.index {
             return Some(self.last.term);
@@ -135,7 +138,8 @@ impl Log {
         Some(beginning.term)
     }
 
-    /// Returns `true` if `id` is an entry of this log or its base. The base of an untruncated log is index 0.
+    /// Returns `true` if `id` is an entry of this log, or the last truncated entry. If nothing was truncated,
+    /// index 0 counts as the last truncated entry.
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
     }
@@ -158,14 +162,14 @@ impl Log {
         }
     }
 
-    /// Appends the next entries as a separate run, without copying them.
+    /// Appends the next entries as a shared slice (`Run`) of their own, without copying them.
     pub(crate) fn extend(&mut self, entries: Entries) {
         self.close();
         self.follow(&entries);
         self.push_run(entries);
     }
 
-    /// Updates the terms, the total cost and the last ID for `entries`, which are about to be appended.
+    /// Updates the terms, the cumulative size and the last ID for `entries`, which are about to be appended.
     fn follow(&mut self, entries: &[Entry]) {
         let (mut last, mut cost) = (self.last, self.cost_through_last);
         for entry in entries {
@@ -186,7 +190,7 @@ impl Log {
         (self.last, self.cost_through_last) = (last, cost);
     }
 
-    /// Turns the individually pushed entries into a run.
+    /// Combines the entries that were pushed one by one into a shared slice (`Run`).
     fn close(&mut self) {
         if !self.open.is_empty() {
             let entries = std::mem::take(&mut self.open).into();
@@ -236,7 +240,7 @@ impl Log {
         self.last = EntryId { term, index };
     }
 
-    /// Removes all entries up to and including `index`, which becomes the new base.
+    /// Removes all entries up to and including `index`, which becomes the new truncation point.
     pub(crate) fn truncate(&mut self, index: Index) {
         let term = self
             .term(index)
@@ -257,8 +261,9 @@ impl Log {
         }
     }
 
-    /// Evicts the entries up to `index` from memory, but keeps their terms. A partly evicted run frees its
-    /// memory each time that at most half of it remains.
+    /// Evicts the entries up to `index` from memory, but keeps their terms. If a shared slice is only partly
+    /// evicted, its remainder is copied once it fills at most half of the allocation, so that the allocation
+    /// can be freed.
     pub(crate) fn evict_through(&mut self, index: Index) {
         self.close();
         while self.tail.front().is_some_and(|run| run.last <= index) {
@@ -272,15 +277,16 @@ impl Log {
         }
     }
 
-    /// Advances `cold` over `entries`, which were just evicted. Records a milestone at each entry that brings
-    /// the cost since the previous milestone to `MILESTONE_BYTES`.
+    /// Advances `cold`, the last index that is not in memory, over the newly evicted `entries`. Adds a sample
+    /// to `milestones` each time that the log's cumulative size has grown by `MILESTONE_BYTES` since the
+    /// previous sample.
     fn pass(&mut self, entries: &[Entry], last: Index, cost_through: u64) {
         let newest = self.milestones.back();
         let mut milestone = newest.map_or(self.cost_through_base, |(_, cost)| *cost);
         let mut cost = self.cost_through_cold;
         (self.cold, self.cost_through_cold) = (last, cost_through);
         if cost_through < milestone + MILESTONE_BYTES {
-            return; // the common case, which does not touch the entries
+            return; // usually no sample is due, so the entries need not be read
         }
         for entry in entries {
             cost += entry.cost() as u64;
@@ -300,18 +306,19 @@ impl Log {
         }
     }
 
-    /// Returns the cost of the untruncated entries after `after`, up to and including `through`. If one of
-    /// the two indexes is not in memory, the error is less than `MILESTONE_BYTES` plus one entry.
+    /// Returns the size in bytes of the untruncated entries after `after`, up to and including `through`. If
+    /// one of the two indexes is not in memory, the result is an estimate whose error is less than
+    /// `MILESTONE_BYTES` plus one entry.
     pub(crate) fn cost_between(&self, after: Index, through: Index) -> u64 {
         let base = self.truncated.index;
         self.cost_at(through.max(base)) - self.cost_at(after.max(base))
     }
 
-    /// Returns the lowest index such that the entries after it, up to `through`, cost at most `bytes`. If
-    /// that index is not in memory, the result may keep less, by up to `MILESTONE_BYTES` plus one entry.
+    /// Returns the lowest index such that the entries after it, up to `through`, take at most `bytes` bytes.
+    /// If that index is not in memory, the result may be too high, by up to `MILESTONE_BYTES` plus one entry.
     pub(crate) fn keeping(&self, bytes: u64, through: Index) -> Index {
         if self.cost_through_last - self.cost_through_base <= bytes {
-            return self.truncated.index; // the common case, which does not touch the entries
+            return self.truncated.index; // usually the whole log fits, so no entry need be read
         }
         let enough = self.cost_at(through).saturating_sub(bytes);
         if enough <= self.cost_through_base {
@@ -325,8 +332,8 @@ impl Log {
         found.min(through)
     }
 
-    /// Returns the first index in memory at which the total cost reaches `cost`, or the last index if there
-    /// is none.
+    /// Returns the first index in memory at which the log's cumulative size reaches `cost` bytes, or the last
+    /// index if there is none.
     fn index_at(&self, cost: u64) -> Index {
         let run = self.tail.partition_point(|run| run.cost_through < cost);
         let before = run.checked_sub(1).map(|before| self.tail[before].cost_through);
@@ -339,7 +346,7 @@ impl Log {
         found.map_or(self.last.index, |entry| entry.id.index)
     }
 
-    /// Returns the total cost of the entries up to `index`. The result is exact if the next entry is in
+    /// Returns the log's cumulative size in bytes up to `index`. The result is exact if the next entry is in
     /// memory or does not exist yet.
     pub(crate) fn cost_at(&self, index: Index) -> u64 {
         if index == self.last.index {
@@ -359,12 +366,12 @@ impl Log {
         milestone.unwrap_or(self.cost_through_base)
     }
 
-    /// Returns the total cost of all entries up to the last one.
+    /// Returns the total size in bytes of all entries ever appended, up to the last one.
     pub(crate) fn cost_through_last(&self) -> u64 {
         self.cost_through_last
     }
 
-    /// Returns the cost of the entries that are in memory.
+    /// Returns the size in bytes of the entries that are in memory.
     pub(crate) fn bytes_in_memory(&self) -> u64 {
         self.cost_through_last - self.cost_through_cold
     }
@@ -402,9 +409,9 @@ impl Log {
         }
     }
 
-    /// Copies the entries `first..=last` from several runs, starting with the run at position `from`. If they
-    /// cover whole runs and are small enough, the copy replaces those runs, so that later requests for the
-    /// same entries share it.
+    /// Copies the entries `first..=last` from several shared slices, starting with the slice at position
+    /// `from` of `tail`. If the entries cover whole slices and are small enough, the copy replaces those
+    /// slices, so that later requests for the same entries share it.
     fn join(&mut self, from: usize, first: Index, last: Index) -> Entries {
         let upto = self.tail.partition_point(|run| run.last < last);
         let mut entries =
@@ -426,8 +433,8 @@ impl Log {
         entries
     }
 
-    /// Returns the longest prefix of `first..=last` that costs at most `bytes_max`, but at least one entry.
-    /// The entries must be in memory.
+    /// Returns the longest prefix of `first..=last` that takes at most `bytes_max` bytes, but at least one
+    /// entry. The entries must be in memory.
     pub(crate) fn batch(&mut self, first: Index, last: Index, bytes_max: u64) -> Entries {
         let most = self.cost_at(first.previous()).saturating_add(bytes_max);
         if self.cost_through_last <= most || self.cost_at(last) <= most {
@@ -437,9 +444,9 @@ impl Log {
         self.slice(first, first.max(after.previous()))
     }
 
-    /// Returns the last entry at or before `at.index` whose term is at most `at.term`, which is the last
-    /// position where two logs may match. If `at` is before the base, nothing is known about it, so `at`
-    /// itself is returned.
+    /// Returns the last entry at or before `at.index` whose term is at most `at.term`. This is the last
+    /// position where this log may match another log that contains `at`. If `at` is before the truncation
+    /// point, nothing is known about it, so `at` itself is returned.
     pub(crate) fn last_not_after(&self, at: EntryId) -> EntryId {
         if at.index < self.truncated.index {
             return at;
@@ -473,7 +480,8 @@ impl Log {
                 .is_none_or(|beginning| beginning.term == self.last.term)
     }
 
-    /// Returns the run that contains the in-memory entry at `index`, or `None` if the entry is in `open`.
+    /// Returns the shared slice that contains the in-memory entry at `index`, or `None` if the entry is in
+    /// `open`.
     fn run_of(&self, index: Index) -> Option<&Run> {
         let newest = self.tail.back()?;
         match newest.first() <= index {

@@ -147,7 +147,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Returns the outgoing voters of `next` with their nodes, including those that the change removes.
+    /// Returns the outgoing voters of the joint membership `next`, each with its node. The nodes are looked
+    /// up in `self`, because the change to `next` may remove some of these voters.
     fn outgoing_nodes(&self, next: &Membership) -> Vec<(ReplicaId, NodeId)> {
         let outgoing = next.outgoing.iter();
         outgoing.map(|id| (*id, self.nodes[id])).collect()
@@ -158,7 +159,7 @@ impl Membership {
 #[derive(Clone, Debug)]
 pub(crate) struct Memberships {
     /// Each membership with its log index, oldest first. Never empty, because the first element is the
-    /// membership as of the log's base.
+    /// membership as of the log's truncation point.
     history: Vec<(Index, Membership)>,
     /// The log index of the effective membership.
     since: Index,

@@ -51,11 +51,13 @@ pub(crate) struct Peer {
     /// Whether the host has no capacity for appends to this peer. See
     /// [`Replica::defer_appends`](crate::Replica::defer_appends).
     pub(crate) is_deferred: bool,
-    /// The last index and the size in bytes of the unacknowledged probe, if it carries entries.
+    /// The last index and the size in bytes of the unacknowledged append that was sent in probe mode, if it
+    /// carries entries.
     probed: Option<(Index, u64)>,
     /// The number of timeouts since the peer last responded to an append. Each one doubles the next timeout.
     retries: u32,
-    /// The index after which a loss check (an empty append) must be sent, if one is due.
+    /// The index after which the leader must send an empty append, to check whether the appends in flight
+    /// were lost. `None` if no such check is due.
     check_due: Option<Index>,
 }
 
@@ -76,9 +78,9 @@ pub(crate) enum Progress {
 /// The state of a snapshot transfer to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shipment {
-    /// The host was asked to send the snapshot.
+    /// The host was asked to send the snapshot, and has not reported the result yet.
     Ordered(OrderId),
-    /// The transfer failed. The leader orders another snapshot when the peer responds to a heartbeat, but
+    /// The transfer failed. The leader requests another snapshot when the peer responds to a heartbeat, but
     /// waits at least an election timeout.
     Failed {
         /// The time at which the host reported the failure.
@@ -154,11 +156,11 @@ pub(crate) enum NextSend {
     Wait,
     /// Send the entries from `next` on, or an empty probe.
     Append,
-    /// Send a loss check, which is an empty append after this index.
+    /// Send an empty append after this index, to check whether the appends in flight were lost.
     Check(Index),
     /// Ask the host to read the next entries, because they are not in memory.
     Fetch,
-    /// Order a snapshot, because the next entries are truncated or the peer has no state.
+    /// Ask the host to send a snapshot, because the next entries are truncated or the peer has no state.
     Snapshot,
 }
 
@@ -214,7 +216,7 @@ impl Peer {
         if !may_send || self.is_deferred || self.fetching.is_some() {
             NextSend::Wait
         } else if self.is_stateless || self.next <= log.truncated().index {
-            // Order no snapshot for an unresponsive peer, because it would occupy a transfer slot that
+            // Request no snapshot for an unresponsive peer, because it would occupy a transfer slot that
             // another peer could use.
             match now - self.heard < options.election_timeout_max {
                 true => NextSend::Snapshot,
@@ -236,7 +238,7 @@ impl Peer {
         }
     }
 
-    /// Records that the loss check was sent.
+    /// Records that the leader has sent the empty append that checks whether earlier appends were lost.
     pub(crate) fn on_check_sent(&mut self) {
         self.check_due = None;
     }
@@ -278,7 +280,8 @@ impl Peer {
         let news = index > self.matched;
         self.matched = self.matched.max(index);
         self.is_stateless &= !news;
-        // A probe's entries may still be in flight when a heartbeat confirms the entry before them.
+        // If the probe carries entries, only an acknowledgement of one of them ends probing. A heartbeat
+        // response may confirm the entry before them while they are still in flight.
         let ends_probe = match self.probed {
             Some(_) => index >= self.next,
             None => index.next() >= self.next,
@@ -304,7 +307,7 @@ impl Peer {
     /// log that the peer may have. Returns `false` if the rejection is stale.
     pub(crate) fn on_rejected(&mut self, previous: Index, guess: Index) -> bool {
         let current = match &self.progress {
-            // The rejection is stale if the peer has acknowledged that index since.
+            // The rejection is stale if the peer has acknowledged index `previous` in the meantime.
             Progress::Replicate(_) => previous > self.matched,
             Progress::Probe { .. } => {
                 let answers_check = self.retries > 0 && self.last_in_flight() == Some(previous);
@@ -344,8 +347,8 @@ impl Peer {
             self.probe(Index(1));
             self.is_stateless = true;
         } else if matches!(self.progress, Progress::Replicate(_)) && self.retries > 0 {
-            // This may be the response to a loss check. A probe shows whether the peer lost its state
-            // (`forget`).
+            // The peer's report may be its response to an empty append that checked for lost appends. Send a
+            // probe, whose response shows whether the peer lost its state (see `forget`).
             self.probe(self.matched.next());
         }
         is_news
@@ -402,8 +405,8 @@ impl Peer {
                     self.retry(!has_restarted, self.matched.next(), base);
                 }
             }
-            // The peer restarted and does not know how far its log matches the leader's. An empty probe
-            // restores that.
+            // The peer restarted, and does not know how far its log matches the leader's. An empty probe lets
+            // it find the matching index again.
             Progress::Replicate(_) if matched < self.matched => self.probe(self.matched.next()),
             Progress::Snapshot(Shipment::Failed { since })
                 if now - *since >= options.election_timeout_max =>
@@ -414,8 +417,9 @@ impl Peer {
         }
     }
 
-    /// Handles a timeout. Schedules a loss check if `prefers_check` is set and the last entry in flight is
-    /// not truncated. Otherwise probes from `next`.
+    /// Handles a timeout of the appends in flight. If `prefers_check` is set and the last entry in flight is
+    /// not truncated, schedules an empty append that checks whether they were lost. Otherwise probes from
+    /// `next`.
     fn retry(&mut self, prefers_check: bool, next: Index, base: Index) {
         let retries = self.retries.saturating_add(1);
         let may_check = prefers_check && !bugs::is_extra_on(ExtraBug::TimeoutResendsEntries);
@@ -427,7 +431,8 @@ impl Peer {
     }
 
     /// Records that some appends in flight are probably lost. The peer receives no more entries until it has
-    /// acknowledged all of them or rejected a loss check, which follows its next response to a heartbeat.
+    /// acknowledged all of them, or has rejected an empty append that checks for the loss. The leader sends
+    /// that check after the peer's next response to a heartbeat.
     pub(crate) fn on_unreachable(&mut self) {
         if let Progress::Replicate(inflight) = &mut self.progress
             && !inflight.is_empty()
@@ -437,8 +442,8 @@ impl Peer {
         }
     }
 
-    /// Switches from snapshot mode to probing if the peer's log reaches the leader's `base`, whether or not
-    /// the snapshot got it there.
+    /// Switches from snapshot mode to probing if the peer's log reaches `base`, the truncation point of the
+    /// leader's log. It does not matter whether the peer got there through the snapshot.
     pub(crate) fn leave_snapshot(&mut self, base: Index) {
         let has_log = !self.is_stateless && self.next > base;
         if matches!(self.progress, Progress::Snapshot(_)) && has_log {
@@ -446,8 +451,8 @@ impl Peer {
         }
     }
 
-    /// Handles the result of a snapshot order. If the peer installed the snapshot, replication continues
-    /// after index `taken`.
+    /// Handles the result of the snapshot transfer that was requested as `order`. If the peer installed the
+    /// snapshot, replication continues after index `taken`.
     pub(crate) fn on_snapshot_sent(&mut self, now: Instant, order: OrderId, taken: Option<Index>) {
         if !self.awaits(order) {
             return;
@@ -455,8 +460,9 @@ impl Peer {
         match taken {
             Some(index) => {
                 self.is_stateless = false;
-                // The peer's own acknowledgement is in flight too, so treat the probe as sent. If that is
-                // lost, a later heartbeat response triggers a probe.
+                // The peer's acknowledgement of the snapshot is on its way, so wait for it as if a probe had
+                // been sent. If the acknowledgement is lost, a later heartbeat response triggers a real
+                // probe.
                 self.probe(index.next());
                 self.progress = Progress::Probe { sent: Some(now) };
             }

@@ -90,12 +90,13 @@ impl Reads {
         self.flight.is_none() && self.waiting.is_empty()
     }
 
-    /// Returns `true` if reads are waiting and no round is in flight, so that a new round should be sent.
+    /// Returns `true` if reads are waiting and no round of heartbeats is in flight for earlier reads, so that
+    /// a new round should be sent.
     pub(crate) fn is_round_due(&self) -> bool {
         self.flight.is_none() && !self.waiting.is_empty()
     }
 
-    /// Assigns all waiting reads to `round`.
+    /// Assigns all waiting reads to the heartbeat round `round`, whose responses will confirm them.
     fn start(&mut self, round: Round) {
         assert!(self.flight.is_none(), "one round of reads is in flight at a time");
         self.flight = Some(Flight {
@@ -112,7 +113,7 @@ impl Reads {
         }
     }
 
-    /// Removes and returns the reads that are not assigned to a round.
+    /// Removes and returns the reads that are not assigned to a round of heartbeats yet.
     fn take_waiting(&mut self) -> Vec<Waiting> {
         std::mem::take(&mut self.waiting)
     }
@@ -285,7 +286,8 @@ impl Replica {
         }
     }
 
-    /// Grants the reads of the round in flight, if a quorum has responded to that round or a later one.
+    /// Grants the reads that wait for the heartbeat round in flight, if a quorum has responded to that round
+    /// or a later one.
     pub(crate) fn confirm_reads(&mut self) {
         let is_in_flight =
             |role: &Role| matches!(role, Role::Leader(leader) if leader.reads.flight.is_some());
@@ -330,7 +332,8 @@ impl Replica {
         if !self.options.leases || leader.is_lease_given_up {
             return Instant(0);
         }
-        // The leader itself supports no other candidate for as long as it leads.
+        // The leader counts as having made an unlimited lease promise, because it supports no other candidate
+        // for as long as it leads.
         let own = (self.id, Instant(u64::MAX));
         let pledged = |id| leader.of_member(id, own, |peer| peer.pledged);
         quorum::agreed(self.memberships.members(), pledged).unwrap_or_default()

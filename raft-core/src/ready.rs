@@ -30,8 +30,8 @@ pub struct Ready {
     /// Snapshots to send to peers whose next entry has been truncated. The host transfers the data outside of
     /// Raft.
     pub snapshots: Vec<SnapshotOrder>,
-    /// Earlier snapshot orders that are cancelled, because the peer caught up or left, or because this
-    /// replica lost leadership.
+    /// Earlier requests to send a snapshot that are cancelled, because the peer caught up or left, or because
+    /// this replica lost leadership.
     pub snapshots_cancelled: Vec<OrderId>,
     /// The index up to which the host may delete the log.
     pub truncate: Option<Index>,

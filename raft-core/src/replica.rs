@@ -137,7 +137,7 @@ pub(crate) struct Marks {
     pub(crate) handed: Index,
     /// Whether committed entries are held back until the host calls `resume_committed`.
     pub(crate) is_deferred: bool,
-    /// The maximum number of entries in the next batch that is handed out. See `limit_committed`.
+    /// The maximum number of entries in the next non-empty `Ready.committed`. See `limit_committed`.
     pub(crate) next_count_max: Option<NonZeroU32>,
     pub(crate) applied: Index,
     pub(crate) checkpointed: Index,
@@ -253,7 +253,7 @@ impl Replica {
         replica
     }
 
-    // Inputs.
+    // The inputs that the host passes to a replica: messages, timer ticks and requests.
 
     /// Processes a message from a peer.
     ///
@@ -428,7 +428,7 @@ impl Replica {
         if let Role::Follower(follower) = &mut self.role
             && follower.leader.is_none()
         {
-            // this timeout is already running
+            // The election timeout is already running, so extend it by the increase of the delay.
             follower.deadline = follower.deadline + delay.saturating_sub(before);
         }
     }
@@ -577,7 +577,7 @@ impl Replica {
         self.check_input();
     }
 
-    // Completions.
+    // The calls with which the host reports that it has completed a replica's outputs.
 
     /// Reports that `write` and all earlier writes are durable. The host may send their `then_send` messages
     /// as soon as they are durable, even before this call.
@@ -632,7 +632,7 @@ impl Replica {
             "I3: applied {applied} after {before}, handed out {handed}"
         );
         self.marks.applied = applied;
-        self.check_marks(); // no other invariant can be affected
+        self.check_marks(); // applying can only violate the order of the indexes
     }
 
     /// Reports that the state machine's state up to `checkpointed` survives a crash without the log.
@@ -653,8 +653,8 @@ impl Replica {
         self.check_input();
     }
 
-    /// Reports the result of a snapshot order. The host need not call this for a cancelled order, and such a
-    /// call is ignored.
+    /// Reports the result of sending the snapshot that a `SnapshotOrder` requested. The host need not call
+    /// this for a cancelled request, and such a call is ignored.
     pub fn on_snapshot_sent(
         &mut self,
         now: Instant,
@@ -667,7 +667,7 @@ impl Replica {
         self.check_input();
     }
 
-    // Outputs.
+    // The calls with which the host collects a replica's outputs and its next deadline.
 
     /// Returns all actions that have accumulated since the last call.
     ///
@@ -681,8 +681,8 @@ impl Replica {
     pub fn ready(&mut self) -> Ready {
         self.start_reads();
         let snapshots_cancelled = self.take_cancelled();
-        // Take the write before building the appends. They usually carry a part of its entries, and can then
-        // share them without a copy.
+        // Build the log write before the append messages. The messages usually carry some of the write's
+        // entries, and can then share them without a copy.
         let write = self.writes.take(self.hard, &mut self.log, self.marks.commit);
         if write.is_some() {
             self.patience.on_submitted(self.now);
@@ -737,7 +737,7 @@ impl Replica {
         }
     }
 
-    // Queries.
+    // The getters with which the host inspects a replica's state.
 
     /// Returns a summary of the replica's state.
     pub fn status(&self) -> Status {
@@ -985,7 +985,7 @@ impl Replica {
     }
 }
 
-/// The steps of `ready`.
+/// The private steps with which `Replica::ready` assembles its result.
 impl Replica {
     fn take_committed(&mut self) -> Entries {
         let mut through = self.committed_through();
@@ -1019,8 +1019,9 @@ impl Replica {
         }
     }
 
-    /// Truncates the log as far as possible, and returns the new base if it moved. Checkpointed entries are
-    /// dropped if every member has them, the host has released them, or they exceed `kept_bytes_max`.
+    /// Truncates the log as far as possible, and returns the new truncation point if it moved. Checkpointed
+    /// entries are dropped if every member has them, the host has allowed it with `Replica::truncate`, or
+    /// they exceed `kept_bytes_max`.
     fn take_truncation(&mut self) -> Option<Index> {
         let point = self.truncation_point();
         if point <= self.log.truncated().index {
@@ -1060,7 +1061,8 @@ impl Replica {
     fn reportable(&self) -> (Term, Option<ReplicaId>) {
         match self.leader() {
             Some(leader) => (self.hard.term, Some(leader)),
-            // A new term without a leader is not reported.
+            // Keep the term that was last reported, so that a new term without a leader does not count as a
+            // leadership change.
             None => (self.reported.0, None),
         }
     }

@@ -37,7 +37,8 @@ impl Replica {
         leader.sends_due = true;
         let first = self.log.last().index.next();
         let (committed, most) = (self.cost_committed(), self.options.uncommitted_bytes_max as u64);
-        // Below the limit, one more entry is accepted, however large it is.
+        // While the uncommitted entries are below their size limit, one more entry is accepted, however large
+        // it is.
         let has_room = |log: &Log| log.cost_through_last() - committed < most;
         if !has_room(&self.log) {
             return Err(Refused::Overloaded);
@@ -150,7 +151,7 @@ impl Replica {
         let pledged = self.pledged_until(round, pledge);
         let (peer, options) = self.hear(from)?;
         if round == Round(0) {
-            return Ok(()); // this response only carries the peer's term (see `refuse_stale`)
+            return Ok(()); // round 0 marks a response that only reports a term (see `refuse_stale`)
         }
         peer.round = peer.round.max(round);
         peer.pledged = peer.pledged.max(pledged);
@@ -235,7 +236,8 @@ impl Replica {
         let last = self.log.last().index;
         for peer in &leader.peers {
             let message = Message::Heartbeat {
-                // The follower trusts this index, so it must not cover entries that the follower may lack.
+                // The follower trusts the commit index in a heartbeat, so cap it at the last entry that the
+                // follower is known to have.
                 commit: self.marks.commit.min(peer.matched),
                 replicated: self.marks.replicated,
                 round: leader.round,
@@ -268,7 +270,8 @@ impl Replica {
         };
         if now >= leader.heartbeat_at {
             self.broadcast_heartbeat();
-            // a sole voter whose learners are all down receives no response that would trigger this
+            // Check here whether the leader can quiesce. Heartbeat responses normally trigger the check, but
+            // a sole voter whose learners are all down receives none.
             self.rest_if_others_do();
         }
     }
@@ -338,7 +341,7 @@ impl Replica {
         true
     }
 
-    /// Returns the ID of the entry before `next`, which must not be below the base of the log.
+    /// Returns the ID of the entry before `next`. That entry must not be before the log's truncation point.
     fn id_before(&self, next: Index) -> EntryId {
         EntryId {
             term: self
@@ -360,7 +363,8 @@ impl Replica {
     }
 
     fn send_append(&mut self, to: ReplicaId, previous: EntryId, entries: Entries) {
-        // A gap here would corrupt the follower's log (openraft #1795).
+        // A gap between `previous` and the append's first entry would corrupt the follower's log (openraft
+        // #1795).
         assert!(
             entries
                 .first()
@@ -403,7 +407,8 @@ impl Replica {
             let next = entries.first().map_or(next, |_| next);
             self.send_entries(at, peer, next, entries);
         } else if entries.is_empty() || !is_ours {
-            // The host has deleted these entries in the meantime. Try again after a later heartbeat response.
+            // The fetched entries are missing or no longer match the log, because they were deleted during
+            // the fetch. Try again after a later heartbeat response.
             target.progress = Progress::Probe { sent: Some(self.now) };
         } else if next == first && first > self.log.truncated().index {
             self.send_entries(at, peer, first, entries);

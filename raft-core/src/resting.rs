@@ -142,9 +142,10 @@ impl Replica {
         }
     }
 
-    /// Wakes a quiescent follower whose leader's node became unreachable. All followers of that node notice
-    /// this at once, so they campaign after a random delay. The delay omits `election_timeout_min`, so they
-    /// go ahead of replicas that still have to wait out a full timeout.
+    /// Wakes a quiescent follower whose leader's node became unreachable. All followers with a leader on that
+    /// node notice the failure at the same time, so each campaigns after a random delay. The delay omits
+    /// `election_timeout_min`, so they campaign earlier than replicas that still have to wait out a full
+    /// timeout.
     fn lose_leader(&mut self) {
         let spread = self.options.election_timeout_max - self.options.election_timeout_min;
         let wait = self.rng.duration(Duration::ZERO, spread) + self.options.campaign_delay;

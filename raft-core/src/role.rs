@@ -40,8 +40,8 @@ pub(crate) struct Follower {
     pub(crate) deadline: Instant,
     /// The last index at which this log is known to match the leader's. It may not be durable yet.
     pub(crate) matched: Index,
-    /// An index to acknowledge as soon as it is durable. The acknowledgement could not be attached to its
-    /// write, because that was already in flight.
+    /// An index to acknowledge as soon as it is durable. The acknowledgement could not be attached to the log
+    /// write that contains the entry, because the write was already in flight.
     pub(crate) owed: Option<Index>,
     /// Whether the follower is quiescent, with its timers paused. See `resting.rs`.
     pub(crate) rests: bool,

@@ -9,7 +9,8 @@ use crate::role::Role;
 use crate::types::{Index, ReplicaId, Term};
 use std::collections::BTreeMap;
 
-/// The snapshot orders that the host has not completed yet. There is at most one per peer.
+/// The requests to send a snapshot (*orders*) that the host has not completed yet. There is at most one per
+/// peer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shipments {
     last: OrderId,
@@ -17,12 +18,12 @@ pub(crate) struct Shipments {
 }
 
 impl Shipments {
-    /// Creates and records a snapshot order for `peer`.
+    /// Creates and records a request that the host send a snapshot to `peer`.
     pub(crate) fn order(&mut self, peer: ReplicaId, term: Term, at_least: Index) -> SnapshotOrder {
         self.last = OrderId(self.last.0 + 1);
         let id = self.last;
-        // No order can be open for this peer. The peer is not waiting for one, and `take_cancelled` has
-        // removed any that was abandoned.
+        // No other snapshot request can be open for this peer. The peer is not waiting for a snapshot, and
+        // `take_cancelled` has removed any request that was abandoned.
         let before = self.open.insert(peer, id);
         assert!(before.is_none(), "{peer} has an order already");
         SnapshotOrder {
@@ -33,7 +34,7 @@ impl Shipments {
         }
     }
 
-    /// Returns `true` if any snapshot order is open.
+    /// Returns `true` if the host has not completed all requests to send a snapshot.
     pub(crate) fn is_busy(&self) -> bool {
         !self.open.is_empty()
     }
@@ -42,7 +43,7 @@ impl Shipments {
 impl Replica {
     pub(crate) fn conclude_order(&mut self, peer: ReplicaId, order: OrderId, outcome: SnapshotOutcome) {
         if self.shipments.open.get(&peer) != Some(&order) {
-            return; // the order was cancelled in the meantime
+            return; // the snapshot request was cancelled in the meantime
         }
         self.shipments.open.remove(&peer);
         let (now, last) = (self.now, self.log.last().index);
@@ -59,13 +60,13 @@ impl Replica {
         }
     }
 
-    /// Returns `true` if any open snapshot order must be cancelled.
+    /// Returns `true` if any open request to send a snapshot must be cancelled.
     pub(crate) fn are_orders_void(&self) -> bool {
         self.shipments.is_busy() && self.void_orders().next().is_some()
     }
 
-    /// Removes and returns the snapshot orders that must be cancelled, because the peer has left or does not
-    /// need the snapshot, or because this replica lost leadership.
+    /// Removes and returns the requests to send a snapshot that must be cancelled, because the peer has left
+    /// or does not need the snapshot, or because this replica lost leadership.
     pub(crate) fn take_cancelled(&mut self) -> Vec<OrderId> {
         if !self.shipments.is_busy() {
             return Vec::new();

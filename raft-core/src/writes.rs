@@ -49,7 +49,7 @@ pub(crate) struct Writes {
 struct Flight {
     id: WriteId,
     hard_state: HardState,
-    /// The last index of the current log that is durable once this write is.
+    /// The last index of the current log that becomes durable when this write completes.
     covers: Index,
 }
 
@@ -124,8 +124,8 @@ impl Writes {
         self.then_send.retain(|envelope| envelope.term >= term);
     }
 
-    /// Records that the entries at and after `first` were removed, so that earlier writes do not count for
-    /// their replacements.
+    /// Records that the entries at and after `first` were removed from the log. A write that contained them
+    /// must not make the new entries at the same indexes count as durable.
     pub(crate) fn clip(&mut self, first: Index) {
         let kept = first.previous();
         self.submitted = self.submitted.min(kept);

@@ -31,8 +31,8 @@ const BULK_RATES: [u64; 2] = [100_000_000, 300_000_000];
 struct Sink {
     frames: AtomicU64,
     bytes: AtomicU64,
-    /// The transport through which received frames are echoed, if set. The other side forwards the echoes to
-    /// `answers`.
+    /// The transport through which this sink echoes the frames that it receives, if set. The sink of the
+    /// other node forwards the echoes to its `answers` channel.
     back: OnceLock<Weak<Transport>>,
     answers: OnceLock<mpsc::Sender<Bytes>>,
 }
@@ -190,7 +190,7 @@ fn frames(one: &Transport, sink: &Sink, size: usize, burst: usize) {
         let entries = one.links()[0].entries;
         if entries.queued_frames + burst > 4096 || entries.queued_bytes > 32 << 20 {
             busy += 1;
-            std::thread::sleep(Duration::from_micros(200)); // pace: the lane is full enough
+            std::thread::sleep(Duration::from_micros(200)); // pace: wait for the lane's queue to drain.
             continue;
         }
         for _ in 0..burst {
@@ -269,7 +269,7 @@ fn round_trips(
             break;
         }
         times.push(begun.elapsed());
-        // pace: one per millisecond
+        // pace: the benchmark sends one frame per millisecond, so sleep for the rest of this one.
         std::thread::sleep(Duration::from_millis(1).saturating_sub(begun.elapsed()));
     }
     times.sort_unstable();

@@ -96,7 +96,8 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
         };
         let under_way = HANDSHAKES_MAX - shared.handshakes.available_permits();
         if under_way > HANDSHAKES_UNVALIDATED_MAX && incoming.may_retry() {
-            // This cannot fail, because `may_retry` just returned `true`.
+            // Ask the remote side to validate its address with a QUIC retry. The call cannot fail, because
+            // `may_retry` just returned `true`.
             let _ = incoming.retry();
             continue;
         }

@@ -139,7 +139,8 @@ pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: 
         let _room = room;
         let (pieces, outcome) = pull(bulk.source);
         let ended = run(&shared, &peer, bulk.header, pieces, cancelled).await;
-        // The source's thread is waiting for the outcome, unless the runtime has shut down.
+        // Sending only fails if the runtime has shut down. Otherwise the thread that reads the `BulkSource`
+        // is waiting for the outcome.
         let _ = outcome.send(ended);
     });
     BulkHandle::new(move || {
@@ -189,7 +190,7 @@ async fn run(
 ) -> BulkOutcome {
     let cancelled = async {
         if cancelled.wait_for(|cancelled| *cancelled).await.is_err() {
-            // The handle was dropped, so the transfer can never be cancelled.
+            // The `BulkHandle` was dropped, so the transfer can never be cancelled.
             std::future::pending::<()>().await;
         }
     };
@@ -209,8 +210,8 @@ async fn transfer(
     let connection = match connect(shared, peer).await {
         Ok(greeted) => greeted.connection,
         Err(error) => {
-            // Warn here, because the link to the peer is up. The failure is not caused by a concurrency
-            // limit, and no other task logs it.
+            // A failure to connect deserves a warning, because the link to the peer is up. It is not caused
+            // by a concurrency limit, and no other task logs it.
             tracing::warn!(peer = peer.id.0, address = peer.address(), reason = %error, "cannot connect to send a bulk stream");
             return BulkOutcome::NotSent(error.to_string());
         }
@@ -218,7 +219,8 @@ async fn transfer(
     let outcome = talk(shared, &connection, header, pieces).await;
     connection.close(Code::Done.into(), b"the bulk stream has ended");
     if matches!(outcome, Ok(BulkOutcome::Refused(_) | BulkOutcome::NotSent(_))) {
-        // pace: limits the rate of refused attempts on a slow link.
+        // pace: wait before reporting the refusal, so that the application's retries use little of a slow
+        // link.
         sleep((connection.rtt() * BULK_REFUSED_ROUND_TRIPS).min(BULK_REFUSED_PAUSE_MAX)).await;
     }
     outcome.unwrap_or_else(|broken| BulkOutcome::Lost(broken.to_string()))
@@ -280,7 +282,8 @@ async fn write_pieces(
                 total += piece.len() as u64;
                 write_piece(shared, stream, &mut batch, piece).await?;
                 if is_first {
-                    // pace: if the receiver refuses meanwhile, the next write fails.
+                    // pace: give the receiver time to refuse the stream after its first piece. The next write
+                    // then fails, and no more data is sent in vain.
                     sleep(connection.rtt() * 2 + BULK_REFUSAL_WAIT).await;
                 }
             }
@@ -391,7 +394,7 @@ async fn read_pieces(
     loop {
         let message = tokio::select! {
             message = timeout(BULK_STALL_TIMEOUT, reader.next()) => message,
-            () = pieces.closed() => break, // the receiver has refused
+            () = pieces.closed() => break, // the `BulkReceiver` has refused the stream
         };
         let message = message.map_err(|_| Broken::Stalled)??;
         let arrived = match cut(message.ok_or(Broken::Garbled)?)? {

@@ -396,8 +396,8 @@ impl ReplyQueue {
         }
     }
 
-    /// Records that the caller has finished sending requests, and releases the slot reserved for the next
-    /// one.
+    /// Records that the remote caller has finished sending requests. Releases the slot that `admit` had
+    /// reserved for a further request.
     fn finish(&self) {
         let mut state = self.lock();
         state.finished = true;

@@ -1,13 +1,16 @@
-//! Congestion control of a connection: one of quinn's controllers, with three adjustments to its window.
+//! Controls the congestion window of a connection. It uses one of quinn's controllers, with three adjustments
+//! to its window.
 //!
-//! * **A ceiling** keeps a burst from flooding a slow link. It starts small and doubles with each round trip, but only
-//!   until the round trips show a queue or a packet is lost. From then on it grows slowly, and every lost byte lowers it. Without it, each new
-//!   connection, and so each snapshot, would lose a window of data in the queue of a slow link, and heartbeats with it.
-//! * **A floor** keeps a fast link fast when it loses packets at random. It rises while packets arrive without queueing,
-//!   and falls when they queue or when more than a ninth of them are lost.
-//! * **An allowance during silence** departs from RFC 9002 §7.6. While a path is cut, the window fills up, and only probes
-//!   leave, after pauses that double (§6.2.1). The link would stay silent for seconds after the path is repaired. So the
-//!   window grows while no acknowledgement arrives. Heartbeats keep leaving, and the first that arrives ends the pauses.
+//! * **A ceiling** keeps a burst from flooding a slow link. It starts small and doubles with each round trip,
+//!   but only until the round trips show a queue or a packet is lost. From then on it grows slowly, and every
+//!   lost byte lowers it. Without it, each new connection, and so each snapshot, would lose a window of data
+//!   in the queue of a slow link, and heartbeats would be lost with that data.
+//! * **A floor** keeps a fast link fast when it loses packets at random. It rises while packets arrive
+//!   without queueing, and falls when they queue or when more than a ninth of them are lost.
+//! * **An allowance during silence** departs from RFC 9002 §7.6. While a path is cut, the window fills up,
+//!   and only probes are sent, after pauses that double (§6.2.1). The link would stay silent for seconds
+//!   after the path is repaired. So the window grows while no acknowledgement arrives. Heartbeats are then
+//!   still sent, and the first one that arrives stops the pauses.
 
 use crate::limits::{
     FIRST_CEILING, FLOOR_MAX, FLOOR_MIN, IDLE_TIMEOUT, QUEUE_DELAY, QUEUE_DELAY_MAX, SILENCE_BYTES_PER_MS,
@@ -18,8 +21,8 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A factory that wraps another factory's congestion controllers to apply the floor, ceiling and silence
-/// allowance.
+/// A factory that wraps the congestion controllers of another factory. The wrapper keeps their window between
+/// a floor and a ceiling, and enlarges it while no acknowledgements arrive.
 pub(crate) struct Bounded<F>(pub(crate) Arc<F>);
 
 impl<F: ControllerFactory> ControllerFactory for Bounded<F> {
@@ -35,7 +38,8 @@ impl<F: ControllerFactory> ControllerFactory for Bounded<F> {
 struct Bounds {
     floor: u64,
     ceiling: u64,
-    /// The ceiling doubles only below this value, which is half of what it was at the last loss.
+    /// The value below which `ceiling` doubles with each round trip. It is half of the ceiling at the last
+    /// packet loss.
     doubles_below: u64,
     /// The time at which `doubles_below` was last set. Losses of packets sent before this time do not change
     /// it again.
@@ -55,8 +59,8 @@ impl Bounds {
         }
     }
 
-    /// Records that `bytes` were acknowledged after `round_trip`, on a path whose shortest round trip is `shortest`.
-    /// The ceiling grows only if `is_limiting`, which means that the sender had more to send.
+    /// Records that `bytes` were acknowledged after `round_trip`, on a path whose shortest round trip is
+    /// `shortest`. The ceiling grows only if `is_limiting`, which means that the sender had more to send.
     fn on_ack(&mut self, bytes: u64, round_trip: Duration, shortest: Duration, is_limiting: bool) {
         let queued = round_trip.saturating_sub(shortest + shortest / 8);
         let (floor, growth) = if queued < QUEUE_DELAY {
@@ -67,7 +71,8 @@ impl Bounds {
             };
             (self.floor + bytes / 16, growth)
         } else {
-            // The delay may also come from a longer route, so the ceiling must still be able to grow.
+            // A longer round trip may come from a longer route instead of a queue, so the window's ceiling
+            // must still be able to grow.
             let may_grow = queued < QUEUE_DELAY_MAX || self.ceiling < FLOOR_MAX;
             (
                 self.floor.saturating_sub(bytes / 2),
@@ -95,7 +100,8 @@ impl Bounds {
 
     /// Returns the congestion window at `now`, given that the inner controller allows `wanted` bytes.
     fn window(&self, now: Instant, wanted: u64) -> u64 {
-        // A side that only receives gets no acknowledgements either, so the allowance needs a limit.
+        // The window grows with the time since the last acknowledgement. Cap that time, because a side that
+        // only receives gets no acknowledgements even if the path works.
         let silence = now
             .saturating_duration_since(self.acknowledged)
             .min(IDLE_TIMEOUT)
@@ -116,7 +122,8 @@ impl Controller for BoundedController {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
-        // Only the smaller of the two limits grows, because the path has not been tested with the larger one.
+        // The window is limited by both the ceiling and the inner controller. Only the smaller limit grows,
+        // because the path has not been tested with the larger one.
         let is_capped = self.bounds.ceiling < self.inner.window();
         self.inner.on_ack(now, sent, bytes, app_limited || is_capped, rtt);
         let round_trip = now.saturating_duration_since(sent);
@@ -172,7 +179,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
     const PACKET: u64 = 1200;
 
-    /// Acknowledges `packets` that each waited for `queued`, and loses one packet after every `lose_every` of them.
+    /// Acknowledges `packets` packets that each waited in a queue for the time `queued`, and loses one packet
+    /// after every `lose_every` of them.
     fn carry(bounds: &mut Bounds, packets: u64, queued: Duration, lose_every: u64) {
         for number in 1..=packets {
             bounds.on_ack(PACKET, MS + queued, MS, true);

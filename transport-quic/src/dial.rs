@@ -45,7 +45,7 @@ async fn dial_forever(shared: &Arc<Shared>, peer: &Arc<Peer>) {
         if let Some(link) = peer.link() {
             away = Away::default();
             tokio::select! {
-                biased; // a replaced link is also ending, so check for replacement first
+                biased; // a replaced link also looks due for renewal, so check for replacement first
                 () = peer.left(&link) => {}
                 () = renewal_due(shared, peer, &link) => renew(shared, peer, &link).await,
             }
@@ -86,11 +86,11 @@ async fn renewal_due(shared: &Shared, peer: &Peer, link: &Link) {
         let _ = dialing
             .wait_for(|dialing| dialing.version > link.credentials)
             .await;
-        // pace: staggers the renewals of this node's links.
+        // pace: each peer gets a different delay, so that this node does not renew all its links at once.
         sleep(REDIAL_STAGGER.saturating_mul(shared.position(peer.id))).await;
     };
     tokio::select! {
-        // pace: the age at which a link is renewed.
+        // pace: this timer fires when the link reaches the age at which it is renewed.
         () = sleep(old.saturating_sub(link.age())), if link.dialer == shared.us.node => {}
         () = peer.redial_asked.notified(), if link.dialer == shared.us.node => {}
         // The link is closing because the peer mistook an earlier, abandoned dial of this node for a newer
@@ -113,7 +113,8 @@ async fn renew(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) {
     if let Err(reason) = asked {
         tracing::warn!(peer = peer.id.0, %reason, "cannot renew the link; keeping the old one");
     }
-    // Ignore the timeout. If the link still needs renewal, the next iteration detects that.
+    // Wait for the link to be replaced, and ignore a timeout. If the link still needs renewal, the caller's
+    // loop detects that and tries again.
     let _ = timeout(REDIAL_PAUSE, peer.left(link)).await;
 }
 
@@ -162,7 +163,8 @@ impl Backoff {
         let pause = BACKOFF_MIN
             .saturating_mul(1 << doublings.min(16))
             .min(BACKOFF_MAX);
-        // Use 50 to 100 % of the delay. The hash of a counter under a random key is random enough for this.
+        // Wait for a random 50 to 100 % of the backoff delay. The hash of a counter under a random key is
+        // random enough for jitter.
         let thousandths = 500 + self.jitter.hash_one(attempt) % 501;
         pause.mul_f64(thousandths as f64 / 1000.0)
     }

@@ -116,7 +116,7 @@ impl Stream {
     /// Finishes the stream, and waits until the remote side has received all data or has stopped the stream.
     pub(crate) async fn end(mut self) -> Result<(), WriteError> {
         self.finished = true;
-        // This fails if the connection is closed, which `stopped` then reports.
+        // Ignore the error. `finish` fails if the connection is closed, which `stopped` then reports.
         let _ = self.inner.finish();
         match self.inner.stopped().await {
             Ok(_) => Ok(()),
@@ -128,7 +128,8 @@ impl Stream {
     /// Finishes the stream without waiting. Data that was already written is still delivered.
     pub(crate) fn finish(mut self) {
         self.finished = true;
-        // This fails if the connection is closed, in which case there is nothing to finish.
+        // Ignore the error. `finish` fails if the connection is closed, in which case there is nothing to
+        // finish.
         let _ = self.inner.finish();
     }
 }
@@ -136,7 +137,7 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if !self.finished {
-            // This fails if the stream is already reset, which has the same effect.
+            // Ignore the error. `reset` fails if the stream is already reset, which has the same effect.
             let _ = self.inner.reset(ABANDONED);
         }
     }

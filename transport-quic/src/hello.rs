@@ -224,7 +224,8 @@ pub(crate) struct Identity {
 
 /// Sets the priority of `stream` and wraps it. Call this before writing to the stream.
 pub(crate) fn prioritized(stream: SendStream, priority: i32) -> Stream {
-    // This fails only if the stream is closed, which the first write then reports.
+    // Ignore the error. `set_priority` fails only if the stream is closed, which the first write then
+    // reports.
     let _ = stream.set_priority(priority);
     Stream::new(stream)
 }

@@ -148,7 +148,8 @@ impl LaneQueue {
         (state.frames.len(), state.bytes)
     }
 
-    /// Returns how many more bytes a sender that can wait should queue.
+    /// Returns the number of bytes that can still be queued before the lane reaches its soft limits. A sender
+    /// that can defer its frames should queue no more than this.
     pub(crate) fn room(&self) -> usize {
         match self.waiting() {
             (frames, _) if frames >= LANE_FRAMES_SOFT => 0,

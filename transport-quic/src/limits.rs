@@ -87,7 +87,8 @@ pub(crate) const BULK_BURST: Duration = Duration::from_millis(4);
 pub(crate) const BULK_PIECES_AHEAD: usize = 4;
 /// The time after which a bulk stream that makes no progress is aborted.
 pub(crate) const BULK_STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After its first piece, a bulk stream waits for a refusal for two round trips and this long.
+/// The time, in addition to two round trips, for which the sender of a bulk stream pauses after the first
+/// piece, so that the receiver can refuse the stream early.
 pub(crate) const BULK_REFUSAL_WAIT: Duration = Duration::from_millis(2);
 /// The number of round trips for which a refused bulk stream keeps its concurrency slot, so that retries use
 /// little of a slow link.
@@ -128,7 +129,8 @@ pub(crate) const PACKET_BYTES_MAX: u16 = 6500;
 pub(crate) const PACKETS_PER_ACK: u32 = 8;
 /// The longest delay before a packet is acknowledged. It is far below all other timeouts of the transport.
 pub(crate) const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
-/// The window with which quinn's controllers start. [`FIRST_CEILING`] limits it until the path has carried more.
+/// The initial window of quinn's congestion controllers, in bytes. [`FIRST_CEILING`] limits it until the
+/// network path has carried more data.
 pub(crate) const INITIAL_WINDOW: u64 = 1 << 20;
 /// The initial limit on the bytes in flight on a new connection. The queue of a slow link must hold this much
 /// for a few connections at once.
@@ -138,11 +140,12 @@ pub(crate) const FLOOR_MIN: u64 = 16 << 10;
 /// The number of bytes that a connection may have in flight despite losses, if its path shows no other sign
 /// of congestion.
 pub(crate) const FLOOR_MAX: u64 = 256 << 10;
-/// A round trip that exceeds the shortest one by an eighth and this much shows that packets wait in a queue.
+/// The extra round-trip time from which congestion control assumes that packets wait in a queue on the
+/// network. It is counted from 9/8 of the shortest round trip.
 pub(crate) const QUEUE_DELAY: Duration = Duration::from_millis(20);
-/// While packets wait in a queue for this long, the window does not grow beyond [`FLOOR_MAX`].
+/// The queueing delay on the network from which the congestion window stops growing beyond [`FLOOR_MAX`].
 pub(crate) const QUEUE_DELAY_MAX: Duration = Duration::from_millis(200);
-/// The window grows by this many bytes for each millisecond without an acknowledgement.
+/// The number of bytes by which the congestion window grows for each millisecond without an acknowledgement.
 pub(crate) const SILENCE_BYTES_PER_MS: u64 = 64;
 /// The round-trip time that is assumed until one has been measured.
 pub(crate) const INITIAL_RTT: Duration = Duration::from_millis(25);
@@ -193,8 +196,9 @@ pub(crate) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const STRANGER_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 const _: () = {
-    // Otherwise a stream that is not read could starve the lanes, because quinn shares the send window among
-    // streams regardless of their priorities.
+    // The send window must exceed the windows of all streams together. Otherwise a stream that is not read
+    // could starve the lanes, because quinn shares the send window among streams regardless of their
+    // priorities.
     assert!(SEND_WINDOW > STREAMS_SENT * STREAM_WINDOW as u64);
     // The send window also covers all bulk streams together, although each has its own connection.
     assert!(SEND_WINDOW > BULK_OUT_MAX as u64 * STREAM_WINDOW as u64);
@@ -212,8 +216,8 @@ const _: () = {
     assert!(KEEP_ALIVE.as_millis() * 2 < IDLE_TIMEOUT.as_millis());
     assert!(FLOOR_MIN <= FIRST_CEILING && FIRST_CEILING <= FLOOR_MAX && FLOOR_MAX <= INITIAL_WINDOW);
     assert!(BACKOFF_MIN.as_millis() <= BACKOFF_MAX.as_millis());
-    // The dialer must receive the result before it times out, even if the acceptor first probes for an older
-    // process.
+    // A dialing node must receive the response to its hello before it times out, even if the accepting node
+    // first checks whether an older process of the dialer is still running.
     assert!(2 * TWIN_TIMEOUT.as_millis() <= DIAL_TIMEOUT.as_millis());
     // A new link must come up before the old one times out, and renewals must not overlap.
     assert!(DIAL_TIMEOUT.as_millis() < REPLACED_TIMEOUT.as_millis());

@@ -135,7 +135,7 @@ impl Link {
     /// to finish its remaining streams.
     async fn overdue(&self) {
         self.ending().await;
-        // pace: the time that the peer has to finish its streams.
+        // pace: this sleep is the timeout within which the peer must finish its streams.
         tokio::time::sleep(REPLACED_TIMEOUT).await;
     }
 

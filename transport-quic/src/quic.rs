@@ -109,7 +109,8 @@ impl Network for Quic {
         if caller.introduction.len() > INTRODUCTION_BYTES_MAX {
             return Err("this node's address is too long".into());
         }
-        // Derive the secret from the private key, which is also confidential and survives restarts.
+        // The transport needs a secret that survives restarts. Derive it from the private key, which is
+        // confidential and survives restarts too.
         let secret = digest(
             &SHA256,
             &[b"transport-quic secret", self.credentials.key.secret_der()].concat(),
@@ -138,7 +139,9 @@ impl Network for Quic {
                 Ok(Arc::new(Open { transport, thread }))
             }
             Err(why) => {
-                let _ = thread.join(); // the thread also holds the disk, which the caller may reopen at once
+                // Wait for the thread, because it also holds the node's disk, which the caller may reopen
+                // at once.
+                let _ = thread.join();
                 Err(why)
             }
         }
@@ -185,14 +188,14 @@ async fn rejected(transport: &Transport) -> String {
                 return format!("rejected by {}: {words}", link.peer);
             }
         }
-        // pace: polls, as peers change and failed dials raise no event
+        // pace: poll the link states, because the set of peers changes and a failed dial raises no event.
         tokio::time::sleep(REJECTION_POLL_INTERVAL).await;
     }
 }
 
 struct Open {
-    /// A weak reference, because only the network thread owns the transport. Handles that outlive their node
-    /// must not keep the port open.
+    /// The transport. The reference is weak, so that only the network thread owns it and handles that outlive
+    /// their node do not keep the port open.
     transport: Weak<Transport>,
     thread: Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>,
 }
@@ -250,7 +253,7 @@ impl OpenNetwork for Open {
         let thread = self.thread.lock().expect("no code that holds it panics").take();
         if let Some((alive, thread)) = thread {
             drop(alive);
-            let _ = thread.join(); // a panic has already printed its message
+            let _ = thread.join(); // if the thread panicked, it has already printed its message
         }
     }
 }

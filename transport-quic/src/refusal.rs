@@ -431,7 +431,8 @@ mod tests {
         );
     }
 
-    /// Nodes of 0.1.1 send this phrase, and search for it to decide whether they must exit.
+    /// Nodes of 0.1.1 send the phrase `MUST_END`, and search rejections for it to decide whether they must
+    /// exit.
     #[test]
     fn the_phrase_of_a_fatal_rejection_never_changes() {
         assert_eq!(MUST_END, "this process must end");

@@ -110,7 +110,7 @@ impl Datagrams {
         reads.failing = Some(Failing {
             since,
             error: error.to_string(),
-            pause: Box::pin(sleep(SOCKET_PAUSE)), // pace: gives a transient error time to clear
+            pause: Box::pin(sleep(SOCKET_PAUSE)), // pace: a transient error needs time to clear.
         });
         Ok(())
     }
@@ -129,7 +129,7 @@ impl Datagrams {
 async fn writable(socket: io::Result<AsyncFd<UdpSocket>>) {
     match socket {
         Ok(socket) => drop(socket.writable().await.map(|mut ready| ready.retain_ready())),
-        Err(_) => sleep(SOCKET_PAUSE).await, // pace: a full send buffer drains in this time
+        Err(_) => sleep(SOCKET_PAUSE).await, // pace: a full send buffer needs time to drain.
     }
 }
 
@@ -171,7 +171,7 @@ impl AsyncUdpSocket for Datagrams {
             };
             self.reads().failing = None;
             if received < buffers.len() {
-                ready.clear_ready(); // has no effect if a newer event has arrived
+                ready.clear_ready(); // the socket is drained; Tokio keeps any newer readiness event
             }
             if received > 0 {
                 return Poll::Ready(Ok(received));
@@ -287,7 +287,7 @@ mod tests {
             );
             socket.connect(there).expect("an address");
             drop(other);
-            socket.send(b"x").expect("nobody has refused yet"); // the next read reports the refusal
+            socket.send(b"x").expect("nobody has refused yet"); // makes the next read fail with "refused"
             let socket = Datagrams::new(socket).expect("registered");
             let other = UdpSocket::bind(there).expect("it was free a moment ago");
             other.send_to(&[7], here).expect("sent");

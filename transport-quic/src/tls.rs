@@ -208,7 +208,7 @@ fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
 
 /// Logs a hint if the system granted smaller buffers than were requested.
 fn warn_if_small(socket: &Socket) -> io::Result<()> {
-    let factor = if cfg!(target_os = "linux") { 2 } else { 1 }; // Linux reports twice what it grants
+    let factor = if cfg!(target_os = "linux") { 2 } else { 1 }; // Linux reports twice the granted size
     let (receive, send) = (
         socket.recv_buffer_size()? / factor,
         socket.send_buffer_size()? / factor,

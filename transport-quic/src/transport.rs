@@ -448,7 +448,7 @@ impl Transport {
                     return why;
                 }
                 if lost.changed().await.is_err() {
-                    std::future::pending::<()>().await; // the transport was dropped, not lost
+                    std::future::pending::<()>().await; // never completes if the transport was dropped
                 }
             }
         }

@@ -74,7 +74,8 @@ pub(crate) async fn admit(
                 );
                 return Err(Declined::DuplicateNode(why));
             }
-            // pace: the new process will retry, and an unresponsive link times out by itself.
+            // pace: this sleep is the timeout for probing the older process. The new process is refused for
+            // now and will retry, and an unresponsive link times out by itself.
             () = sleep(TWIN_TIMEOUT) => return Err(Declined::Contested),
         }
     }

@@ -15,8 +15,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let file = |name| folder.join(name);
     let tls = Tls::from_files(&file("ca.crt"), &file("client.crt"), &file("client.key"))?;
     let mut options = ClientOptions::new([endpoint], tls);
-    // Without this, a lost response would leave it unknown whether the lock was acquired or a request was
-    // counted.
+    // Retry writes safely. Otherwise, after a lost response, the program could not know whether it acquired
+    // the lock or incremented the rate limit's counter.
     options.exactly_once = true;
     let client = Client::connect(options).await?;
 

@@ -561,8 +561,9 @@ impl Client {
         self.exchange(Request::Clock, clock).await
     }
 
-    /// Returns a new mark, with a corrected expiry time, for a write that was rejected and never took effect.
-    /// Returns `None` if the old mark's expiry time cannot be the cause, or a new one would not help.
+    /// Returns a new deduplication ID (`Mark`) with a corrected expiry time, for an exactly-once write that
+    /// was rejected and never took effect. Returns `None` if the old mark's expiry time cannot be the cause
+    /// of the rejection, or a new mark would not help.
     async fn better_mark(
         &self,
         session: &Session,
@@ -576,7 +577,8 @@ impl Client {
         if new.mark.expires.abs_diff(old.mark.expires) >= CLOCK_STEP_MIN_MS {
             return Some(new);
         }
-        // The estimate of the node's clock was right, so the range's clock must be ahead of it.
+        // The client's estimate of the node's clock was right. So if the write was rejected as expired, the
+        // clock of the key's range must be ahead of the node's clock.
         let is_late = *why == Error::TimedOut && old.slack < RANGE_AHEAD_MAX;
         is_late.then(|| session.mark(self.timeout, (old.slack * 16).min(RANGE_AHEAD_MAX)))
     }
@@ -599,14 +601,16 @@ impl Client {
         loop {
             match self.attempt(&mut call, wanted.mark, deadline, &read).await {
                 Err(Error::Unknown) => is_open = true,
-                // An older node rejects the retry, but cannot know whether an earlier attempt took effect.
+                // A node that is too old for exactly-once writes rejects the retry, but cannot know whether
+                // an earlier attempt took effect. Keep retrying.
                 Err(error) if is_open && error.is_unsupported() => {}
                 Err(refused @ (Error::TimedOut | Error::BadRequest(_))) if !is_open => {
                     let better = self.better_mark(session, wanted, &refused, deadline).await;
                     wanted = better.ok_or(refused)?;
                     continue;
                 }
-                // A node with lower size limits cannot know whether an earlier attempt took effect either.
+                // A node with lower size limits rejects the retry, but cannot know whether an earlier attempt
+                // took effect on another node. Keep retrying.
                 Err(Error::KeyTooLarge(_) | Error::ValueTooLarge(_)) if is_open => {}
                 // This attempt had no effect, but only a successful response can reveal the outcome of an
                 // earlier one.
@@ -616,7 +620,7 @@ impl Client {
             if Instant::now() + wait >= deadline {
                 return Err(Error::Unknown);
             }
-            sleep(wait).await; // pace: back off while the range has no leader or the node is unreachable
+            sleep(wait).await; // pace: back off while the range has no leader or the node is unreachable.
             wait = (wait * 2).min(RESEND_WAIT_MAX);
         }
     }

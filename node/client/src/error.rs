@@ -128,7 +128,8 @@ pub enum ConnectCause {
 impl ConnectError {
     /// Returns [`ConnectCause::Certificate`] if a certificate was the problem at any endpoint.
     pub fn cause(&self) -> ConnectCause {
-        // QUIC reports a failed handshake with the message of the TLS library on the side that failed it.
+        // Search the messages, because QUIC reports a failed handshake only with the text of the TLS library
+        // on the side that rejected it.
         match self.0.iter().any(|(_, message)| message.contains("certificate")) {
             true => ConnectCause::Certificate,
             false => ConnectCause::Other,
@@ -140,7 +141,8 @@ impl ConnectError {
 mod tests {
     use super::*;
 
-    /// Clients of 0.1.1 match both messages, and nodes of 0.1.0 and 0.1.1 send them.
+    /// Pins the two messages with which nodes of 0.1.0 and 0.1.1 reject an unknown request, because clients
+    /// of 0.1.1 match both.
     #[test]
     fn the_messages_for_an_unknown_request_never_change() {
         let released = "the node does not know this request and did nothing: upgrade the node";

@@ -61,8 +61,9 @@ pub const RESEND_WAIT_MAX: Duration = Duration::from_millis(200);
 /// The largest expected difference between the nodes' clocks. If they differ by more, the first attempt of an
 /// exactly-once write is rejected.
 pub const CLOCKS_DIFFER_MAX: Duration = Duration::from_secs(30);
-/// The largest lead of a range's clock that exactly-once writes tolerate. Beyond it they keep being rejected,
-/// because nodes keep a response for at most a day.
+/// The longest time by which a range's clock may be ahead of the nodes' wall clocks for exactly-once writes
+/// to succeed. Beyond it, these writes keep being rejected, because nodes keep a write's response for at most
+/// a day.
 pub const RANGE_AHEAD_MAX: Duration = Duration::from_secs(20 * 60 * 60);
 /// The longest request timeout. Together with [`RANGE_AHEAD_MAX`], it stays below the one day for which nodes
 /// keep responses.

@@ -22,7 +22,7 @@ use tokio::sync::{Notify, oneshot, watch};
 pub(crate) struct Shared {
     queue: Mutex<Queue>,
     wake: Notify,
-    /// Notified when an abandoned write gets its response, or the connection is lost.
+    /// Notified when a write whose caller has stopped waiting gets its response, or the connection is lost.
     pub(crate) settled: Notify,
     state: watch::Sender<State>,
 }
@@ -39,7 +39,8 @@ pub(crate) enum State {
 struct Queue {
     outgoing: BytesMut,
     waiting: Slab<Waiter>,
-    /// The number of abandoned writes without a response, by the hash that `written_by` returns.
+    /// The number of unanswered writes whose caller has stopped waiting, by the hash of their key or `{tag}`
+    /// (see `written_by`).
     abandoned: HashMap<u64, usize>,
     stamp: u32,
     up: bool,
@@ -48,7 +49,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Records that the node has responded to an abandoned write.
+    /// Records that the node has responded to a write whose caller had stopped waiting.
     fn settle(&mut self, written: u64) {
         if let Some(count @ 2..) = self.abandoned.remove(&written) {
             self.abandoned.insert(written, count - 1);
@@ -113,7 +114,8 @@ pub(crate) enum NotQueued {
     Down,
     /// The send queue is full, or too many requests are in flight.
     Full,
-    /// The node has not responded to an abandoned write to the same key or tag.
+    /// The node has not responded to an earlier write to the same key or `{tag}`, whose caller has stopped
+    /// waiting.
     BehindAbandoned,
 }
 
@@ -145,8 +147,8 @@ impl Drop for Outstanding {
     }
 }
 
-/// Returns the request number for the wire, which combines the slot index with the stamp of its current
-/// request.
+/// Returns the request number for the wire. It combines the index of the request's slot with `stamp`, which
+/// distinguishes the request from earlier ones in the same slot.
 fn number(stamp: u32, slot: usize) -> u64 {
     u64::from(stamp) << 32 | slot as u64
 }

@@ -122,8 +122,8 @@ impl Via {
         Ok(counts.into_iter().map(i64::unsigned_abs).sum())
     }
 
-    /// Sends one request per part, and returns their results in order. It limits the requests in flight, so
-    /// that a large call does not fill the connection's send queue.
+    /// Sends one request for each group of keys (`Part`), and returns the results in order. It limits the
+    /// requests in flight, so that a large call does not fill the connection's send queue.
     async fn each<'a, T, F: Future<Output = Result<T, Error>>>(
         &self,
         parts: &'a [Part<'a>],
@@ -208,7 +208,8 @@ fn bytes_of(part: &[Item<'_>]) -> usize {
     part.iter().map(|item| item.key.len() + item.value.len()).sum()
 }
 
-/// Returns the results of all parts if all succeeded, and otherwise the keys of the parts that failed.
+/// Returns the results of all requests of a multi-key call if all succeeded. Otherwise returns the keys of
+/// the requests that failed.
 fn all_done<T>(parts: &[Part<'_>], outcomes: Vec<Result<T, Error>>) -> Result<Vec<T>, Incomplete> {
     let (mut answers, mut failed) = (Vec::new(), Vec::new());
     for (part, outcome) in parts.iter().zip(outcomes) {

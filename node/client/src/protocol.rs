@@ -39,7 +39,7 @@ pub const NUMBER_BYTES: usize = 8;
 /// The start of the message in [`Rejection::BadRequest`] when the node is too old to support the request.
 pub const UNSUPPORTED: &str = "the node does not know this request and did nothing: upgrade the node";
 
-/// Borrowed bytes, encoded as one block.
+/// Borrowed bytes that are serialized as one byte string instead of element by element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slice<'a>(pub &'a [u8]);
 
@@ -146,7 +146,7 @@ pub enum Request<'a> {
     RangeLoads,
     /// Queries the meta group. The response is `Meta`.
     Meta {
-        /// The query, in the internal encoding of the nodes' version.
+        /// The query, in the nodes' internal encoding, which depends on their version.
         query: Slice<'a>,
     },
     /// Creates a cluster on a node that does not belong to one. The response is `Founded`.
@@ -178,12 +178,12 @@ pub enum Request<'a> {
     Picture,
     /// Sends an administrative command to the meta group. The response is `Meta`.
     MetaOrder {
-        /// The command, in the internal encoding of the nodes' version.
+        /// The command, in the nodes' internal encoding, which depends on their version.
         command: Slice<'a>,
     },
     /// Asks this node to send a query to all nodes. The response is `Inquired`.
     Inquire {
-        /// The query, in the internal encoding of the nodes' version.
+        /// The query, in the nodes' internal encoding, which depends on their version.
         question: Slice<'a>,
     },
     /// Sets a key to a value that expires. The response is `Done`.
@@ -386,7 +386,8 @@ pub enum Response<'a> {
     Picture(Vec<u8>),
     /// Each node's response to `Inquire`, in the nodes' internal encoding.
     Inquired(Vec<u8>),
-    /// Whether `Expire` changed something.
+    /// The result of `Expire`. For a new time to live, it is `true` if the key existed. For a removal of the
+    /// time to live, it is `true` if the key had one.
     Changed(bool),
     /// The remaining time to live of a key.
     Ttl {

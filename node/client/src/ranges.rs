@@ -11,8 +11,8 @@ use bytes::Bytes;
 pub struct Piece<T> {
     /// The range's ID.
     pub id: u64,
-    /// The range's generation, which every change of the range increments. If two pieces overlap, the one
-    /// with the higher generation is correct.
+    /// The range's generation, which every change of the range increments. If two reported ranges overlap,
+    /// the one with the higher generation is correct.
     pub generation: u64,
     /// The start key (inclusive).
     pub start: Bytes,
@@ -22,10 +22,10 @@ pub struct Piece<T> {
     pub about: T,
 }
 
-/// The effect of adding a piece to the map.
+/// The effect of adding a report about a range (a [`Piece`]) to the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Learned {
-    /// Nothing changed, because the piece was outdated.
+    /// Nothing changed, because the report was outdated.
     Nothing,
     /// The data about a range was updated, but its bounds are unchanged.
     About,
@@ -64,7 +64,7 @@ impl<T> Piece<T> {
 }
 
 impl<T> Ranges<T> {
-    /// Returns the pieces in key order.
+    /// Returns the known ranges in key order.
     #[expect(
         clippy::iter_without_into_iter,
         reason = "no caller loops over a reference to it"
@@ -83,7 +83,7 @@ impl<T> Ranges<T> {
         self.pieces.get(at).map(|piece| (at, piece))
     }
 
-    /// Returns the pieces from position `place` on.
+    /// Returns the known ranges in key order, from position `place` on.
     pub fn from(&self, place: usize) -> &[Piece<T>] {
         self.pieces.get(place..).unwrap_or_default()
     }
@@ -126,8 +126,8 @@ impl<T> Ranges<T> {
         Learned::Layout
     }
 
-    /// Trims `news` to end where the first overlapping piece of another range starts that is at least as new.
-    /// Returns `false` if nothing remains.
+    /// Trims the report `news` so that it ends at the start of the first overlapping range that has another
+    /// ID and at least the same generation. Returns `false` if nothing remains of `news`.
     fn cut(&self, news: &mut Piece<T>) -> bool {
         let newer = |piece: &&Piece<T>| {
             piece.id != news.id && piece.generation >= news.generation && piece.overlaps(news)

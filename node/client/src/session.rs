@@ -61,7 +61,8 @@ impl Session {
         *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Clock::says(clock_ms);
     }
 
-    /// Returns the mark for a new write that is retried for at most `timeout`. It expires `slack` after that.
+    /// Returns the deduplication ID (`Mark`) for a new write that is retried for at most `timeout`. The mark
+    /// expires `slack` after that timeout.
     pub(crate) fn mark(&self, timeout: Duration, slack: Duration) -> Wanted {
         let clock = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
         let mark = Mark {
@@ -73,8 +74,8 @@ impl Session {
     }
 }
 
-/// A mark, with the amount (`slack`) by which the range's clock may be ahead of the clock that the mark is
-/// based on.
+/// The deduplication ID of a write, with the margin (`slack`) that was added to its expiry time. The margin
+/// allows for a range's clock that is ahead of the client's estimate of the nodes' time.
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted {
     pub(crate) mark: Mark,

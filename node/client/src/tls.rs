@@ -74,7 +74,8 @@ impl<'a> Pem<'a> {
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        // Both formats of an encrypted PEM key contain this word.
+        // An encrypted key contains the word `ENCRYPTED`, both in PKCS #8 and in OpenSSL's traditional
+        // format.
         let is_encrypted = || String::from_utf8_lossy(&self.text).contains("ENCRYPTED");
         PrivateKeyDer::from_pem_slice(&self.text).map_err(|error| match is_encrypted() {
             true => wrong(

@@ -80,7 +80,7 @@ struct FakeNode {
     clock: Arc<AtomicU64>,
     /// The number of milliseconds by which the ranges' clock is ahead of `clock`.
     ahead: Arc<AtomicU64>,
-    /// The marks of all exactly-once writes that were received.
+    /// The deduplication IDs of all exactly-once writes that were received.
     marks: Arc<Mutex<Vec<Mark>>>,
     /// The number of the connection, counted from 1, from which the node behaves like 0.1.0.
     old_from: Option<usize>,
@@ -507,7 +507,7 @@ async fn a_pool_asks_the_leader_and_follows_it() {
     while !holds(&nodes[0], b"z") {
         assert!(Instant::now() < deadline, "the pool never learns who leads now");
         pool.for_key(b"z").put(b"z", b"v").await.expect("written");
-        // pace: the pool refreshes its routes once a second.
+        // pace: poll, because the pool refreshes its routes only once a second.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
@@ -669,7 +669,7 @@ fn a_blocking_client_keeps_its_connection_between_calls() {
     let (node, authority) = (FakeNode::default(), Authority::new());
     let (at, _endpoint) = runtime.block_on(async { node.start(&authority) });
     let client = blocking::Client::connect(ClientOptions::new([at.to_string()], authority.tls())).unwrap();
-    // pace: wait for longer than the idle timeout
+    // pace: stay idle for longer than the idle timeout, so that only keep-alives can preserve the connection.
     std::thread::sleep(flotilla_client::limits::IDLE_TIMEOUT * 2);
     assert_eq!(client.put(b"k", b"v"), Ok(()));
     assert_eq!(node.connections.load(Ordering::SeqCst), 1);

@@ -265,7 +265,8 @@ impl Checker {
     /// earlier term.
     fn check_completeness(&mut self, replica: &Replica) {
         let term = replica.hard.term;
-        // By log matching, it is enough to check the last such entry.
+        // By Raft's log matching property, it is enough to check the last entry that was committed in an
+        // earlier term.
         let Some((id, _)) = self
             .committed
             .iter()

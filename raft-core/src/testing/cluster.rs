@@ -153,7 +153,7 @@ impl Cluster {
     }
 }
 
-/// Inputs.
+/// The inputs that a test can pass to the replicas.
 impl Cluster {
     /// Makes a replica campaign at once.
     pub fn campaign(&mut self, id: ReplicaId) {
@@ -432,9 +432,10 @@ impl Cluster {
     }
 }
 
-/// Snapshot transfers.
+/// The steps of a snapshot transfer between two replicas.
 impl Cluster {
-    /// Reads a snapshot from the sender's disk, for the oldest order to `to` that has none yet.
+    /// Reads a snapshot from the disk of `from`, for its oldest request to send one to `to` that has no
+    /// snapshot yet.
     pub fn read_snapshot(&mut self, from: ReplicaId, to: ReplicaId) {
         let snapshot = self.hosts[&from].disk.snapshot();
         let mut parcels = self.parcels.iter_mut();
@@ -462,7 +463,8 @@ impl Cluster {
         if self.cut.contains(&(from, to)) {
             return self.tell_sender(from, to, order, SnapshotOutcome::Failed);
         }
-        // The sender ignores the result of a duplicate, because its order is already complete.
+        // This may be a duplicate of a snapshot that was delivered before. The sender then ignores the
+        // result, because its request is already complete.
         let start = self.hosts[&from].starts;
         let arriving = Arriving { from, start, order };
         self.tell(format_args!("{from}->{to} snapshot {snapshot}"));
@@ -532,7 +534,7 @@ impl Cluster {
     }
 }
 
-/// Faults.
+/// The faults that a test can inject.
 impl Cluster {
     /// Crashes a replica, which loses all writes that were not synced.
     pub fn crash(&mut self, id: ReplicaId) {
@@ -605,7 +607,7 @@ impl Cluster {
     }
 }
 
-/// Performing outputs.
+/// The code that performs the outputs of the replicas, as their hosts would.
 impl Cluster {
     fn host(&mut self, id: ReplicaId) -> &mut Host {
         self.hosts.get_mut(&id).expect("the replica exists")
@@ -688,7 +690,8 @@ impl Cluster {
             self.fetches.push((id, fetch));
         }
         for lapse in ready.lapses {
-            // A delayed rejection can look like the loss of entries that were acknowledged after it was sent.
+            // A leader may report a loss although no disk was rolled back. A delayed rejection of an append
+            // can look like the loss of entries that the follower acknowledged after it sent the rejection.
             let may_be_late = matches!(lapse.sign, Sign::Rejects(_)) && lapse.member != id;
             assert!(
                 self.has_forgotten || may_be_late,

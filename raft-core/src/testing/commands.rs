@@ -89,7 +89,7 @@ fn number(word: &str) -> Result<u64, String> {
     word.parse().map_err(|_| format!("`{word}` is no number"))
 }
 
-/// Runs the commands of one block, and returns their transcript.
+/// Runs one block of a script, which is the commands before a `---` line, and returns their transcript.
 pub(super) fn run_block(cluster: &mut Option<Cluster>, commands: &[String]) -> Result<Vec<String>, String> {
     let mut lines = Vec::new();
     for command in commands {

@@ -163,7 +163,7 @@ pub struct Arriving {
     /// The sender's start count when the snapshot was delivered. The result is not reported if the sender has
     /// restarted since.
     pub start: u64,
-    /// The ID of the sender's order.
+    /// The ID of the sender's request to send this snapshot.
     pub order: OrderId,
 }
 

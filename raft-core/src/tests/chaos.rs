@@ -62,7 +62,8 @@ enum Event {
     Lose,
     Duplicate,
     Sync,
-    /// Syncs a write, but delays the report of its completion until the next report.
+    /// Makes a write durable, but does not report its completion to the replica until a later write is
+    /// reported.
     Persist,
     Propose,
     Read,
@@ -520,8 +521,8 @@ fn draw_weights(rng: &mut Rng) -> Vec<(Event, u64)> {
     weights
 }
 
-/// Makes elections frequent, so that terms last only a few events. Only such runs reveal entries that one
-/// leader commits and the next replaces.
+/// Makes elections frequent, so that terms last only a few events. Only then does the test catch a bug in
+/// which one leader commits entries and the next leader replaces them.
 fn hurry_elections(weights: &mut [(Event, u64)]) {
     for (event, weight) in weights {
         if matches!(
@@ -604,7 +605,7 @@ fn run_forgetfully(seed: u64) -> Vec<Sign> {
     chaos.cluster.lapses.iter().map(|lapse| lapse.sign).collect()
 }
 
-/// Counts of what happened in a run.
+/// The numbers of committed entries, terms, membership changes and snapshot installs in a chaos test.
 #[derive(Debug, Default)]
 struct Tally {
     committed: u64,
@@ -690,7 +691,7 @@ fn chaos_keeps_the_group_safe_and_ends_in_service() {
     let mut total = Tally::default();
     (0..seeds).map(run_seed).for_each(|tally| total.add(&tally));
     println!("{seeds} seeds: {total:?}");
-    // Require enough activity, because a run in which little happens proves little.
+    // Require a minimum of activity over all seeds, because a test in which little happens proves little.
     let is_enough = total.committed > seeds * 40
         && total.terms > seeds * 2
         && total.memberships > seeds

@@ -75,7 +75,8 @@ fn an_append_commits_at_most_what_it_matched() {
     let mut replica = follower(&[1, 1, 1, 1]);
     let known = entries(&[1, 1])[1..].to_vec();
     tell(&mut replica, 1, 2, append(EntryId::new(1, 1), known, 4)).unwrap();
-    // The leader's log may have other entries in place of 3@1 and 4@1.
+    // The follower commits only index 2, because the append verified nothing later. The leader's log may have
+    // other entries at indexes 3 and 4.
     assert_eq!(replica.status().commit, Index(2));
 }
 
@@ -312,7 +313,8 @@ fn a_pledge_outlives_the_term_it_was_given_in() {
     assert_eq!(tell_at(310, &mut replica, 3, 5, vote()), Ok(()));
 }
 
-/// This is safe because the leader gives up its lease before it requests the campaign.
+/// A follower votes in a leadership transfer despite its lease promise. This is safe because the leader gives
+/// up its lease before it asks the target to campaign.
 #[test]
 fn a_campaign_that_a_leader_asked_for_is_not_held_up_by_a_pledge() {
     let mut replica = pledger(&[1]);
@@ -335,7 +337,7 @@ fn nothing_is_pledged_in_a_term_that_is_not_durable() {
 #[test]
 fn a_new_pledge_does_not_shorten_one_from_before_the_restart() {
     let mut replica = pledger(&[1]);
-    replica.pledged_until = Instant(3_000_000_000); // simulates a restart with shorter timeouts
+    replica.pledged_until = Instant(3_000_000_000); // a long promise from before a restart
     tell_at(600, &mut replica, 1, 1, heartbeat()).unwrap();
     assert_eq!(replica.pledged_until, Instant(3_000_000_000));
 }

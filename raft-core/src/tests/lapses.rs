@@ -57,7 +57,8 @@ fn what_is_committed_stays_whatever_a_leader_sends() {
     .unwrap();
     assert_eq!(replica.status().last, EntryId::new(1, 3));
     assert_eq!(signs(&mut replica), [(3, Sign::LacksCommitted)]);
-    // The new leader gets no responses, because it must not count on this replica.
+    // The follower does not respond to the new leader, which lacks committed entries and must not count this
+    // follower towards a quorum.
     tell(&mut replica, 3, 2, heartbeat(0)).unwrap();
     tell(
         &mut replica,
@@ -196,7 +197,7 @@ fn who_leads_a_term_gets_no_second_vote_for_it() {
     };
     tell(&mut replica, 1, 2, vote.clone()).unwrap();
     tell(&mut replica, 1, 2, vote.clone()).unwrap();
-    tell(&mut replica, 1, 2, heartbeat(0)).unwrap(); // the leader's entries are still in flight
+    tell(&mut replica, 1, 2, heartbeat(0)).unwrap(); // replica 1 leads, but its entries have not arrived
     assert_eq!(tell(&mut replica, 1, 2, vote), Err(Ignored::VoteRefused));
 }
 

@@ -19,8 +19,8 @@ const SAMPLE: usize = 3;
 /// A known bug, with the tests that must detect it.
 struct Row {
     bug: Bug,
-    /// The bug's origin, for failure messages. This is its numbers in an external list, an issue of another
-    /// project, or `own`.
+    /// The bug's origin, for failure messages. This is its numbers in an external list of Raft bugs, an issue
+    /// of another project, or `own` for a bug without an outside source.
     source: &'static str,
     /// The path of the script under `testscripts/`, without the extension. Empty if no script reaches the
     /// bug.
@@ -380,7 +380,8 @@ fn every_known_bug_is_found_by_its_script() {
     }
 }
 
-/// Camunda had this bug, too (camunda#9820).
+/// Checks that a test script detects a leader that resends its entries after a timeout. Camunda had this bug
+/// (camunda#9820).
 #[test]
 fn a_timeout_that_resends_entries_is_found_by_its_script() {
     let path = directory().join("replication/entries_on_a_slow_link_are_sent_once.txt");

@@ -191,7 +191,7 @@ fn what_entries_cost_is_known_nearly_where_they_are_not_in_memory() {
             let exact = model.cost(after + 1, through);
             let known = log.cost_between(Index(after), Index(through));
             let most = if after < model.cold || through < model.cold {
-                MILESTONE_BYTES + model.payload_max // the error may include one entry
+                MILESTONE_BYTES + model.payload_max // the estimate may be off by one more entry
             } else {
                 0
             };

@@ -40,7 +40,8 @@ fn not_sent(words: &str) -> BulkOutcome {
 
 async fn until(holds: impl Fn() -> bool) {
     while !holds() {
-        tokio::time::sleep(Duration::from_millis(2)).await; // pace: `run` bounds it
+        // pace: this loop polls, and `run` fails the test if that takes too long.
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 

@@ -53,7 +53,7 @@ async fn collect(nodes: &mut [Node; 2], to: usize, ends: [Bytes; 2]) -> Vec<(Nod
             if let Some(at) = ends.iter().position(|end| *end == frame) {
                 missing[at] = false;
             } else if !frame.starts_with(END) {
-                frames.push((from, frame)); // skips duplicate end markers
+                frames.push((from, frame)); // keeps all frames except end markers
             }
             if !missing.contains(&true) {
                 break;

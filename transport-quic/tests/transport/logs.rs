@@ -45,6 +45,6 @@ pub(crate) async fn expect(parts: &[&str]) {
             return;
         }
         assert!(begun.elapsed() < DEADLINE, "no line with {parts:?} in:\n{text}");
-        tokio::time::sleep(Duration::from_millis(5)).await; // pace: polling, bounded by the deadline
+        tokio::time::sleep(Duration::from_millis(5)).await; // pace: poll the log until the deadline.
     }
 }

@@ -361,7 +361,8 @@ impl Node {
         let count = || self.transport.stats().refusals.count(by, reason);
         let counted = async {
             while count() == 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await; // pace: polls until the timeout below
+                // pace: poll the counter until `DEADLINE`.
+                tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         let counted = tokio::time::timeout(DEADLINE, counted).await;

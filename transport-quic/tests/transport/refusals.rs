@@ -138,7 +138,8 @@ fn another_node_than_the_one_configured_at_an_address_is_refused() {
             acceptor: "refused by the other side: this node's certificate names another node",
             by_dialer: true,
         };
-        // Match only the text before the quotes, because the log escapes them.
+        // Match only the part of the dialer's message before the quoted node name, because the log escapes
+        // quotes.
         let expected = Expected {
             dialer: &expected.dialer[..80],
             ..expected
@@ -234,7 +235,8 @@ fn an_older_process_of_a_node_is_refused_and_stays_refused() {
             .count(By::Us, Refusal::DuplicateNode)
             == before
         {
-            tokio::time::sleep(Duration::from_millis(10)).await; // pace: `run` bounds it
+            // pace: this loop polls the refusal counter, and `run` fails the test if that takes too long.
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert!(!stale.transport.is_up(NodeId(2)));
     });

@@ -25,7 +25,7 @@ async fn traffic_until_renewed(one: &mut Node, two: &mut Node, renewals: u64) {
             calls.push(from.begin_call(to, Bytes::copy_from_slice(&sent.to_be_bytes())));
         }
         sent += 1;
-        tokio::time::sleep(Duration::from_micros(200)).await; // pace: traffic throughout the renewal
+        tokio::time::sleep(Duration::from_micros(200)).await; // pace: spread the traffic over the renewal.
     }
     for call in calls {
         let answered = within(call).await.unwrap();
@@ -131,7 +131,8 @@ fn a_ca_is_replaced_without_a_link_going_down() {
                 credentials.roots = roots.clone();
                 node.transport.renew(&credentials).unwrap();
             }
-            // Each node triggers a renewal, but one renewal may cover both, so wait for only one more.
+            // Each node triggers a renewal of the link, but one renewal may cover both, so wait for only one
+            // renewal per step.
             traffic_until_renewed(&mut one, &mut two, step as u64 + 1).await;
         }
         let late = Node::start(old.node(3));

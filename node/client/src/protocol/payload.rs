@@ -53,7 +53,8 @@ impl fmt::Display for Malformed {
                     "unsupported protocol version {version}: only versions 1 and 2 are supported"
                 )
             }
-            // Clients match this text to detect that a node of 0.1.0 does not support their request.
+            // The text for `Garbage` must not change, because clients match it to detect that a node of 0.1.0
+            // does not support their request.
             Malformed::Garbage => write!(f, "not a message of protocol version {VERSION}"),
         }
     }
