@@ -86,13 +86,13 @@ pub enum Failure {
     /// The answer would exceed a size limit, such as `limits::GET_MANY_BYTES_MAX`.
     #[error("the answer would be too long: ask for fewer keys")]
     AnswerTooLong = 9,
-    /// A `Command::Once` arrived after its mark had expired, so the answer to an earlier attempt may have
-    /// been deleted.
+    /// A `Command::Once` arrived after its retry period (`Mark::expires`) had ended, so the stored answer to
+    /// an earlier attempt may have been deleted.
     #[error("the command arrived after its retry period had expired")]
     Expired = 10,
-    /// The command would read and write more than `limits::EXEC_ROWS_BYTES_MAX` at once, or `Combine` would
-    /// read more than `limits::COMBINE_BYTES_MAX`. Only commands that were added after the first version fail
-    /// in this way.
+    /// A `Command::Exec` would read and write more than `limits::EXEC_ROWS_BYTES_MAX` at once, or `Combine`
+    /// would read more than `limits::COMBINE_BYTES_MAX`. The commands that release 0.1.0 knows never fail in
+    /// this way.
     #[error("it would read and write more than 64 MiB at once: nothing was changed")]
     TooMuch = 11,
 }

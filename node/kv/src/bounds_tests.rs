@@ -16,8 +16,8 @@ use std::ops::Bound;
 const VALUE_BYTES: usize = 1 << 20;
 const KEYS: usize = 5000;
 
-/// A state that measures how much is read from it. As in the store, reading a row's head costs less than
-/// reading the whole row.
+/// A `State` that measures how many bytes are read from it. As in the store, reading only the start of a row
+/// (`State::head`) counts for less than reading the whole row.
 struct Metered {
     rows: BTreeMap<Bytes, Bytes>,
     looked: Cell<(usize, usize)>,
@@ -30,7 +30,7 @@ impl Metered {
         let rows = (0..KEYS).map(|number| (user_row(name(number).as_bytes()), row.clone()));
         let mut rows: BTreeMap<Bytes, Bytes> = rows.collect();
         let counters = Counters {
-            uncounted: Some(Bytes::new()), // As after a split.
+            uncounted: Some(Bytes::new()), // No key is counted yet, as after a split.
             ..Counters::default()
         };
         counters.save(&mut rows);

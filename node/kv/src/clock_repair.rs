@@ -115,12 +115,14 @@ impl Repairs {
         self.unfinished.is_some()
     }
 
-    /// Returns the stamp that a leader writes into the log for `time`.
+    /// Returns the stamp that a leader writes into the log for `time`. Its top bits hold the number of clock
+    /// repairs so far.
     pub fn stamp(&self, time: Stamp) -> Stamp {
         Stamp(time.0 | u64::from(self.count) << TIME_BITS)
     }
 
-    /// Returns the time that a stamp stands for, or 0 if the stamp must not move the clock.
+    /// Returns the time in `stamp`, or 0 if the stamp must not move the range's clock, because a repair is
+    /// unfinished or because the stamp carries a different repair count.
     pub fn time(&self, stamp: Stamp) -> Stamp {
         match stamp.0 >> TIME_BITS {
             _ if !self.has_any() => stamp,
@@ -144,7 +146,8 @@ impl Repairs {
         if clock.abs_diff(repair.time) > TOLERANCE_MS || clock >> TIME_BITS > 0 {
             return None;
         }
-        // Until all deadlines are shifted, use the earlier of the two clocks, which expires no key too early.
+        // Until all deadlines are shifted, use the earlier of the old and the repaired clock, so that no key
+        // expires too early.
         applier.counters.clock = old.min(clock);
         applier.finish();
         self.count = count;
@@ -273,7 +276,7 @@ mod tests {
             let (mut rows, mut repairs) = (rows_at(wrong), Repairs::default());
             let (shift_ms, time) = (-error, RIGHT + 500);
             let repair = Repair::decode(&Repair { shift_ms, time }.encode()).unwrap();
-            // 500 keys have expired and are not purged yet.
+            // When the repair begins, 500 keys have expired but are not deleted yet.
             let begun = repairs.begin((&mut rows, Span::ALL), Stamp(wrong + 500), repair);
             assert_eq!(begun, Some(Stamp(time)));
             let mut steps = 1;

@@ -124,8 +124,8 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Returns the description of the command. The feature level does not cover the commands that this one
-    /// contains, because the gateway checks each of those when it encodes it.
+    /// Returns the command's keys, growth, answer size and feature level. That level does not cover commands
+    /// that are nested in this one, because the gateway checks each nested command when it encodes it.
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         let (keys, level) = match self {
             Command::String(command) => return command.info(),
@@ -189,8 +189,8 @@ impl<'a> Keys<'_, 'a> {
         }
     }
 
-    /// Returns `true` if a range with these `bounds` may serve the request. A contained command that cannot be
-    /// decoded names no key.
+    /// Returns `true` if a range with these `bounds` may serve a request for these keys. A nested command
+    /// that cannot be decoded is treated as having no keys.
     pub(crate) fn are_within(self, bounds: Span<'_>) -> bool {
         match self {
             Keys::Named(keys) => keys.iter().all(|(key, _)| bounds.contains(key.0)),
@@ -211,7 +211,7 @@ impl<'a> Keys<'_, 'a> {
     }
 }
 
-/// Fails the build if two commands have the same number.
+/// Fails the build if two commands are identified by the same number in the log.
 const fn assert_distinct(mut lists: &[&[u32]]) {
     let mut is_used = [false; 1 << 14];
     while let [list, later_lists @ ..] = lists {

@@ -10,7 +10,7 @@ use std::fmt;
 /// misreads a newer format.
 pub(crate) const FORMAT: u8 = 1;
 
-/// Borrowed bytes, encoded as one block.
+/// A borrowed byte string. It is serialized as a whole, instead of byte by byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slice<'a>(pub &'a [u8]);
 
@@ -107,7 +107,7 @@ macro_rules! commands {
         }
 
         impl<$life> $name<$life> {
-            /// The numbers of these commands in the log.
+            /// The numbers that identify this data type's commands in the log.
             pub(crate) const NUMBERS: &'static [u32] = &[$($number),*];
 
             /// Returns the payload of a log entry that holds this command.
@@ -120,7 +120,8 @@ macro_rules! commands {
                 }
             }
 
-            /// Decodes the `fields` of the command `number`. Returns `None` if it belongs to another type.
+            /// Decodes the `fields` of the command that `number` identifies. Returns `None` if no command of
+            /// this data type has that number.
             pub(crate) fn decode(
                 number: u32,
                 fields: &$life [u8],

@@ -6,7 +6,8 @@ use crate::encoding::{FORMAT, Slice};
 use crate::info::{Growth, Keys};
 use crate::operands::Step;
 
-/// The first bytes of a `Put`. It is by far the most frequent command, so its cost is found without decoding it.
+/// The first bytes of an encoded `Put`. `Put` is by far the most frequent command, so it is recognized by
+/// this prefix, and its growth is estimated without decoding it.
 const PUT_PREFIX: [u8; 2] = [FORMAT, 0];
 
 /// Returns an upper bound for the bytes by which applying `payload` makes the state grow, without the overhead
@@ -15,8 +16,9 @@ pub fn growth(payload: &[u8]) -> u64 {
     Cost::of(payload, || Command::decode(payload).ok()).growth
 }
 
-/// Returns the number of stored values that applying `payload` may write again. Long values then take more
-/// memory than the command does, so such commands are rejected before they take the space that deletes need.
+/// Returns the number of stored values that applying `payload` may write again, as APPEND does. With long
+/// values, such a command needs more memory than its own size suggests. The node uses this count to reject
+/// the command before it takes the space that deletes need.
 pub fn rewrites(payload: &[u8]) -> u64 {
     Cost::of(payload, || Command::decode(payload).ok()).rewrites
 }
@@ -28,7 +30,8 @@ struct Cost {
 }
 
 impl Cost {
-    /// Returns the cost of `payload`. A command that `decode` rejects costs nothing, because it changes nothing.
+    /// Returns how much the encoded command `payload` can grow the state, and how many stored values it may
+    /// write again. Both are 0 if `decode` rejects the command, because it then changes nothing.
     fn of<'a>(payload: &[u8], decode: impl FnOnce() -> Option<Command<'a>>) -> Cost {
         let size = payload.len() as u64;
         if payload.starts_with(&PUT_PREFIX) {
@@ -53,7 +56,7 @@ impl Cost {
 
     fn of_nested(keys: Keys<'_, '_>) -> Cost {
         match keys {
-            // The stored answer is small and expires soon, so it is not counted.
+            // Count only the wrapped command. The answer that `Once` stores is small and expires soon.
             Keys::Once(_, command) => Cost::of(command.0, || Command::decode_once(command).ok()),
             Keys::Steps(_, steps) => steps.iter().map(Cost::of_step).fold(Cost::default(), Cost::plus),
             _ => unreachable!("only `Once` and transactions contain commands"),

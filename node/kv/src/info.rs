@@ -38,7 +38,8 @@ pub enum Keys<'c, 'a> {
     Within(Span<'a>),
     /// Every key of a span, which must equal the bounds of the range.
     Exactly(Span<'a>),
-    /// The keys of a span as far as they belong to the range. Only the first key must lie within the range.
+    /// Those keys of a span that belong to the range. The span must start within the range, but may extend
+    /// past its end.
     From(Span<'a>),
     /// Every key of the range. The request must name its group.
     All,
@@ -70,9 +71,9 @@ impl<'c, 'a> Keys<'c, 'a> {
 pub enum NamedKeys<'c, 'a> {
     /// One key.
     One(Slice<'a>, Access),
-    /// Keys that are all accessed in the same way.
+    /// Several keys that share one kind of `Access`.
     List(&'c [Slice<'a>], Access),
-    /// One key, followed by keys that are accessed in another way.
+    /// One key with its own `Access`, followed by a list of keys that share another.
     OneAndList((Slice<'a>, Access), (&'c [Slice<'a>], Access)),
     /// Keys that are written, each with its new value.
     Pairs(&'c [(Slice<'a>, Slice<'a>)]),
@@ -142,8 +143,8 @@ impl Access {
 
 /// The effect of a command on the size of the state.
 ///
-/// Overwriting a key counts as growth, because the size of the old value is not known when the command is
-/// admitted. A deadline does not count, because setting one is a way to free space.
+/// Overwriting a key counts as growth, because the size of the old value is not known when the node decides
+/// whether to accept the command. A deadline does not count, because setting one is a way to free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Growth {
     /// The command only reads or deletes.

@@ -5,14 +5,18 @@
 
 /// The maximum size of a value in bytes, even if a command specifies a higher limit.
 pub const VALUE_BYTES_MAX: u64 = 16 << 20;
-/// The maximum number of expired keys that one purge deletes. Every applied entry runs a purge.
+/// The maximum number of expired keys that are deleted in one pass. Every applied entry makes such a pass
+/// before its command runs.
 pub const PURGE_KEYS_MAX: usize = 64;
-/// The number of keys that one empty `StringCommand::Batch` counts after a split or a merge.
+/// The number of keys that one empty `StringCommand::Batch` counts. After a split or a merge, the node
+/// proposes such batches until the range has recounted all its keys.
 pub const COUNTED_KEYS_MAX: usize = 1024;
-/// The sweep interval for stored answers: one `Command::Once` in this many deletes expired answers.
+/// The interval at which expired answers to `Command::Once` are cleaned up. One such command in this many
+/// examines some stored answers, and deletes the expired ones.
 pub const SWEEP_EVERY: u64 = 32;
-/// The number of stored answers that one sweep examines. It must exceed the number added between two sweeps,
-/// or the answers would accumulate without limit.
+/// The number of stored answers to `Command::Once` that one cleanup pass examines. It must exceed the number
+/// of answers that are added between two passes (`SWEEP_EVERY`), or the answers would accumulate without
+/// limit.
 pub const SWEPT_MAX: usize = 128;
 /// The longest time for which the answer to a `Command::Once` is stored, in milliseconds.
 pub const ANSWER_KEPT_MS_MAX: u64 = 24 * 60 * 60 * 1000;

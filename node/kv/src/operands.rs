@@ -29,11 +29,12 @@ pub enum Operation<'a> {
 /// The identity of a `Command::Once`, by which retries of the same request are recognized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The client's ID, which the client chooses at random.
+    /// The ID of the client that sent the command. The client chooses it at random.
     pub client: u128,
     /// The request's sequence number. A client never uses it for two different requests.
     pub number: u64,
-    /// The time until which the answer is stored, in milliseconds since 1970. It is the same in every retry.
+    /// The time until which the command's answer is stored for retries, in milliseconds since 1970. It is the
+    /// same in every retry.
     pub expires: u64,
 }
 

@@ -19,26 +19,29 @@ use multiraft::{Entry, Index, Payload, Unapplied};
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
 
-/// The maximum number of key writes that one group tracks, which bounds its memory. An entry that exceeds it
-/// is a barrier.
+/// The maximum number of unapplied key writes that one group tracks, which bounds its memory. An entry that
+/// exceeds the limit becomes a barrier, which no read may overtake.
 const WRITES_MAX: usize = 1 << 16;
 
 /// The keys that a group's committed, unapplied entries may change. Each entry is decoded once, when a read first needs it.
 /// Keys are known by their hashes, so a collision only makes a read wait.
 #[derive(Debug, Default)]
 pub struct PendingWrites {
-    /// The index of the last entry that was examined.
+    /// The index of the last log entry that was examined for the keys that it writes.
     examined: Index,
-    /// Whether the last examined entry is a barrier. No later entry is examined until the barrier is applied.
+    /// Whether the last examined entry is a barrier, which no read may overtake. No later entry is examined
+    /// until the barrier is applied.
     ends_with_barrier: bool,
     /// For each key hash, the index of the last entry that may change the key.
     last_write: HashMap<u64, Index, BuildHasherDefault<DefaultHasher>>,
-    /// All writes in the order of the log, so that they can be removed from `last_write` when they are applied.
+    /// The entry index and the key hash of each unapplied write, in the order of the log. They serve to
+    /// remove writes from `last_write` once they are applied.
     writes: VecDeque<(Index, u64)>,
 }
 
 impl PendingWrites {
-    /// Returns `true` if all entries that were examined are `applied`.
+    /// Returns `true` if the applied index `applied` has reached the last entry that was examined, so that no
+    /// tracked write is pending.
     pub fn is_obsolete(&self, applied: Index) -> bool {
         self.examined <= applied
     }
@@ -70,15 +73,16 @@ impl PendingWrites {
         }
     }
 
-    /// Records the keys that an entry may change. Returns `false` if it is a barrier.
+    /// Records the keys that `entry` may change. Returns `false` if the entry is a barrier, which no read may
+    /// overtake.
     fn note(&mut self, entry: &Entry) -> bool {
         let payload = match &entry.payload {
             Payload::Noop(_) => return true,
             Payload::Membership(_) => return false,
             Payload::Command(_, payload) => payload,
         };
-        // Splits, merges, audits and clock repairs have their own formats. They fail to decode, which makes
-        // them barriers.
+        // Splits, merges, audits and clock repairs have their own formats, so they fail to decode here. No
+        // read may overtake such an entry.
         Command::decode(payload).is_ok_and(|command| {
             all_written(&command, &mut |key| {
                 let has_room = self.writes.len() < WRITES_MAX;
@@ -121,7 +125,8 @@ fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool)
 pub fn point_keys(query: &[u8]) -> Option<Vec<Slice<'_>>> {
     let keys = match Query::decode(query) {
         Ok(query) => match query.info().keys {
-            // The answer about a time to live includes the group's clock, which every entry advances.
+            // A read of a key's time to live must not overtake entries, because its answer includes the
+            // group's clock, which every entry advances.
             Keys::Named(keys) if keys.iter().all(|(_, access)| access != Access::TimeToLive) => {
                 keys.iter().map(|(key, _)| key).collect()
             }

@@ -25,21 +25,23 @@ use bytes::Bytes;
 use multiraft::Stamp;
 use std::ops::{Bound, ControlFlow};
 
-/// The number of commands and steps of one batch whose scans are prefetched. Applying may reject a transaction early, so
-/// without a limit the prefetch could take much longer than the batch itself.
+/// The maximum number of scans that are prefetched for the commands and transaction steps of one batch.
+/// Applying may reject a transaction early, so without a limit the prefetch could take much longer than the
+/// batch itself.
 const SCANS_MAX: usize = 16;
 
 /// The prefetcher for one batch of a group's entries.
 pub struct Prefetch<'s, S: ?Sized> {
     state: &'s S,
     span: Span<'s>,
-    /// The counters before the batch, but with the clock after it.
+    /// The group's counters as they are before the batch, except that the clock is advanced to the batch's
+    /// timestamps.
     counters: Counters,
     /// A reusable buffer for building the row key of a user key.
     row: Vec<u8>,
     /// The number of times that the batch may purge expired keys.
     purges: usize,
-    /// The number of times that the batch sweeps stored answers.
+    /// The number of cleanup passes over the stored answers to `Command::Once` that the batch makes.
     sweeps: usize,
     scans: usize,
 }
@@ -93,7 +95,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     fn write(&mut self, command: &Command<'_>) {
         match command.info().keys {
-            // An empty batch counts the keys that a split or a merge left uncounted.
+            // A `StringCommand::Batch` without operations counts the keys that a split or a merge left
+            // uncounted, so load those keys.
             Keys::Named(NamedKeys::Operations([])) => self.uncounted(),
             Keys::Named(keys) => self.keys(keys),
             Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.flush(span),
@@ -153,7 +156,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }
     }
 
-    /// Counts a scan. Returns `false` if the batch has had too many.
+    /// Counts one more prefetched scan. Returns `false` if the current batch exceeds `SCANS_MAX`, so that the
+    /// scan must be skipped.
     fn may_scan(&mut self) -> bool {
         self.scans += 1;
         self.scans <= SCANS_MAX
@@ -200,7 +204,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         keys.iter().for_each(|key| self.key(Slice(key), false));
     }
 
-    /// Reads the stored answers that the given number of `sweeps` will examine, starting at the row `from`.
+    /// Reads the stored answers to `Command::Once` that `sweeps` cleanup passes will examine, starting at the
+    /// row `from`.
     fn answers(&self, from: &[u8], sweeps: usize) {
         let mut left = sweeps * SWEPT_MAX + 1;
         let (start, end) = (Bound::Included(from), Bound::Excluded(BEHIND));
@@ -208,8 +213,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     }
 }
 
-/// Visits up to `most` user keys from the start of `span`, with the heads of their rows. `most` must be at
-/// least 1.
+/// Visits up to `most` user keys from the start of `span`, each with the start of its row (see
+/// `State::head`). `most` must be at least 1.
 pub(crate) fn heads<S: State + ?Sized>(
     state: &S,
     span: Span<'_>,

@@ -140,7 +140,7 @@ impl<'a> Query<'a> {
         decode(body(payload)?)
     }
 
-    /// Returns the description of the query.
+    /// Returns the query's keys, answer size and feature level as a `CommandInfo`.
     #[rustfmt::skip]
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         use Access::{Metadata, Read, TimeToLive};
@@ -196,8 +196,8 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
     }
     let answer = match (Query::decode(query), MultiGet::decode(query)) {
         (Ok(query), _) if query.info().keys.are_within(span) => reader.answer(&query, &counters),
-        // The span was a range of its own before a merge. No other range holds its keys, so after
-        // `WrongRange` the caller would retry forever.
+        // The requested span is only a part of this range, as after a merge. No other range holds its keys,
+        // so after `WrongRange` the caller would retry forever.
         (Ok(Query::CountSpan { start, end }), _)
             if span.contains(start.0) && span.covers(Span::new(start, end)) =>
         {
@@ -241,11 +241,12 @@ pub(crate) fn evaluate_now<S: State + ?Sized>(
 /// the group clock and the read's timestamp, so the log has not yet decided whether the key exists.
 pub(crate) struct AdvanceClock;
 
-/// The limits on the cost of one query.
+/// The limits on the keys and bytes that one query may examine and return.
 struct Bounds {
     /// The maximum number of keys that the query may name.
     keys: usize,
-    /// The maximum number of uncounted keys that a `Count` may scan.
+    /// The maximum number of keys that a `Count` may scan because the range has not recounted them since a
+    /// split or a merge.
     counted: usize,
     /// The maximum size in bytes of the values that a `GetMany` returns.
     values: usize,
@@ -269,10 +270,11 @@ const OF_A_STEP: Bounds = Bounds {
     looked: usize::MAX,
 };
 
-/// The number of glob comparison steps that count as one examined byte.
+/// The number of byte comparisons in glob matching that count as one examined byte against a scan's limit.
 const COMPARED_PER_BYTE: usize = 16;
 
-/// The maximum number of bytes that count as examined when only the head of a row is read.
+/// The maximum number of bytes that count against a query's limit when it reads only the start of a row
+/// (`State::head`).
 const HEAD_BYTES: usize = 4096;
 
 pub(crate) struct Reader<'s, S: ?Sized> {

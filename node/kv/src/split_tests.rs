@@ -28,7 +28,7 @@ impl Range {
         applier.finish();
     }
 
-    /// Purges expired keys and counts uncounted keys, as the node's upkeep does.
+    /// Deletes expired keys, and recounts keys after a split or a merge, as the node does in the background.
     fn keep_up(&mut self, now: u64) {
         let operations = Vec::new();
         self.run(now, &Command::String(StringCommand::Batch { operations }));
@@ -135,8 +135,8 @@ fn play(mut seed: u64) {
 }
 
 fn check(range: &mut Range, map: &BTreeMap<u8, u64>, now: u64) {
-    range.keep_up(now); // Completes the deadline index.
-    range.keep_up(now); // Purges the remaining expired keys.
+    range.keep_up(now); // The first call completes the deadline index.
+    range.keep_up(now); // The second call deletes the remaining expired keys.
     let there: Vec<u8> = range
         .rows
         .keys()

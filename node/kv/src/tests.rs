@@ -417,7 +417,8 @@ fn answers_survive_the_wire() {
     }
 }
 
-/// One entry of a history: an encoded command or a bare stamp, and the time since the entry before.
+/// One entry of a generated log: an encoded command or only a timestamp, and the time since the previous
+/// entry.
 #[derive(Clone, Debug)]
 struct Logged {
     after: u64,
@@ -522,7 +523,8 @@ fn steps() -> impl Strategy<Value = Logged> {
     (0..15u64, prop::option::weighted(0.9, command)).prop_map(|(after, command)| Logged { after, command })
 }
 
-/// Applies a history in batches of these sizes (repeated), checking the rows after every batch.
+/// Applies `history` in batches whose sizes cycle through `batches`, and checks the rows after every batch.
+/// Returns the final rows and the answers.
 fn replay(history: &[Logged], batches: &[usize]) -> (Rows, Vec<Bytes>) {
     let (mut rows, mut answers, mut now) = (Rows::new(), Vec::new(), 0);
     let mut rest = history;
@@ -607,7 +609,9 @@ fn what_an_older_version_counted_without_bytes_is_counted_anew() {
     let mut rows = rows_of(&[b"a", b"bc"]);
     let counted = range_stats(&rows);
     assert_eq!(counted.bytes, Some(2 * (1 + 10) + 2 * 3));
-    let numbers = [1_u64, 2, 2, u64::MAX].map(u64::to_be_bytes); // clock, version, keys, next deadline
+    // The fields of the counters row in format 1 are the clock, the version, the number of keys and the next
+    // deadline.
+    let numbers = [1_u64, 2, 2, u64::MAX].map(u64::to_be_bytes);
     rows.insert(
         Bytes::from_static(&[0, 0]),
         [&[1], &numbers.concat()[..]].concat().into(),

@@ -49,7 +49,8 @@ impl<'a> Touched<'a> {
             return Touched::by_keys(Keys::list(&multi_get.keys, Access::Read), draw);
         }
         match Query::decode(payload).ok()? {
-            Query::Weigh { .. } => None, // Only the node itself sends this query, so it is not client load.
+            // Do not sample `Weigh`, because only the node itself sends it, so it is not client load.
+            Query::Weigh { .. } => None,
             query => Touched::by_keys(query.info().keys, draw),
         }
     }

@@ -14,16 +14,16 @@ pub enum Answer {
     Done,
     /// The command or query was rejected.
     Refused(Refused),
-    /// The allocated IDs `first..end`, which are never allocated again.
+    /// A block of newly allocated group and replica IDs, `first..end`. These IDs are never allocated again.
     Block {
         /// The first ID of the block.
         first: u64,
         /// The first ID after the block.
         end: u64,
     },
-    /// The result of a range report.
+    /// The answer to `Command::Report`, with which a node reports the ranges that it leads.
     Reported {
-        /// The number of reported ranges that are in the map, whether or not the report changed them.
+        /// The number of reported ranges that are in the range map, whether or not the report changed them.
         accepted: u32,
         /// The IDs of the ranges whose descriptors were rejected as stale or invalid.
         refused: Vec<u64>,
@@ -41,7 +41,7 @@ pub enum Answer {
     },
     /// The requested operations.
     Operations(Vec<Operation>),
-    /// The requested journal entries, newest first.
+    /// The requested entries of the meta group's journal of decisions, newest first.
     Journal(Vec<JournalEntry>),
     /// An overview of the meta group's state.
     Overview(Box<Overview>),
@@ -51,7 +51,7 @@ pub enum Answer {
     Merged(Vec<(u64, u64)>),
     /// The end of each announced maintenance in milliseconds since 1970, by node.
     Maintenance(BTreeMap<u64, u64>),
-    /// The group's clock as of its last entry, in milliseconds since 1970.
+    /// The meta group's clock as of its last applied entry, in milliseconds since 1970.
     Clock(u64),
 }
 
@@ -72,11 +72,12 @@ pub struct NodeList {
     /// A counter that increases with every change of a node or of the meta group's descriptor. It is 0 before
     /// the cluster is founded.
     pub version: u64,
-    /// The contents of the list, or `None` if the requester already has this version.
+    /// The nodes and the meta group's descriptor, or `None` if the requester already has the current version
+    /// of the node list.
     pub news: Option<News>,
     /// A counter that increases whenever all nodes should report the ranges that they lead again.
     pub resync: u64,
-    /// The number of ranges in the map.
+    /// The number of ranges in the range map.
     pub ranges: u64,
 }
 
@@ -121,9 +122,9 @@ pub struct Summary {
     pub founded: bool,
     /// The number of nodes, including those that have left.
     pub nodes: u64,
-    /// The number of ranges in the map.
+    /// The number of ranges in the range map.
     pub ranges: u64,
-    /// The lowest ID that has not been allocated.
+    /// The lowest group or replica ID that has not been allocated.
     pub next_id: u64,
     /// The number of operations in flight.
     pub operations: u64,
@@ -148,7 +149,8 @@ pub enum Refused {
     /// The cluster has not been founded yet.
     #[error("the cluster has not been founded yet; try again in a moment")]
     NotFounded,
-    /// The node's ID is bound to a different state file. The message is stored, and must not change.
+    /// The node's ID already belongs to a different state file. The journal stores this error's message, so
+    /// it must not change.
     #[error(
         "node {node} is known with another node file: a disk that was lost, emptied or copied comes back as a new node \
              (make a certificate for an unused id, `flotilla cert node --id N`, and join with it)"
@@ -157,39 +159,42 @@ pub enum Refused {
         /// The ID with which the node tried to join.
         node: u64,
     },
-    /// The node's state file is bound to a different node ID. The message is stored, and must not change.
+    /// The node's state file already belongs to a different node ID. The journal stores this error's message,
+    /// so it must not change.
     #[error(
         "this node file is known as that of node {node}: a copied file cannot join; begin with an empty data directory"
     )]
     UsedFile {
-        /// The ID to which the file is bound.
+        /// The ID of the node to which the state file already belongs.
         node: u64,
     },
-    /// No node has this ID. The message is stored, and must not change.
+    /// No node has the requested ID. The journal stores this error's message, so it must not change.
     #[error("node {node} is not known: it must join first")]
     UnknownNode {
         /// The unknown node ID.
         node: u64,
     },
-    /// A text, a list or a number exceeds its limit. The message is stored, and must not change.
+    /// A text, a list or a number exceeds its limit. The journal stores this error's message, so it must not
+    /// change.
     #[error("{what} is beyond the limit of {most}")]
     Limit {
         /// A description of the quantity that is too large.
         what: String,
-        /// The largest allowed value.
+        /// The largest value that the exceeded limit allows.
         most: u64,
     },
     /// The command is invalid in any state, for example because its descriptors contradict each other.
     #[error("{0}")]
     Impossible(String),
-    /// Another operation is in flight in the group. The message is stored, and must not change.
+    /// Another operation is in flight in the group. The journal stores this error's message, so it must not
+    /// change.
     #[error("operation {id} is under way in this group; wait for it (flotilla ops wait {id})")]
     Busy {
         /// The ID of the operation in flight.
         id: u64,
     },
-    /// The group's generation has changed since the operation was planned. The message is stored, and must
-    /// not change.
+    /// The group's generation has changed since the operation was planned. The journal stores this error's
+    /// message, so it must not change.
     #[error("the group has generation {known} by now; look at it again and plan anew")]
     Stale {
         /// The group's generation according to the meta group.
@@ -210,7 +215,7 @@ pub enum Refused {
     /// All group and replica IDs have been allocated.
     #[error("the cluster has no unused IDs left")]
     NoIds,
-    /// The node has been decommissioned. The message is stored, and must not change.
+    /// The node has been decommissioned. The journal stores this error's message, so it must not change.
     #[error(
         "node {node} has left the cluster for good: to bring the machine back, make a certificate for an unused id \
              (`flotilla cert node --id N`) and start it with an empty data directory and --join"
@@ -219,12 +224,12 @@ pub enum Refused {
         /// The node's ID.
         node: u64,
     },
-    /// The request has an invalid value, or does not fit the current state of the range or node. Some of
-    /// these messages are stored, and must not change.
+    /// The request has an invalid value, or does not fit the current state of the range or node. The journal
+    /// stores some of these messages, which therefore must not change.
     #[error("{0}")]
     Unfit(String),
-    /// The condition of an admin request no longer holds. The request had no effect, and can be checked
-    /// again.
+    /// The cluster has changed since the admin request was checked, so the request's condition does not hold.
+    /// The request had no effect, and the sender can check it again.
     #[error("the cluster changed after the request was checked: {0}")]
     Changed(String),
 }

@@ -34,7 +34,7 @@ pub enum Command {
         /// The node that receives the IDs.
         #[serde(with = "node_id")]
         node: NodeId,
-        /// The number of IDs, up to `limits::GRANT_IDS_MAX`.
+        /// The number of IDs to allocate, up to `limits::GRANT_IDS_MAX`.
         count: u64,
     },
     /// Reports ranges that a node leads, to update the range map. Answers `Reported`.
@@ -67,7 +67,8 @@ pub enum Command {
         /// An explanation of the result, which is stored as the operation's last step.
         reason: String,
     },
-    /// Records an action that needed no approval, such as a split, as a completed operation. Answers `Begun`.
+    /// Records an action that a range's leader took without the meta group's approval, such as a split, as a
+    /// completed operation. Answers `Begun`.
     Record {
         /// The action that was performed.
         planned: Planned,
@@ -110,7 +111,7 @@ pub enum Command {
     Decline {
         /// The category of the journal entry.
         kind: JournalKind,
-        /// The request, and the facts on which the decision was based.
+        /// A description of the declined request, and of the facts on which the decision was based.
         inputs: String,
         /// The reason for declining.
         reason: String,
@@ -121,7 +122,7 @@ pub enum Command {
     /// Applies an admin request only if the state that it was checked against still holds. Answers as the
     /// request does, or with `Refused::Changed`.
     Conditional {
-        /// The state that the request was checked against.
+        /// The part of the cluster's state that the admin request was checked against.
         condition: Condition,
         /// The encoded admin request. It is not a nested `Command`, so that no input makes the decoder
         /// recurse.

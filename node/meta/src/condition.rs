@@ -15,34 +15,38 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The state that an admin request was checked against. The order of the fields is part of the format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// The names of the labels that the check used. Other labels may change.
+    /// The names of the node labels on which the check of the admin request relied. Other labels may change.
     pub labels: BTreeSet<String>,
     /// The [`node_digest`] of all nodes.
     pub nodes: u64,
-    /// The placement rules that the check used.
+    /// The placement rules against which the admin request was checked.
     pub settings: Settings,
     /// Ranges that must have no operation in flight, each with the generation that it must have.
     pub idle_ranges: Vec<(u64, u64)>,
-    /// The condition on the ranges' majorities. Set only if the request allows a node to stop.
+    /// The requirement that no further range has come to need a certain node for its majority. Set only if
+    /// the admin request allows that node to stop.
     pub majorities: Option<Majorities>,
 }
 
-/// Requires that no further range has come to depend on a node for its majority. Replicas may move and ranges
-/// may split in any other way.
+/// The part of a condition that protects majorities when a node is allowed to stop. It fails if a range has
+/// come to need the node for its majority since the admin request was checked. Any other move or split is
+/// allowed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Majorities {
-    /// The node that may stop.
+    /// The node that the admin request allows to stop.
     pub node: u64,
-    /// The other nodes that the check treated as unavailable.
+    /// The other nodes that counted as unavailable when the admin request was checked.
     pub absent: BTreeSet<u64>,
-    /// The dependent replica sets that the check saw and accepted. The meta group cannot judge these itself,
-    /// because it does not know which replicas vote.
+    /// The sets of nodes that host a range and seem to have no majority without `node`, but that the check of
+    /// the admin request accepted. The meta group cannot judge these sets itself, because it does not know
+    /// which replicas vote.
     pub accepted: BTreeSet<Vec<u64>>,
 }
 
 impl Majorities {
-    /// Returns the replica sets of a range that include the node and have no majority without it and the
-    /// absent nodes. With an operation in flight, the sets before and after the operation are considered.
+    /// Returns those sets of nodes of one range that include `self.node`, and that have no majority without
+    /// it and the nodes in `self.absent`. `homes` are the nodes with a replica of the range. If an operation
+    /// is `running`, the sets before and after it are both considered.
     pub fn dependent_sets(&self, homes: &[u64], running: Option<&Planned>) -> Vec<Vec<u64>> {
         let is_dependent = |set: &Vec<u64>| {
             let others = set.iter().filter(|home| **home != self.node);

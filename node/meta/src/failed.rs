@@ -12,8 +12,8 @@ pub enum Failed {
     /// No leader accepted the request. It had no effect and may be retried.
     #[error("the meta group cannot be reached: {0}")]
     Unavailable(Refusal),
-    /// The request may or may not have taken effect. Every command except `Grant` may be repeated. A lost
-    /// grant wastes its IDs.
+    /// The request may or may not have taken effect. Every command except `Grant` may be repeated. If the
+    /// answer to a `Grant` is lost, the IDs that it allocated are never used.
     #[error("the meta group may or may not have applied the request")]
     Unknown,
     /// The command needs a feature level that not all nodes are known to support.

@@ -202,13 +202,13 @@ fn conditional_commands() -> Vec<Command> {
     ]
 }
 
-/// Returns encoded commands of every kind as seed inputs.
+/// Returns encoded commands of every kind, as initial inputs for a fuzzer.
 pub fn command_seeds() -> Vec<Vec<u8>> {
     let all = commands().into_iter().chain(conditional_commands());
     all.map(|one| one.encode().to_vec()).collect()
 }
 
-/// Returns encoded queries of every kind as seed inputs.
+/// Returns encoded queries of every kind, as initial inputs for a fuzzer.
 pub fn query_seeds() -> Vec<Vec<u8>> {
     let queries = [
         Query::NodeList { known_version: 300 },
@@ -228,7 +228,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }
 
-/// Returns encoded answers of every kind as seed inputs.
+/// Returns encoded answers of every kind, as initial inputs for a fuzzer.
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     let (node, operation, entry) = (record(), operation(), entry());
     let node_list = |news| NodeList {
@@ -275,7 +275,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         Answer::Overview(Box::new(overview)),
     ];
     let refusals = refusals().into_iter().map(Answer::Refused);
-    // The corpus files are numbered in this order, so append new seeds at the end.
+    // The files of the fuzz corpus are numbered in the order of these answers, so append new ones at the end.
     let newest = [
         Answer::Merged(vec![(5, 2)]),
         Answer::Placement(Placement {

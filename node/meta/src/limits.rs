@@ -6,9 +6,9 @@
 use std::time::Duration;
 /// The maximum number of nodes in a cluster, including those that have left.
 pub const NODES_MAX: u64 = 1024;
-/// The maximum number of IDs in one allocated block.
+/// The maximum number of group and replica IDs that one `Command::Grant` allocates.
 pub const GRANT_IDS_MAX: u64 = 1 << 16;
-/// The maximum number of ranges in one report.
+/// The maximum number of ranges in one `Command::Report`.
 pub const REPORT_RANGES_MAX: usize = 512;
 /// The maximum number of replicas in a reported descriptor. It covers a joint membership, with some to spare.
 pub const REPLICAS_MAX: usize = 32;
@@ -16,9 +16,10 @@ pub const REPLICAS_MAX: usize = 32;
 pub const WORD_BYTES_MAX: usize = 128;
 /// The maximum number of labels on one node.
 pub const LABELS_MAX: usize = 16;
-/// The maximum number of labels by which replicas are spread.
+/// The maximum number of node labels, such as `zone`, across whose values a range's replicas are spread.
 pub const SPREAD_MAX: usize = 4;
-/// The maximum length in bytes of a reason, a description of inputs, or a step.
+/// The maximum length in bytes of a free text in a journal entry or an operation, such as a reason or the
+/// description of a step.
 pub const TEXT_BYTES_MAX: usize = 1024;
 /// The longest maintenance that can be announced, in milliseconds: 30 days.
 pub const MAINTENANCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
@@ -38,7 +39,8 @@ const _: () = assert!(WORD_BYTES_MAX <= TEXT_BYTES_MAX);
 const _: () =
     assert!(GRANT_IDS_MAX.is_power_of_two() && OPERATIONS_MAX > 0 && JOURNAL_ENTRIES_MAX > OPERATIONS_MAX);
 
-/// A freeze that lasts this long is reported as a problem. A merge normally takes less than a second.
+/// The time after which a range that is frozen for a merge is reported as a problem. A merge normally takes
+/// less than a second.
 pub const LONG_FREEZE: Duration = Duration::from_secs(10);
 
 /// The size of the largest range that can be merged into its neighbour. All of its rows go through the log,

@@ -117,8 +117,8 @@ fn accept_range<S: State + ?Sized>(
     if !overlapped.iter().all(is_newer) {
         return Verdict::Stale;
     }
-    // The group's old row may lie outside its new span, for example after a merge with its left neighbour was
-    // undone.
+    // Delete the group's previous entry in the map explicitly, because it may lie outside the group's new
+    // span, for example after a merge with its left neighbour was undone.
     if let Some(row) = row {
         state.delete(row);
         ledger.ranges -= 1;
@@ -173,7 +173,7 @@ pub fn generations<S: State + ?Sized>(state: &S) -> BTreeMap<u64, Option<u64>> {
 pub struct Contents {
     /// The range map, in key order.
     pub ranges: Vec<KnownRange>,
-    /// The lowest ID that has not been allocated.
+    /// The lowest group or replica ID that has not been allocated.
     pub next_id: u64,
     pub nodes: Vec<NodeRecord>,
     /// The labels that operators have set, by node.
@@ -221,7 +221,8 @@ fn judge(
             range.group, range.generation
         )));
     }
-    // A term has only one leader, and a report from an older term does not show the current one.
+    // Keep the known leader unless the report has a higher term. A term has only one leader, and a report
+    // from an older term does not show the current one.
     if known.leader != NOBODY && term <= known.term {
         (new.leader, new.term) = (known.leader, known.term);
     }
@@ -253,7 +254,8 @@ fn assert_alone<S: State + ?Sized>(state: &S, range: &RangeDescriptor) {
     );
 }
 
-/// Removes the overlapped ranges of other groups from the map, but keeps their generations.
+/// Removes the `overlapped` ranges of other groups from the map, because a newer range has taken their keys.
+/// Their generations stay recorded.
 fn displace<S: State + ?Sized>(
     state: &mut S,
     ledger: &mut Ledger,

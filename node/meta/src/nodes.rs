@@ -121,7 +121,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             None => format!("{name} as the node says"),
         });
         let said = said.collect::<Vec<_>>().join(", ");
-        self.put_node(&record); // raises the node list's version, so all nodes fetch the labels
+        // Storing the unchanged record raises the node list's version, so all nodes fetch the new labels.
+        self.put_node(&record);
         self.note(JournalKind::Node, true, format!("node {}", node.0), said);
         Ok(Answer::Done)
     }

@@ -16,8 +16,8 @@ use flotilla_kv::State;
 use multiraft::{GroupId, NodeId};
 use std::ops::{Bound, ControlFlow};
 
-/// Returns `true` if nodes at the base feature level know this kind of operation. Applying it must then write
-/// the same rows as those nodes do, including the journal.
+/// Returns `true` if nodes at the base feature level know this kind of operation. For such a kind, this
+/// version must write the same rows as those nodes do, including the journal.
 fn is_of_first_rules(kind: OperationKind) -> bool {
     matches!(kind, OperationKind::AddReplica | OperationKind::SplitRange)
 }
@@ -82,8 +82,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Checks that the range has the replicas that the plan assumes. Skips the kinds that range leaders plan
-    /// themselves, because older nodes do not check them and all replicas must decide alike.
+    /// Checks that the range has the replicas that `planned` assumes. Skips `AddReplica` and `SplitRange`,
+    /// which range leaders plan themselves, because older nodes do not check those and all replicas must
+    /// decide alike.
     fn check_fit(&self, planned: &Planned) -> Result<(), Refused> {
         let Planned {
             kind, group, node, ..
@@ -206,7 +207,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.forget_oldest();
     }
 
-    /// Updates the step of a running operation.
+    /// Updates the text that describes the current step of a running operation.
     pub(crate) fn progress(&mut self, id: u64, step: String) -> Outcome {
         check_text(&step)?;
         let mut operation = self.running(id)?;

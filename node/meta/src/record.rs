@@ -71,7 +71,7 @@ impl NodeState {
     }
 }
 
-// These names are stored in the journal, so they must not change.
+// The journal stores the names of the node states, so they must not change.
 impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -98,22 +98,22 @@ pub struct NodeRecord {
     pub since: u64,
 }
 
-/// The kind of an operation. In the variants, `node` means [`Planned::node`].
+/// The kind of an operation on a range. In the descriptions of the variants, `node` means [`Planned::node`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
-    /// Adds a replica on `node` as a learner, and promotes it to a voter once it has caught up.
+    /// Adds a replica on `Planned::node` as a learner, and promotes it to a voter once it has caught up.
     AddReplica,
-    /// Records that `node` has split a range.
+    /// Records that the node `Planned::node` has split a range.
     SplitRange,
-    /// Removes the replica on `node`.
+    /// Removes the range's replica on `Planned::node`.
     RemoveReplica,
-    /// Replaces the replica on `from` with a new one on `node`.
+    /// Replaces the range's replica on `from` with a new one on `Planned::node`.
     MoveReplica {
         /// The node that loses its replica.
         #[serde(with = "node_id")]
         from: NodeId,
     },
-    /// Transfers the range's leadership to `node`.
+    /// Transfers the range's leadership to `Planned::node`.
     TransferLeader,
     /// Merges the range into its left neighbour, which takes over its keys.
     MergeRange {
@@ -137,7 +137,7 @@ impl OperationKind {
     }
 }
 
-// These names are stored in the journal, so they must not change.
+// The journal stores the names of the operation kinds, so they must not change.
 impl fmt::Display for OperationKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -202,7 +202,7 @@ pub enum OperationState {
     Ended(Ending),
 }
 
-// These names are stored in the journal, so they must not change.
+// The journal stores the names of the operation states, so they must not change.
 impl fmt::Display for OperationState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -232,15 +232,16 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// The start of the step of an operation whose new replica does not fit on its node. The node's ID follows.
-    /// The step is stored as text, and other nodes match this prefix, so it must not change.
+    /// The prefix of `Operation::step` while the target node has no disk space for the new replica. The
+    /// node's ID follows. The step is stored as text, and other nodes match this prefix, so it must not
+    /// change.
     pub const AWAITS_SPACE: &str = "waiting for disk space on node";
 
-    /// The step of a new operation. The state machine stores it, so it must not change.
+    /// The text of `Operation::step` for a new operation. The state machine stores it, so it must not change.
     pub(crate) const FIRST_STEP: &str = "begins";
 
-    /// The last step of an operation whose range was merged away. The state machine stores it, so it must not
-    /// change.
+    /// The final text of `Operation::step` if the operation's range was merged into its neighbour. The state
+    /// machine stores it, so it must not change.
     pub(crate) const MERGED_STEP: &str = "its neighbour has its keys";
 
     /// Returns a message for `--wait` to print if the operation is waiting for disk space.
@@ -249,8 +250,9 @@ impl Operation {
         is_waiting.then(|| format!("range {} is {}", self.planned.group.0, self.step))
     }
 
-    /// Returns the step for display. The steps that the state machine writes itself are reworded here. Their
-    /// stored form cannot change, because replicas of all versions must write the same row.
+    /// Returns the description of the operation's current step for display. The texts that the state machine
+    /// writes itself are reworded here. Their stored form cannot change, because replicas of all versions
+    /// must write the same row.
     pub fn step_text(&self) -> String {
         match (self.planned.kind, self.state) {
             (OperationKind::MergeRange { into }, OperationState::Ended(Ending::Done)) => {
@@ -272,7 +274,7 @@ pub enum JournalKind {
     Founded,
     /// A node joined, or was rejected.
     Join,
-    /// A block of IDs was allocated to a node.
+    /// A block of group and replica IDs was allocated to a node.
     Grant,
     /// A range report was rejected because its descriptor is invalid.
     Report,
@@ -307,9 +309,9 @@ pub struct JournalEntry {
     pub when: u64,
     /// The category of the decision.
     pub kind: JournalKind,
-    /// Whether the request was carried out.
+    /// Whether the request that this entry records was carried out, as opposed to rejected.
     pub granted: bool,
-    /// The request, and the facts on which the decision was based.
+    /// A description of the request, and of the facts on which the decision was based.
     pub inputs: String,
     /// The decision and its reason.
     pub reason: String,
@@ -323,7 +325,8 @@ pub struct JournalEntry {
 pub struct Settings {
     /// The number of replicas per range, provided that the cluster has enough eligible nodes.
     pub replicas: u8,
-    /// The labels across whose values a range's replicas are spread, in order of priority.
+    /// The node labels, such as `zone`, across whose values a range's replicas are spread, in order of
+    /// priority.
     pub spread: Vec<String>,
     /// The labels and values that a node must have to receive replicas.
     pub require: BTreeMap<String, String>,
@@ -346,7 +349,7 @@ impl Default for Settings {
     }
 }
 
-// This text is stored in the journal, so it must not change.
+// The journal stores the formatted placement rules, so this format must not change.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plural = if self.replicas == 1 { "" } else { "s" };
@@ -365,7 +368,8 @@ impl fmt::Display for Settings {
     }
 }
 
-/// The label that marks a leaving node as declared lost. Nodes that join later, and the command line, learn it from this label.
+/// The node label that marks a leaving node as declared lost by `flotilla debug recover`. The command line,
+/// and nodes that join later, learn of the loss from this label.
 pub const LOST_LABEL: &str = "declared-lost-by";
 
 /// Returns `true` if the meta group's record of a node says that a recovery declared it lost.

@@ -54,11 +54,11 @@ pub(crate) enum Table {
 pub(crate) struct Ledger {
     /// Whether the cluster has been founded.
     pub(crate) founded: bool,
-    /// The lowest ID that has not been allocated.
+    /// The lowest group or replica ID that has not been allocated.
     pub(crate) next_id: u64,
     /// The number of nodes, including those that have left.
     pub(crate) nodes: u64,
-    /// The number of ranges in the map.
+    /// The number of ranges in the range map.
     pub(crate) ranges: u64,
     /// The ID of the newest operation.
     pub(crate) operations: u64,
@@ -99,12 +99,13 @@ impl Ledger {
     }
 }
 
-/// The record of a group, which is kept even while the map has no range for the group.
+/// The meta group's record of another group's generation. It is kept even while the range map has no entry
+/// for that group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupRow {
     /// The highest generation that was accepted for the group.
     pub(crate) generation: u64,
-    /// The key of the range's row in the map, or `None` if a newer range has replaced it.
+    /// The row key of the group's entry in the range map, or `None` if a newer range has replaced that entry.
     pub(crate) row: Option<Vec<u8>>,
 }
 
@@ -169,7 +170,7 @@ fn decode<T: DeserializeOwned>(row: &[u8]) -> T {
     postcard::from_bytes(rest).expect("rows were written by this program and their checksums verified")
 }
 
-/// Returns the ledger. All counters are zero before the first command.
+/// Returns the meta group's counters. All are zero before the first command.
 pub(crate) fn ledger<S: State + ?Sized>(state: &S) -> Ledger {
     get(state, &single(Table::Ledger)).unwrap_or_default()
 }

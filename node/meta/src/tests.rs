@@ -600,7 +600,8 @@ fn changes() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Plays `changes`, and returns all descriptors that ever existed and the final ones. New IDs start at 10.
+/// Applies `changes` to two initial ranges. Returns all descriptors that ever existed, and the final ones.
+/// New IDs start at 10.
 fn history(changes: &[Change]) -> (Vec<RangeDescriptor>, Vec<RangeDescriptor>) {
     let mut now = vec![range(2, "", Some("m"), 1), range(3, "m", None, 1)];
     let (mut all, mut id) = (now.clone(), 10);

@@ -25,10 +25,11 @@ pub struct ClusterState {
     /// The number of replicas on each node that sent a usage report. A removed replica counts until its node
     /// learns of the removal.
     pub held: BTreeMap<u64, u64>,
-    /// The number of seconds for which a node must be unreachable to count as lost.
+    /// The number of seconds for which a node must be unreachable to count as lost, so that its replicas are
+    /// replaced.
     pub dead_after: u64,
     /// The end of each announced maintenance in milliseconds since 1970, by node. An entry is in force until
-    /// the scheduler removes it. Sent after the other fields: see [`ClusterState::encode`].
+    /// the scheduler removes it. This field is serialized after the others (see [`ClusterState::encode`]).
     #[serde(skip)]
     pub maintenance: BTreeMap<u64, u64>,
     /// The meta group's clock, to which the ends in `maintenance` refer. It is 0 if no maintenance is
@@ -41,8 +42,8 @@ pub struct ClusterState {
     pub facts: Option<std::sync::Arc<crate::health::Facts>>,
 }
 
-/// The value of [`Node::unfit`] for a node that has a link but did not answer. A link outlives a killed
-/// process by seconds.
+/// The value of [`Node::unfit`] for a node whose link is up but which did not answer. This happens because a
+/// link stays up for some seconds after the node's process was killed.
 pub const NO_ANSWER: &str = "it does not answer";
 
 impl ClusterState {
@@ -62,8 +63,9 @@ impl ClusterState {
         Some(cluster_state)
     }
 
-    /// Records the announced maintenance. A node in maintenance never counts as lost, only as silent for
-    /// `silent_seconds`.
+    /// Records the announced maintenance. A node in maintenance never counts as lost, so if it is
+    /// `Health::Dead`, it becomes `Health::Silent`. `silent_seconds` returns how long a node has been
+    /// unreachable.
     pub fn set_maintenance(&mut self, maintenance: BTreeMap<u64, u64>, silent_seconds: impl Fn(u64) -> u64) {
         for (id, node) in &mut self.nodes {
             if node.health == Health::Dead && maintenance.contains_key(id) {
@@ -104,7 +106,7 @@ impl Node {
 /// The liveness of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Health {
-    /// There is a link to the node.
+    /// The node is reachable, because this node has a link to it.
     Live,
     /// The node has been unreachable for this many seconds, and may come back.
     Silent(u64),

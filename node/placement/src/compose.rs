@@ -103,8 +103,8 @@ pub fn add_usage(
     }
 }
 
-/// Marks linked nodes that did not report their usage, so that they get no leaders or replicas. A node that
-/// was just killed leads nothing, and would otherwise be the first choice.
+/// Marks nodes as unfit if their link is up but they did not report their usage, so that they get no leaders
+/// or replicas. A node that was just killed leads nothing, so it would otherwise look like the best target.
 pub fn mark_unresponsive(cluster_state: &mut ClusterState) {
     for (id, node) in &mut cluster_state.nodes {
         if node.health == Health::Live && node.unfit.is_empty() && !cluster_state.held.contains_key(id) {

@@ -30,7 +30,8 @@ pub struct RangeStory {
     pub leader: Option<u64>,
     /// The nodes that have a replica, each with an assessment of that placement.
     pub homes: Vec<Reason>,
-    /// All other nodes that have not left, each with the reason why it has no replica.
+    /// All nodes without a replica of the range that have not left the cluster, each with the reason why it
+    /// has none.
     pub others: Vec<Reason>,
     /// The next thing that will happen to the range.
     pub next: Next,
@@ -45,11 +46,11 @@ pub struct NodeStory {
     pub outlook: String,
     /// The number of replicas on the node.
     pub replicas: usize,
-    /// The average number of replicas per serving node.
+    /// The average number of replicas on the nodes that should hold replicas.
     pub replicas_average: usize,
     /// The number of ranges that the node leads.
     pub leaders: usize,
-    /// The average number of ranges led per serving node.
+    /// The average number of ranges led by the nodes that should hold replicas.
     pub leaders_average: usize,
     /// The ranges that still have a replica on the node, if it is leaving. Empty for other nodes.
     pub kept_by: Vec<Kept>,
@@ -361,7 +362,8 @@ impl<'a> View<'a> {
             is_worth_it(giver, &taker.replicas.weight, &placed.replica, &average)
         };
         let mut as_far = homes.filter(as_far).peekable();
-        // If the node's zone already has a replica, the node could only replace that one.
+        // If the target node's zone already has a replica of the range, the target could only replace that
+        // replica.
         let zone = self.cluster_state.settings.spread.first().and_then(|name| {
             let value = taker.node.labels.get(name)?;
             let mut homes = placed.homes.iter().map(|home| &planning.nodes[*home]);

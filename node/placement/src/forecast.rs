@@ -6,11 +6,11 @@ use crate::plan::{Blocked, plan};
 use crate::planning::change;
 use flotilla_meta::{OperationKind, Planned};
 
-/// Returns up to `most` steps in the order in which they would start, the cluster state after them, and the
-/// ranges that remain blocked.
+/// Predicts the scheduler's next operations. Returns up to `most` of them in the order in which they would
+/// start, the cluster state after them, and the ranges that remain blocked.
 ///
-/// The steps do not add replicas to ranges that simply have too few, because the leaders of those ranges add
-/// them.
+/// The operations do not add replicas to ranges that simply have too few, because the leaders of those ranges
+/// add them.
 pub fn forecast(cluster_state: &ClusterState, most: usize) -> (Vec<Planned>, ClusterState, Vec<Blocked>) {
     let mut then = cluster_state.clone();
     for operation in std::mem::take(&mut then.running) {

@@ -13,8 +13,8 @@ impl Node {
     }
 }
 
-/// Returns the advice for ranges with replicas on these nodes, or `None` if none of the nodes was declared
-/// lost.
+/// Returns the operator's advice for ranges with replicas on the nodes in `homes`, or `None` if
+/// `flotilla debug recover` declared none of those nodes lost.
 pub(crate) fn advice<'a>(homes: impl IntoIterator<Item = (u64, &'a Node)>) -> Option<String> {
     let (mut lost, mut down) = (BTreeSet::new(), BTreeSet::new());
     for (id, node) in homes {

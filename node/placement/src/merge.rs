@@ -41,8 +41,8 @@ impl Cold {
         let due = self.0.iter().filter(|(_, (_, since))| now >= *since + COLD);
         let size = |(left, (right, _)): &(&u64, &(u64, Instant))| bytes(cluster_state, **left, *right);
         let (&left, &(right, _)) = due.min_by_key(size)?;
-        // Each attempt blocks the keys of the right range. Restart the timer, so that a failed merge is not
-        // retried soon.
+        // Each attempt to merge makes the keys of the right-hand range unavailable for a while. Restart the
+        // pair's idle timer, so that a failed merge is not retried soon.
         self.0.insert(left, (right, now));
         Some(merge(cluster_state, left, right))
     }

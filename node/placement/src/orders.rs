@@ -99,7 +99,8 @@ pub enum Change {
     },
     /// Merges the next range in key order into this range.
     Merge,
-    /// Merges the right neighbour into the range, but only if the neighbour is still this one.
+    /// Merges the next range in key order into this range, but only if that neighbour still has the ID
+    /// `right`.
     MergeWith {
         /// The neighbour's ID.
         right: u64,
@@ -323,7 +324,8 @@ fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError>
     let rule = usize::from(then.settings.replicas);
     let data = now.ranges.iter().filter(|(id, _)| GroupId(**id) != GroupId::META);
     let most = data.map(|(_, range)| range.homes.len()).max().unwrap_or_default();
-    // Ranges may still be growing onto the nodes that can have replicas, as just after `--replicas 5`.
+    // Count the eligible nodes as well as the existing replicas, because ranges may still be adding replicas
+    // on those nodes, as they do just after `--replicas 5`.
     let can_host = |(id, node): &(&u64, &Node)| obstacle(&now.settings, **id, node).is_none();
     let most = most.max(now.nodes.iter().filter(can_host).count());
     let needed = match then.settings.replicas > now.settings.replicas {
@@ -342,7 +344,8 @@ fn check_room(now: &ClusterState, then: &ClusterState) -> Result<(), AdminError>
     if hosts >= needed {
         return Ok(());
     }
-    // Do not list the node that this request would remove as leaving, because the request is refused.
+    // List only the nodes whose state the request does not change. The request is refused, so the node that
+    // it would remove must not be described as leaving.
     let others = unfit
         .into_iter()
         .filter(|(id, node)| now.nodes[*id].state == node.state);

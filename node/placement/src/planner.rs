@@ -24,10 +24,11 @@ const LOG_TARGET: &str = "flotilla::balance::scheduler";
 /// The time without a progress report after which an operation is marked as failed. The leader of its range
 /// normally reports more often.
 const STUCK: Duration = Duration::from_secs(600);
-/// The time for which a range is not rebalanced again, because the last attempt may have failed for a reason
-/// that only its leader knows. It is also the longest backoff after failed repairs.
+/// The time after a rebalancing step for which its range is not rebalanced again, because the step may have
+/// failed for a reason that only the range's leader knows. It is also the longest backoff after failed
+/// repairs.
 const PAUSE: Duration = Duration::from_secs(30);
-/// The time for which a rebalancing move counts against its range's limit.
+/// The time for which a rebalancing move counts against the limit on how often one range may move.
 const HOUR: Duration = Duration::from_secs(3600);
 /// The time for which the planner remembers that a range's repair failed or was blocked.
 const LATELY: Duration = Duration::from_secs(600);
@@ -65,7 +66,8 @@ pub struct PlannerMemory {
     repairs: BTreeMap<u64, Planned>,
     /// The number of recently failed repairs and the time of the last failure, by range.
     failures: BTreeMap<u64, (u32, Instant)>,
-    /// The last time at which each range was blocked. The ranges in this map get no further journal entry.
+    /// The last time at which each range needed an operation that could not start. The ranges in this map get
+    /// no further journal entry about that.
     blocked: BTreeMap<u64, Instant>,
     /// For each leaving node, the time since which the range map has listed no replica on it.
     emptied: BTreeMap<u64, Instant>,
@@ -84,7 +86,8 @@ impl PlannerMemory {
         self.blocked.retain(|_, time| now - *time < LATELY);
     }
 
-    /// Forgets which ranges were idle. Only the leader of the meta group observes that.
+    /// Forgets which ranges were idle long enough to be merged, because only the leader of the meta group
+    /// keeps observing them.
     pub fn forget_cold(&mut self) {
         self.cold = Cold::default();
     }
@@ -135,8 +138,8 @@ impl PlannerMemory {
         }
     }
 
-    /// Returns the journal entries for ranges that were not blocked before. Ranges with the same reason share
-    /// one entry.
+    /// Returns the journal entries for ranges whose repair has newly become blocked. Ranges with the same
+    /// reason share one entry.
     fn newly_blocked(&mut self, blocked: &[Blocked], now: Instant) -> Vec<Command> {
         let mut ranges: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
         for Blocked { range, why } in blocked {
@@ -247,7 +250,8 @@ impl<M: MetaGroup> Planner<M> {
             }
         }
         for node in maintenance_to_check(cluster_state) {
-            // A failure must not hold up repairs, because the command is sent in every round.
+            // Only log a failure of `EndMaintenance`. It must not hold up repairs, and the next round sends
+            // the command again.
             if let Err(why) = self.client.order(&Command::EndMaintenance { node }).await {
                 tracing::debug!(target: LOG_TARGET, %why, node = node.0, "cannot check whether the maintenance has expired; retrying in the next round");
                 break;
@@ -282,8 +286,8 @@ impl<M: MetaGroup> Planner<M> {
 }
 
 /// Returns the nodes for which to propose `Command::EndMaintenance`: the one whose maintenance ends first,
-/// and all that are overdue. Only the meta group's clock decides, and that clock only advances with entries.
-/// A command that comes too early does nothing but advance it.
+/// and all that are overdue. Only the meta group's clock decides whether a maintenance has ended, and that
+/// clock only advances with log entries. A command that comes too early does nothing but advance the clock.
 fn maintenance_to_check(cluster_state: &ClusterState) -> Vec<NodeId> {
     let first = cluster_state
         .maintenance

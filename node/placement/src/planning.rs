@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 /// a time. Moves are limited because each replica is read, sent and written in full.
 pub(crate) const COMING_MAX: usize = 4;
 pub(crate) const GOING_MAX: usize = 4;
-/// The number of small replicas (up to `SMALL_BYTES`) that count as one against the per-node limits. Moving a
-/// small replica consists mostly of waiting.
+/// The number of small replicas (up to `SMALL_BYTES`) that count as one against a node's limits on concurrent
+/// moves. Moving a small replica consists mostly of waiting.
 pub(crate) const SMALL_PER_REPLICA: usize = 4;
 const SMALL_BYTES: u64 = 8 << 20;
 /// The maximum number of replica moves in flight in the whole cluster.
@@ -43,9 +43,11 @@ pub(crate) struct PlanningState<'a> {
     /// The nodes that may receive replicas, grouped by failure domain. Searches go through the groups first,
     /// because there are far fewer domains than nodes.
     pub(crate) places: Vec<(Place, Vec<usize>)>,
-    /// The number of nodes that are not leaving and have not left, or of all nodes if none stays.
+    /// The number of nodes that stay in the cluster, which are those that are not leaving and have not left.
+    /// If no node stays, it is the number of all nodes.
     pub(crate) staying: usize,
-    /// The number of staying nodes that have all required labels or have not joined yet.
+    /// The number of nodes that stay in the cluster, and that either have all required labels or have not
+    /// joined yet.
     fitting: usize,
     /// The number of replica moves, additions and removals in flight.
     pub(crate) moves: usize,
@@ -80,7 +82,8 @@ pub(crate) struct Site<'a> {
     pub(crate) may_lead: bool,
     pub(crate) replicas: Load,
     pub(crate) leaders: Load,
-    /// The total [`cost`] of the replicas that are moving to this node (`coming`) and away from it (`going`).
+    /// The amounts that the replicas moving to this node (`coming`) and away from it (`going`) count against
+    /// its limits on concurrent moves. See [`cost`].
     coming: usize,
     going: usize,
 }
@@ -113,9 +116,9 @@ pub(crate) struct Placed<'a> {
     /// Whether the range is excluded from planning, because it has an operation in flight or is in backoff
     /// after failed repairs.
     pub(crate) is_busy: bool,
-    /// The weight that each replica of the range adds to its node.
+    /// The load that each replica of the range adds to its node, for balancing replicas.
     pub(crate) replica: Weight,
-    /// The weight that leading the range adds to a node.
+    /// The load that leading the range adds to a node, for balancing leaders.
     pub(crate) lead: Weight,
 }
 
@@ -227,8 +230,8 @@ impl<'a> PlanningState<'a> {
         self.put(at);
     }
 
-    /// Returns the node that is charged with sending when the replica on `from` moves. That is `from` if it
-    /// is live, and otherwise the range's leader, if there is one.
+    /// Returns the node against whose limit on outgoing moves it counts when the replica on `from` moves.
+    /// That is `from` if it is live, and otherwise the range's leader, if there is one.
     pub(crate) fn sender(&self, at: Option<usize>, from: usize) -> usize {
         let leader = at.and_then(|at| self.ranges[at].leader);
         match self.nodes[from].is_live {
@@ -260,8 +263,9 @@ impl<'a> PlanningState<'a> {
     /// Returns the number of replicas that the range should have.
     pub(crate) fn wanted(&self, at: usize) -> usize {
         let group = GroupId(self.ranges[at].id);
-        // The size of the meta group depends on the number of nodes that can host it, which is how its leader
-        // counts too. A wrong required label does not shrink it below `USUAL_REPLICAS`.
+        // The meta group's number of replicas depends on the number of nodes that can host it. The meta
+        // group's leader uses the same count when it adds replicas. A required label that too few nodes have
+        // does not shrink the group below `USUAL_REPLICAS`.
         let nodes = match group {
             GroupId::META => self.fitting.max(self.staying.min(USUAL_REPLICAS)),
             _ => self.staying,
@@ -338,8 +342,8 @@ impl<'a> PlanningState<'a> {
     }
 }
 
-/// Returns how much moving a replica of `range` counts against a node's limits. A range of unknown size
-/// counts as large.
+/// Returns how much moving a replica of `range` counts against a node's limits on concurrent moves. A range
+/// of unknown size counts as large.
 pub(crate) fn cost(range: Option<&Range>) -> usize {
     match range.map(|range| range.bytes) {
         Some(1..=SMALL_BYTES) => 1,
@@ -376,7 +380,8 @@ impl<'a> Site<'a> {
         let flaw = match node.state {
             _ if node.health == Health::Dead => Some(Flaw::Dead),
             state if !stays(state) => Some(Flaw::Leaving),
-            // The node's labels are not known until it joins.
+            // A node that has not joined yet does not count as lacking a required label, because its labels
+            // are not known.
             NodeState::Expected => None,
             _ => lacks(node, settings).map(|_| Flaw::Misplaced),
         };

@@ -10,7 +10,8 @@ use multiraft::NodeId;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Asserts that `plan` keeps every majority, limit and placement rule.
+/// Asserts that `plan` endangers no range's majority, and respects all limits on concurrent moves and all
+/// placement rules.
 pub(crate) fn check(cluster_state: &ClusterState, plan: &Plan) {
     let mut busy: BTreeSet<u64> = cluster_state
         .running

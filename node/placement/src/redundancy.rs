@@ -26,8 +26,9 @@ pub(crate) fn verdict(cluster_state: &ClusterState) -> Verdict {
     judge(facts)
 }
 
-/// Returns the ranges that would stop without each zone, judged by their placement alone. All nodes are
-/// presumed to work, so that a drain or an outage does not hide a lasting change.
+/// Returns, for each zone, the ranges that would stop serving without it, judged by their placement alone.
+/// All nodes are presumed to work, so that a temporary drain or outage does not hide a lasting dependence on
+/// a zone.
 pub(crate) fn zone_dependence(cluster_state: &ClusterState) -> BTreeMap<String, Vec<u64>> {
     let mut ideal = cluster_state.clone();
     ideal.facts = None;

@@ -16,26 +16,30 @@ use crate::cluster_state::Range;
 use flotilla_meta::limits::{NODES_MAX, REPLICAS_MAX, SPREAD_MAX};
 use std::ops::{AddAssign, SubAssign};
 
-/// The fixed-point value of 100 %. All ranges of a cluster, all their bytes and all their requests each add
-/// up to at most this weight.
+/// The fixed-point value of 100 % in a `Weight`. The shares of all ranges add up to at most this value,
+/// separately for range count, bytes and requests.
 const WHOLE: i64 = 1 << 40;
-/// The average bytes and requests per second of a range below which these parts lose weight. If all ranges
-/// are small and idle, differences in size or load are not worth a move.
+/// The average size (`LITTLE_BYTES`) and requests per second (`LITTLE_REQUESTS`) of a range below which size
+/// and requests count for proportionally less in balancing. If all ranges are small and idle, differences in
+/// size or load are not worth a move.
 const LITTLE_BYTES: u128 = 8 << 20;
 const LITTLE_REQUESTS: u128 = 10;
-/// Nodes count as balanced if they differ by less than the average divided by this number (2 %).
+/// The tolerance of balancing. Nodes count as balanced if their weights differ by less than the average
+/// weight divided by this number, which is 2 %.
 const EVEN: i64 = 50;
 
 /// The names of the three parts of a weight, for messages.
 pub(crate) const PARTS: [&str; 3] = ["ranges", "data", "requests"];
 const REQUESTS: usize = 2;
 
-/// The weight of one replica or leader, or the sum of those on a node.
+/// The load of one replica or leader, or the total load of those on a node, as shares of the whole cluster's
+/// load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Weight {
     /// The shares of the cluster's ranges, bytes and requests, in units of `1 / WHOLE`.
     pub(crate) parts: [i64; 3],
-    /// The sum of the squares of each range's request share, which bounds the measurement error of their sum.
+    /// The sum of the squared request shares of the ranges in this weight. It bounds the measurement error of
+    /// their total request share.
     squares: i128,
 }
 
@@ -49,7 +53,7 @@ impl Weight {
         self.parts[0] + self.parts[1] + self.parts[2]
     }
 
-    /// Returns the minimum of two weights, part by part.
+    /// Returns the minimum of two weights, taken separately for range count, bytes and requests.
     pub(crate) fn least(self, other: Weight) -> Weight {
         let part = |at: usize| self.parts[at].min(other.parts[at]);
         Weight {
@@ -121,16 +125,19 @@ impl Scale {
     }
 }
 
-/// Returns half the amount by which the sum of squared weights falls if `moved` goes from `giver` to `taker`.
+/// Returns how much the balance improves if the weight `moved` goes from a node with the weight `giver` to
+/// one with the weight `taker`. The result is half the amount by which the sum of the nodes' squared weights
+/// falls.
 ///
-/// The gain is positive if the giver keeps more than the taker has before the step.
+/// It is positive if the giver keeps more than the taker has before the move.
 pub(crate) fn gain(giver: &Weight, taker: &Weight, moved: &Weight) -> i128 {
     let part = |at| of_part(giver, taker, moved, at);
     part(0) + part(1) + part(2)
 }
 
-/// Returns half the amount by which adding `moved` to `taker` raises the sum of squared weights, without the
-/// term that is the same for every node.
+/// Returns a score for placing the weight `moved` on a node with the weight `taker`, where lower is better.
+/// It is half the amount by which the sum of the nodes' squared weights rises, without the term that is the
+/// same for every node.
 pub(crate) fn burden(taker: &Weight, moved: &Weight) -> i128 {
     let part = |at: usize| i128::from(taker.parts[at]) * i128::from(moved.parts[at]);
     part(0) + part(1) + part(2)
@@ -147,7 +154,8 @@ pub(crate) fn is_worth_it(giver: &Weight, taker: &Weight, moved: &Weight, averag
     let trifle = |at: usize| i128::from(average.parts[at] / EVEN) * i128::from(moved.parts[at]);
     let known = of_part(giver, taker, moved, 0) + of_part(giver, taker, moved, 1);
     let noise = noise(giver.squares + taker.squares - moved.squares);
-    // The error of a sum is also at most 20 % of the sum, which is the tighter bound for few ranges.
+    // The measurement error of the two nodes' requests is also at most 20 % of their sum. With few ranges,
+    // that is the tighter bound.
     let noise = noise.min((giver.parts[REQUESTS] + taker.parts[REQUESTS]) / 5);
     let noise = i128::from(noise) * i128::from(moved.parts[REQUESTS]);
     let requests = surely(of_part(giver, taker, moved, REQUESTS) - noise);
@@ -163,7 +171,8 @@ fn noise(squares: i128) -> i64 {
     (squares as f64).sqrt() as i64
 }
 
-/// Returns `true` if `giver` exceeds `least` in any part by enough that a step could be worth taking.
+/// Returns `true` if the weight `giver` exceeds the minimum weight `least` in range count, bytes or requests
+/// by enough that a rebalancing step could be worth taking.
 pub(crate) fn is_ahead(giver: &Weight, least: &Weight, average: &Weight) -> bool {
     let noise = noise(giver.squares).min(giver.parts[REQUESTS] / 5);
     (0..PARTS.len()).any(|part| {
@@ -201,16 +210,16 @@ impl Place {
         number(self.0, label)
     }
 
-    /// Returns 1 for each label for which both places have the same value. All four labels are compared at
-    /// once, because this runs for many nodes and ranges.
+    /// Compares two failure domains. The result holds 1 for each spread label for which both have the same
+    /// value. All four labels are compared at once, because this runs for many nodes and ranges.
     pub(crate) fn alike(self, other: Place) -> Crowd {
         let differs = self.0 ^ other.0;
         (is_some(self.0) & !is_some(differs)) & ONES
     }
 
-    /// Returns `true` if this place has a value for every label for which `other` has one. A missing label is
-    /// no reason to move a replica to a node, because the node may get the label at any moment and then share
-    /// a domain with other replicas.
+    /// Returns `true` if this failure domain has a value for every spread label for which `other` has one. A
+    /// missing label is no reason to move a replica to a node, because the node may get the label at any
+    /// moment and then share a domain with other replicas.
     pub(crate) fn has_labels_of(self, other: Place) -> bool {
         !is_some(self.0) & is_some(other.0) & ONES == 0
     }
@@ -222,7 +231,8 @@ fn is_some(numbers: u64) -> u64 {
     (((numbers & LOW) + LOW) | numbers) >> (BITS - 1)
 }
 
-/// Extracts the 16-bit number for the label with this index.
+/// Extracts the 16-bit number of the spread label with index `label` from the four that are packed in
+/// `numbers`.
 pub(crate) fn number(numbers: u64, label: usize) -> u16 {
     (numbers >> (BITS * (SPREAD_MAX - 1 - label))) as u16
 }

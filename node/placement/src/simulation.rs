@@ -86,7 +86,7 @@ struct World {
     begun: u64,
     /// The time from which each node is unreachable, by node ID.
     silent: BTreeMap<u64, u64>,
-    /// The nodes that will come back, as pairs of a time and a node ID.
+    /// The unreachable nodes that will come back, as pairs of the time of return and the node's ID.
     later: Vec<(u64, u64)>,
     /// The times of each range's rebalancing moves. `remembered` holds those that the scheduler knows of, and
     /// `moved` holds all.
@@ -116,7 +116,8 @@ fn node(id: u64) -> Node {
 }
 
 impl World {
-    /// Creates a cluster with the initial placement of a new one, and random sizes and loads.
+    /// Creates a simulated cluster whose replicas are placed as in a newly founded cluster. Its ranges get
+    /// random sizes and loads from `seed`.
     fn new(seed: u64, ranges: u64) -> World {
         let mut dice = Dice(seed);
         let mut cluster_state = ClusterState {
@@ -422,7 +423,8 @@ fn settle(world: &mut World) {
             world.look()
         })
         .sum();
-    // Occasionally, one of the 60 noisy measurements crosses a threshold that no earlier one did.
+    // Allow a few operations, because occasionally one of the hour's 60 noisy load measurements crosses a
+    // rebalancing threshold that no earlier one did.
     assert!(begun <= 3, "{begun} operations in an hour without events");
     let found = verdict(&world.cluster_state);
     assert!(
@@ -447,8 +449,8 @@ fn settle(world: &mut World) {
     assert!(replicas < 0.1 && leaders < 0.15, "{replicas:.3} {leaders:.3}");
 }
 
-/// Returns the highest number of rebalancing moves of one range within any hour. It exceeds the limit only if
-/// the scheduler failed over.
+/// Returns the highest number of rebalancing moves of one range within any hour. It exceeds
+/// `MOVES_OF_A_RANGE_MAX` only if the scheduler failed over.
 fn most_moves(world: &World) -> usize {
     let within = |moves: &VecDeque<u64>, at: usize| {
         let hour = moves.iter().skip(at).take_while(|when| **when < moves[at] + HOUR);

@@ -76,8 +76,8 @@ impl<'a> Group<'a> {
         self.membership.voters.contains(&id)
     }
 
-    /// Returns `true` if replica `id` is the leader itself, or if the leader replicates to it in pipeline
-    /// mode and it has acknowledged entries.
+    /// Returns `true` if replica `id` keeps up with the leader. That is the case if it is the leader itself,
+    /// or if it has acknowledged entries and the leader streams further ones to it (`Sending::Pipeline`).
     fn follows(&self, id: ReplicaId) -> bool {
         let peer = self.status.peers.iter().find(|peer| peer.id == id);
         id == self.status.id
@@ -100,8 +100,8 @@ impl<'a> Group<'a> {
         self.is_lost(id) || (is_full && !self.follows(id))
     }
 
-    /// Returns the best target for a leadership transfer, which is the following voter with the longest
-    /// matching log.
+    /// Returns the best target for a leadership transfer. Among the voters that keep up with the leader, that
+    /// is the one with the longest matching log.
     fn successor(&self) -> Option<ReplicaId> {
         let voters = self
             .status
@@ -280,7 +280,9 @@ pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
         (Step::Add(..), Some(lost)) => return Step::Change(vec![MemberChange::Remove(*lost)]),
         _ if !others.iter().all(|id| group.follows(*id)) => return Step::Wait,
         (Step::Add(..), None) => return otherwise,
-        _ => {} // Promote the existing learners even if a replica is missing.
+        // No replica can or need be added. Go on to promote the existing learners, even if a replica is
+        // missing.
+        _ => {}
     }
     let voters = odd((homes.len() - lost.len()).min(wanted));
     let promoted = others

@@ -119,7 +119,7 @@ impl Cluster {
         !self.down.contains(&one) && !self.down.contains(&other) && (one == other || !is_cut)
     }
 
-    /// Returns the facts that a survey of the observer finds.
+    /// Returns the facts that a survey finds when the node `observer` runs it.
     pub(super) fn facts(&self) -> Facts {
         let mut nodes = self.nodes.clone();
         for (&id, node) in nodes
@@ -153,7 +153,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the verdict on the facts that the observer finds.
+    /// Returns the health verdict on a survey that the node `observer` runs.
     pub fn verdict(&self) -> Verdict {
         judge(self.facts())
     }

@@ -115,7 +115,7 @@ fn repairs_come_in_the_order_of_urgency() {
     let ranges: [&[u64]; 6] = [
         &[4, 7, 8],       // two replicas in one zone
         &[4, 5, 6, 7],    // a surplus replica
-        &[3, 4, 5],       // a replica on a node without the label
+        &[3, 4, 5],       // a replica on a node without the required label
         &[2, 4, 6],       // a replica on a leaving node
         &[1, 5, 6, 7, 8], // a lost replica; tolerates one more failure
         &[1, 5, 6],       // a lost replica; tolerates no more failures

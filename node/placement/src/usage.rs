@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The time constant of the moving average, in measurements. At one measurement per second, a change in load
-/// shows by half after a minute.
+/// The time constant of the moving average of a range's requests, in measurements. At one measurement per
+/// second, the average reflects half of a change in load after a minute.
 const MEASUREMENTS: u32 = 90;
 
 /// The time without a measurement after which the average is stale and starts again.

@@ -46,7 +46,7 @@ pub fn size(bytes: u64) -> String {
     }
     let (mut value, mut unit) = (bytes as f64 / 1024.0, "KiB");
     for larger in ["MiB", "GiB", "TiB"] {
-        // Such a value would be rounded to 1024.
+        // Switch to the larger unit from 1023.95 on, because such a value would be printed as 1024.
         if value >= 1023.95 {
             (value, unit) = (value / 1024.0, larger);
         }

@@ -227,8 +227,8 @@ impl Connection {
     fn deadline(&self) -> Option<Instant> {
         let options = &self.node.options;
         let patience = match self.session.is_stalled() {
-            // A client that writes a long pipeline is making progress as long as its commands are received
-            // and executed.
+            // The connection has stopped reading, and its client may still be writing a long pipeline. The
+            // timeout restarts whenever the client sends or reads data, or one of its requests is answered.
             true => {
                 let last = self.answered.max(self.active).max(self.progressed);
                 last + options.write_timeout.min(STALL_TIMEOUT)

@@ -43,7 +43,7 @@ fn commands<'a>(pieces: impl Iterator<Item = &'a [u8]>, trusted: bool) -> Comman
     (found, None)
 }
 
-/// Returns the seed inputs for the fuzz target `resp`.
+/// Returns the initial inputs for fuzzing the target `resp`.
 pub fn resp_seeds() -> Vec<Vec<u8>> {
     let streams: [&[u8]; 7] = [
         b"\x03*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nva\r\nl\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",

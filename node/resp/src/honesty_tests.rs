@@ -11,7 +11,7 @@ use std::time::Duration;
 const NO_LEADER: Outcome = Outcome::Refused(Refusal::NotLeader(None));
 
 /// Sends a command that involves two ranges, completes its two requests with `outcomes`, and returns the
-/// reply. `None` executes a request normally.
+/// reply. A request whose outcome is `None` is executed normally.
 fn replied(rig: &mut Rig, command: &str, outcomes: [Option<Outcome>; 2]) -> String {
     rig.service.hold();
     assert_eq!(rig.send(command), "");
@@ -68,7 +68,8 @@ fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
 }
 
 impl Rig {
-    /// Answers all held requests, including any that the answers trigger. Returns the replies.
+    /// Answers all requests that the test service holds back, including any that the answers trigger. Returns
+    /// the replies.
     fn finish(&mut self) -> String {
         let mut replies = String::new();
         while !self.service.held().is_empty() {

@@ -65,7 +65,8 @@ pub async fn serve(
                 // Pause so that the loop does not spin.
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, %error, "could not accept a connection");
-                    // pace: the likely cause is a lack of file descriptors, so wait for connections to close.
+                    // pace: The process has probably run out of file descriptors, so the loop sleeps to let
+                    // connections close before it accepts again.
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },

@@ -26,8 +26,8 @@ pub(crate) const PIPELINE_COMMANDS_MAX: usize = 2048;
 pub(crate) const JOINED_MAX: usize = PIPELINE_COMMANDS_MAX / 4;
 /// The maximum total size of the pipelined requests that are joined into one, in bytes.
 pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
-/// The maximum total size of the answers to a joined request, in bytes. If the answers would be larger, the
-/// requests are sent individually.
+/// The maximum total size of the answers to pipelined requests that are joined into one, in bytes. If the
+/// answers would be larger, the requests are sent individually.
 pub(crate) const JOINED_ANSWER_BYTES_MAX: usize = 4 << 20;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
 /// until some are answered.
@@ -52,7 +52,8 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const OUTPUT_BYTES_SOFT: usize = 1 << 20;
 /// The size in bytes at which no more keys are added to one `MultiGet` query.
 pub(crate) const LOOK_NAMES_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of times that a multi-step read rereads the keys that were written during the read.
+/// The maximum number of times that MGET or EXISTS, when it reads a range in several batches, rereads the
+/// keys that were written in the meantime.
 pub(crate) const ROUNDS_MAX: u32 = 8;
 /// The memory that is reserved for the reply to an EXEC in flight, in bytes.
 pub(crate) const EXEC_BYTES: usize = 4 << 20;
@@ -62,9 +63,11 @@ pub(crate) const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
 /// The maximum size of a reply that combines several answers (MGET, KEYS), in bytes. The error text
 /// `reading::TOO_LONG` repeats this value.
 pub(crate) const GATHERED_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of parts of one command. A command usually has one part for each group that it touches.
+/// The maximum number of requests into which one command is divided. A command usually has one request for
+/// each group that it touches.
 pub(crate) const PARTS_MAX: usize = 1 << PARTS_BITS;
-/// The number of low bits of a request number that identify the part. The other bits identify the command.
+/// The number of low bits of a request number that identify the request within its command. The other bits
+/// identify the command.
 pub(crate) const PARTS_BITS: u32 = 20;
 /// The minimum free space in the input buffer before a read from the socket, in bytes.
 pub(crate) const READ_BYTES: usize = 16 << 10;
@@ -77,8 +80,8 @@ pub(crate) const CURSOR_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of recent SCAN positions near which a node searches for the key of a cursor that
 /// another node issued.
 pub(crate) const TRAILS_MAX: usize = 4;
-/// The number of most recently used SCAN positions, over all ranges, from which the `TRAILS_MAX` positions
-/// for a search are chosen.
+/// The number of most recently used SCAN positions, over all ranges, among which a node chooses the
+/// `TRAILS_MAX` starting points to search for the key of another node's cursor.
 pub(crate) const TRAILS_LOOKED_AT_MAX: usize = 256;
 /// The maximum number of requests that INFO sends to one range to count the keys with an expiry time. Each
 /// request counts up to `flotilla_kv::limits::SCAN_EXAMINED_MAX` keys. The manual states the product of the
@@ -107,5 +110,6 @@ const _: () = assert!(GATHERED_BYTES_MAX > BULK_BYTES_MAX && OUTPUT_BYTES_SOFT <
 const _: () =
     assert!(WALK_KEYS_DEFAULT <= WALK_KEYS_MAX && WALK_BYTES_SOFT + BULK_BYTES_MAX < GATHERED_BYTES_MAX);
 const _: () = assert!(LINE_BYTES_MAX <= KEPT_BUFFER_BYTES && READ_BYTES <= KEPT_BUFFER_BYTES);
-// A transaction that took effect must get its reply, so its answers must fit within the limit on replies.
+// A transaction that took effect must get its reply, so the limit on its answers must be below the limit on
+// the size of a reply.
 const _: () = assert!(EXEC_BYTES_MAX + (1 << 20) < GATHERED_BYTES_MAX);

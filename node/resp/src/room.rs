@@ -48,8 +48,8 @@ impl Share {
 }
 
 fn count(all: &AtomicUsize, before: &mut usize, now: usize) {
-    // If the usage has decreased, the subtraction wraps around. The addition then wraps too, so the sum is
-    // correct.
+    // If the connection's usage has decreased, the subtraction wraps around. The addition then wraps too, so
+    // the node's total is correct.
     all.fetch_add(now.wrapping_sub(*before), Ordering::Relaxed);
     *before = now;
 }

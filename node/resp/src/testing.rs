@@ -81,7 +81,7 @@ impl MemoryService {
         self.clock.store(milliseconds, Ordering::Relaxed);
     }
 
-    /// Simulates a cluster in which some node supports only the feature level `rules`.
+    /// Simulates a cluster in which some node supports only the feature level `level`.
     pub fn set_level(&self, level: u16) {
         self.level.store(level, Ordering::Relaxed);
     }
@@ -129,14 +129,15 @@ impl MemoryService {
             .collect()
     }
 
-    /// Executes and answers the held request at index `at`.
+    /// Executes and answers the request at index `at` among those that are held back.
     pub fn release(&self, at: usize) {
         let (request, ticket) = self.take_held(at);
         let outcome = self.run(&request);
         ticket.answer(outcome);
     }
 
-    /// Completes the held request at index `at` with `outcome`, without executing it.
+    /// Completes the request at index `at` among those that are held back with `outcome`, without executing
+    /// it.
     pub fn refuse(&self, at: usize, outcome: Outcome) {
         let (_, ticket) = self.take_held(at);
         ticket.answer(outcome);

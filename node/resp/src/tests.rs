@@ -90,7 +90,8 @@ const RIGHT: GroupId = GroupId(3);
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_level(EXEC_LEVEL - 1); // Disable the joining of requests.
+    // Below `EXEC_LEVEL`, the gateway does not combine pipelined requests into one.
+    rig.service.set_level(EXEC_LEVEL - 1);
     rig.service.hold();
     assert_eq!(rig.send("SET a 1\nGET a\nGET z\nSET a 2\nGET a\n"), "");
     assert_eq!(
@@ -705,7 +706,8 @@ struct Exceptions {
 struct Exception {
     command: String,
     reason: String,
-    /// Whether the entry concerns only the differential test, so that the manual omits it.
+    /// Whether this difference from Redis concerns only the test that compares replies with a real Redis
+    /// server, so that the manual omits it.
     #[serde(default)]
     test_only: bool,
 }
@@ -746,8 +748,8 @@ fn documentation() -> String {
     text
 }
 
-/// The template of docs/reference/redis.md. The tables of commands replace its marker, and the differences
-/// from Redis are appended.
+/// The template of docs/reference/redis.md. The generated tables of commands replace a placeholder in it, and
+/// the differences from Redis are appended.
 const TEMPLATE: &str = include_str!("../manual.md");
 
 #[test]

@@ -110,11 +110,12 @@ pub trait Service: Send + Sync {
     fn certain_followers(&self) -> usize {
         0
     }
-    /// Returns `true` if all nodes of the cluster have the feature level `rules`, so commands of that level
+    /// Returns `true` if all nodes of the cluster have the feature level `level`, so commands of that level
     /// may be sent.
     ///
     /// Call this only for a command that will then be sent, because once it has returned `true`, nodes with a
-    /// lower level are rejected from the cluster. That first time, the call waits for a disk write.
+    /// lower level are rejected from the cluster. The first call that returns `true` for a level waits for a
+    /// disk write.
     fn allows(&self, level: u16) -> bool {
         let _ = level;
         true

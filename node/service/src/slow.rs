@@ -67,7 +67,7 @@ pub fn shortened(key: &[u8]) -> String {
     }
 }
 
-/// The slow log of one node. With the default value, no request counts as slow.
+/// The slow log of one node. In `SlowLog::default()`, no request counts as slow.
 #[derive(Debug, Default)]
 pub struct SlowLog {
     /// The duration from which a request counts as slow. Zero disables the slow log.
@@ -81,7 +81,8 @@ struct Kept {
     /// The retained entries, newest first.
     requests: VecDeque<Slow>,
     next: u64,
-    /// The time of the last log line, and the ID that follows the entry in that line.
+    /// The time at which a slow request was last written to the node's log, and the ID of the slow log entry
+    /// after that request.
     told: Option<(Instant, u64)>,
 }
 

@@ -18,7 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const SECONDS: usize = 10;
 /// The number of samples within one second after which the sampling rate is halved.
 const MANY: usize = 256;
-/// The minimum number of samples for an entry to be reported. Fewer samples could be due to chance.
+/// The minimum number of samples that a key, a tag or a client needs in order to be reported. Fewer samples
+/// could be due to chance.
 const SIGNIFICANT: u32 = 4;
 /// The maximum number of keys, of tags and of clients in a report.
 const TOLD: usize = 100;
@@ -197,7 +198,8 @@ fn ranked<'a>(samples: impl Iterator<Item = (Name, &'a Sample)>, seconds: f64) -
         *count += 1;
         weights[usize::from(sample.is_write)] += f64::from(sample.weight);
     }
-    // If every command was sampled, the count is exact, so even a rare entry is kept.
+    // Keep the entries with enough samples. If every command was sampled, the count is exact, so even a rare
+    // entry is kept.
     counts
         .retain(|_, (count, [reads, writes])| *count >= SIGNIFICANT || *reads + *writes == f64::from(*count));
     let hot = |((name, hash), (_, [reads, writes])): (Name, (u32, [f64; 2]))| Hot {

@@ -34,7 +34,8 @@ fn answers_of(key: &[u8], more_bytes: usize) -> BytesMut {
 pub(crate) fn answer_row(key: &[u8], mark: &Mark) -> Bytes {
     const MARK_BYTES: usize = 2 + 16 + 8;
     let mut row = answers_of(key, MARK_BYTES);
-    row.put_slice(&[0, 1]); // This terminator sorts before an escaped zero and any other key byte.
+    // End the user key with a terminator that sorts before an escaped zero and before any other key byte.
+    row.put_slice(&[0, 1]);
     row.put_u128(mark.client);
     row.put_u64(mark.number);
     row.freeze()

@@ -106,7 +106,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         Found::new(row, head, self.counters.clock)
     }
 
-    /// Finds a key, and reads its whole value only if it `is_needed`. A transaction is charged for the whole row either way.
+    /// Looks up `key`, and reads its whole value only if `is_needed` is set. In either case, the whole row
+    /// counts against the limit on the bytes that a transaction may access.
     pub(crate) fn find_charged(&self, key: &[u8], is_needed: bool) -> Found {
         if is_needed {
             return self.find(key);

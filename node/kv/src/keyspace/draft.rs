@@ -2,7 +2,7 @@
 //!
 //! Reads through a draft see its changes, but the underlying rows do not change until [`Draft::keep`] is
 //! called. `Command::Exec` runs on a draft, so its steps see each other's writes, and no row changes until
-//! all answers are known to fit within the limits.
+//! all answers are known to fit within the transaction's size limits.
 
 use crate::keyspace::state::{State, Visit, VisitHeads, is_empty};
 use bytes::Bytes;

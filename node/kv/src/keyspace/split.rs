@@ -76,7 +76,8 @@ pub(crate) fn left_to_count<S: State + ?Sized>(
         return Some(0);
     };
     let (start, mut keys) = (user_row(from), 0);
-    let [(_, end), _] = rows_of(span); // Rows past the end may belong to a neighbour that is being merged in.
+    // Stop at the range's end, because later rows may belong to a neighbour that is being merged in.
+    let [(_, end), _] = rows_of(span);
     state.scan_heads(Bound::Included(&start), Bound::Excluded(&end), &mut |_, _, _| {
         keys += 1;
         match keys > most {
@@ -104,7 +105,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Returns `true` if the counters cover `row`, which means that no recount has yet to reach it.
+    /// Returns `true` if the key and byte counts include `row`. They do not while a recount after a split or
+    /// a merge has not reached the row yet.
     fn is_counted(&self, row: &[u8]) -> bool {
         let uncounted = self.counters.uncounted.as_ref();
         uncounted.is_none_or(|from| user_key(row) < Some(&from[..]))
@@ -172,9 +174,9 @@ impl Totals {
 
     /// Returns `true` if a range whose time is `stamp` may absorb the range that these totals describe.
     ///
-    /// After the merge, the later of the two clocks applies to all keys, so the keys of the other range
-    /// expire early by the difference. The surviving range can receive keys with deadlines at any time, so it
-    /// never accepts a clock that is far ahead of its own.
+    /// After the merge, the later of the two ranges' clocks applies to all keys, so the keys of the range
+    /// with the earlier clock expire early by the difference. The surviving range can receive keys with
+    /// deadlines at any time, so it never accepts a clock that is far ahead of its own.
     pub fn agrees_with(&self, stamp: Stamp) -> bool {
         self.clock.abs_diff(stamp.0) <= CLOCKS_APART_MS_MAX || (self.clock < stamp.0 && !self.has_deadlines)
     }

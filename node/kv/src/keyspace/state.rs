@@ -42,18 +42,21 @@ pub trait State {
         self.get(key).map(|row| (row.clone(), row.len()))
     }
 
-    /// Returns what `head` does, but counts as a read of the whole row against the limit of a transaction. Nodes of
-    /// every version must agree on which transactions exceed that limit, so a command may read less but not be charged less.
+    /// Returns the start of the row at `key` and the row's full length, as `head` does, but counts the whole
+    /// row against the limit on the bytes that a transaction may access. Nodes of every version must agree on
+    /// which transactions exceed that limit, so reading less of a row must not lower the count.
     fn charged_head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         self.head(key)
     }
 
-    /// Writes a row, and returns what `charged_head` would have returned before.
+    /// Writes a row, and returns the start and the full length of the row that it replaces, as `charged_head`
+    /// does.
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
         self.replace(key, value).map(|row| (row.clone(), row.len()))
     }
 
-    /// Scans as `scan` does, but passes only the head and the full length of each row to `visit`.
+    /// Scans as `scan` does, but passes only the start of each row (see [`State::head`]) and its full length
+    /// to `visit`.
     fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
         self.scan(start, end, &mut |key, row| visit(key, row, row.len()));
     }
@@ -193,9 +196,10 @@ pub struct Counters {
     pub clock: u64,
     /// A counter that increases by one whenever a key changes. The new value becomes that key's version.
     pub(crate) version: u64,
-    /// The number of stored user keys before `uncounted`, including expired keys that are not purged yet.
+    /// The number of stored user keys, including expired keys that are not deleted yet. During a recount, it
+    /// covers only the keys that sort before the key in `uncounted`.
     pub(crate) keys: u64,
-    /// The total size in bytes of the counted rows, including their keys.
+    /// The total size in bytes of the rows that `keys` counts, including their row keys.
     pub(crate) bytes: u64,
     /// A lower bound for the deadlines in the deadline index, or `u64::MAX` if the index is empty.
     pub(crate) next_expiry: u64,

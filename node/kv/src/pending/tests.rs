@@ -1,4 +1,5 @@
-//! Tests which keys unapplied entries block for reads, and which entries are barriers.
+//! Tests which reads may overtake committed entries that are not applied yet, and which entries no read may
+//! overtake.
 
 use super::*;
 use crate::{BitOperation, KeyCommand, Mark, Operation, Step, StringCommand};

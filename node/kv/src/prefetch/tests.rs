@@ -10,7 +10,8 @@ use crate::{
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Rows that record their reads: `true` for a whole row, `false` for only its head.
+/// A `State` that records which rows are read: `true` if the whole row was read, and `false` if only its
+/// start was.
 #[derive(Clone, Default)]
 struct Recorded {
     rows: BTreeMap<Bytes, Bytes>,
@@ -32,7 +33,7 @@ impl Recorded {
         applier.finish();
     }
 
-    /// Returns the reads of the prefetch, after checking that applying makes the same ones.
+    /// Prefetches and then applies `command`, and asserts that both read the same rows. Returns those reads.
     fn compare(&self, stamp: u64, command: &Command<'_>) -> BTreeMap<Bytes, bool> {
         let mut rows = self.clone();
         rows.reads.take();
@@ -43,7 +44,8 @@ impl Recorded {
         let prefetched = rows.reads.take();
         rows.apply(stamp, command);
         let mut applied = rows.reads.take();
-        // A row that the command itself has written is in memory.
+        // Ignore reads of rows that the command itself has created, because those are in memory and need no
+        // prefetch.
         applied.retain(|row, _| {
             prefetched.contains_key(row) || self.rows.contains_key(row) || !rows.rows.contains_key(row)
         });
@@ -122,7 +124,8 @@ fn once(number: u64, command: &[u8]) -> Command<'_> {
     }
 }
 
-/// Returns rows with two plain keys, a key that expires at 2000, and an answer that expires at 3000.
+/// Returns a state with two keys that never expire, a key that expires at time 2000, and a stored
+/// `Command::Once` answer that expires at time 3000.
 fn filled() -> Recorded {
     let mut rows = Recorded::default();
     rows.apply(1000, &set(A, Lifetime::Forever, false));

@@ -64,7 +64,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 return ControlFlow::Break(());
             }
             looked_at += 1;
-            // Skip stale index rows of keys that a split moved to another range.
+            // Skip the entries of the deadline index whose keys a split has moved to another range.
             let here = read_deadline_row(row).filter(|(_, key)| self.span.contains(key));
             if let Some((deadline, _)) = here.filter(|(deadline, _)| *deadline > self.stamp) {
                 keys += 1;

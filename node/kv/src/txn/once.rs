@@ -26,7 +26,7 @@ use std::ops::{Bound, ControlFlow};
 
 /// The size of the expiry time that precedes a stored answer.
 const EXPIRES_BYTES: usize = 8;
-/// The key of the internal row that records where the next sweep starts.
+/// The key of the internal row that records where the next search for expired answers starts.
 pub(crate) const SWEPT: &[u8] = &[0x00, 0x03];
 
 /// Encodes an answer for storage: its expiry time, followed by its bytes.
@@ -68,8 +68,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         Ok(answer)
     }
 
-    /// Sweeps the next stored answers and saves the position. After the last answer, the next sweep starts
-    /// over.
+    /// Examines the next stored answers, deletes the expired ones, and saves the position. After the last
+    /// answer, the next call starts again at the first.
     fn sweep(&mut self) {
         let from = self.state.get(SWEPT);
         let next = self.sweep_from(from.as_deref().unwrap_or(&[ANSWER]));
@@ -102,7 +102,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         next
     }
 
-    /// Deletes some stored answers if all of them have expired. This runs for every applied timestamp.
+    /// Deletes the next few stored answers once every stored answer has expired. It is called for every
+    /// applied timestamp.
     pub(crate) fn forget_answers(&mut self) {
         let until = self.counters.answers_until;
         if until > 0 && until <= self.counters.clock && self.sweep_from(&[ANSWER]).is_none() {

@@ -85,7 +85,7 @@ pub struct ExpireCondition {
 }
 
 impl<'a> KeyCommand<'a> {
-    /// Returns the description of the command.
+    /// Returns the command's keys, growth, answer size and feature level.
     #[rustfmt::skip]
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         use Access::{Read, Update, Write};

@@ -166,7 +166,7 @@ pub enum Expect<'a> {
 }
 
 impl<'a> StringCommand<'a> {
-    /// Returns the description of the command.
+    /// Returns the command's keys, growth, answer size and feature level.
     #[rustfmt::skip]
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         use Access::{Read, Update, Write};

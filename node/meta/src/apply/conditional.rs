@@ -44,7 +44,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             _ => None,
         };
         let answer = self.run(order)?;
-        // `SetNode` cannot do this itself, because it must keep the effect that it has on older nodes.
+        // Delete the maintenance announcement of a node that is no longer draining. `SetNode` cannot do this
+        // itself, because it must keep the effect that it has on older nodes.
         node.into_iter()
             .for_each(|node| self.drop_stale_maintenance(node));
         Ok(answer)
@@ -78,8 +79,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Returns a range that needs `majorities.node` for its majority with a replica set that the check did
-    /// not accept.
+    /// Returns a range that would have no majority without `majorities.node`, and whose set of nodes was not
+    /// accepted when the admin request was checked. Returns `None` if there is no such range.
     fn newly_dependent(&self, majorities: &Majorities, running: &[Operation]) -> Option<GroupId> {
         let running: BTreeMap<GroupId, &Planned> =
             running.iter().map(|it| (it.planned.group, &it.planned)).collect();

@@ -16,11 +16,11 @@ use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A row of `Table::Maintenance`.
+/// The announced maintenance of one node, as it is stored in `Table::Maintenance`.
 #[derive(Serialize, Deserialize)]
 struct Announcement {
     node: u64,
-    /// The end of the maintenance, in milliseconds since 1970 by the group's clock.
+    /// The end of the maintenance, in milliseconds since 1970 by the meta group's clock.
     end: u64,
 }
 
@@ -47,7 +47,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if self.node(node)?.state == NodeState::Leaving {
             return Err(Refused::Unfit(format!("node {} is leaving", node.0)));
         }
-        // Both reasons are stored in the journal, so they must not change.
+        // The journal stores this reason and the one below, so neither text may change.
         self.set_node(node, NodeState::Draining, "ordered by an operator".to_owned())?;
         let end = self.clock().saturating_add(milliseconds);
         let row = rows::numbered(Table::Maintenance, node.0);

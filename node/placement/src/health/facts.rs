@@ -20,15 +20,15 @@ pub struct Facts {
     pub observer: u64,
     /// All nodes by ID, including those that have left.
     pub nodes: BTreeMap<u64, NodeFacts>,
-    /// The ranges that are known to exist, including the meta group. A leader's report overrides the nodes
-    /// that are listed here.
+    /// The ranges that are known to exist, including the meta group, with the nodes that have their replicas.
+    /// If a range's leader reports other nodes, its report takes precedence.
     pub ranges: Vec<RangeHomes>,
     /// The number of replicas that the placement rules ask for.
     pub replicas: u8,
     /// Whether balancing is paused.
     pub is_paused: bool,
-    /// Whether the meta group confirmed the states of the nodes and the rules. If not, a drain may have been
-    /// missed.
+    /// Whether the meta group confirmed the nodes' membership states and the placement rules. If not, the
+    /// survey may have missed that a node is draining.
     pub is_confirmed: bool,
 }
 
@@ -48,13 +48,15 @@ pub struct RangeHomes {
 pub struct NodeFacts {
     /// The node's membership state.
     pub state: NodeState,
-    /// The node's failure domain, which is its value for the first spread label.
+    /// The node's failure domain, which is its value for the first of the labels across which replicas are
+    /// spread.
     pub zone: Option<String>,
     /// The node's HTTP address, or an empty string if it is not known.
     pub http: String,
     /// Whether the node joined a few seconds ago, so that its links may not be up yet.
     pub is_new: bool,
-    /// The seconds until the replicas of an unreachable node are replaced. With 0, the node counts as lost.
+    /// The seconds until the replicas of an unreachable node are replaced. 0 means that the node already
+    /// counts as lost.
     pub replaced_in_seconds: Option<u64>,
     /// The seconds that are left of an announced maintenance window.
     pub maintenance_seconds: Option<u64>,
@@ -80,11 +82,11 @@ impl Default for NodeFacts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Response {
-    /// The node answered.
+    /// The node answered the survey with this report.
     Report(NodeReport),
-    /// The observer has no link to the node.
+    /// The node that ran the survey has no link to this node.
     Unreachable,
-    /// The link is up, but the node did not answer in time.
+    /// The link to the node is up, but the node did not answer the survey in time.
     NoAnswer,
 }
 
@@ -92,11 +94,11 @@ pub enum Response {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeReport {
-    /// The nodes that answered a call from this node just now. A call needs both directions, so a one-way cut
-    /// shows here too.
+    /// The nodes that answered a call from the reporting node during the survey. A call needs both
+    /// directions, so a link that fails in only one direction is missing too.
     pub links: BTreeSet<u64>,
-    /// Set if the observer runs an older version, which only knows that this node reports missing or lagging
-    /// replicas that other nodes do not see.
+    /// Whether this node reports missing or lagging replicas that other nodes do not see. Set only by the
+    /// command line, when it builds the facts from the statistics of an older node that cannot run a survey.
     pub misses_nodes: bool,
     /// The condition that keeps other nodes from relying on this node, if there is one.
     pub impairment: Option<Impairment>,
@@ -106,9 +108,9 @@ pub struct NodeReport {
     pub barred: BTreeSet<u64>,
     /// The ranges that this node leads.
     pub led: Vec<LedRanges>,
-    /// The ranges led here that are frozen for a merge, and for how many seconds.
+    /// The ranges that this node leads and that are frozen for a merge, each with the seconds since it froze.
     pub frozen: BTreeMap<u64, u64>,
-    /// The ranges led here whose clock is far from the nodes' clocks.
+    /// The ranges that this node leads and whose group clock is far from the nodes' clocks.
     pub wrong_clocks: BTreeSet<u64>,
 }
 
@@ -158,7 +160,7 @@ pub struct Replicas {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
-    /// The replica has stored the leader's log, or does so within a second.
+    /// The replica has stored all entries of its leader's log, or stores them within a second.
     Current,
     /// The replica's leader runs a version that does not report on followers at all.
     Unreported,
@@ -208,7 +210,8 @@ impl Facts {
         reaches(one, other) && reaches(other, one)
     }
 
-    /// Returns `true` if `node` did not answer the observer, although another node reaches it.
+    /// Returns `true` if `node` did not answer the node that ran the survey, although another node reaches
+    /// it.
     pub(super) fn is_hidden(&self, node: u64) -> bool {
         self.report(node).is_none() && self.reports().any(|(_, report)| report.links.contains(&node))
     }

@@ -21,8 +21,9 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Takes the first sample. Returns `None` if the replica does not lead. A follower that has not answered
-    /// for longer than `silence_max` is not current, whatever it has stored.
+    /// Takes the first sample of a leader's `status`. Returns `None` if the replica does not lead. A follower
+    /// that has not answered for longer than `silence_max` does not count as caught up, whatever it has
+    /// stored.
     pub fn start(status: &Status, silence_max: Duration) -> Option<Progress> {
         if status.role != RoleKind::Leader {
             return None;
@@ -39,8 +40,8 @@ impl Progress {
         Some(progress)
     }
 
-    /// Takes another sample, and starts again if the term or the membership has changed. Returns `None` if
-    /// the replica no longer leads.
+    /// Takes another sample of the leader's `status`, and starts again if the term or the membership has
+    /// changed. Returns `None` if the replica no longer leads.
     pub fn update(mut self, status: &Status) -> Option<Progress> {
         let is_same = status.hard_state.term == self.term && status.membership == self.membership;
         if !is_same || status.role != RoleKind::Leader {
@@ -68,10 +69,11 @@ impl Progress {
         self.behind.retain(|_, state| *state != ReplicaState::Current);
     }
 
-    /// Returns `true` if another sample could show that a voter on one of the `linked` nodes has caught up.
+    /// Returns `true` if a voter on one of the `linked` nodes is still behind, so that another sample of the
+    /// leader's status could show that it has caught up.
     pub fn is_pending(&self, linked: impl Fn(u64) -> bool) -> bool {
-        // With an even number of replicas, a learner may only be waiting for a second learner to be promoted
-        // with. It then counts as a replica.
+        // Learners are promoted in pairs. So with an even number of replicas, a learner may only be waiting
+        // for a second learner, and its progress then matters as a voter's does.
         let has_idle_learner = self.membership.nodes.len().is_multiple_of(2);
         self.behind.iter().any(|(id, state)| {
             let is_learner = self.membership.learners.contains(id);
@@ -85,7 +87,7 @@ impl Progress {
         self.term.0
     }
 
-    /// Returns the state of the replicas after the samples so far.
+    /// Returns the state of each replica according to the samples of the leader's status so far.
     pub fn replicas(&self) -> Replicas {
         let membership = &self.membership;
         let home = |id: &ReplicaId| membership.nodes.get(id).map(|node| node.0);

@@ -66,8 +66,8 @@ fn cluster() -> impl Strategy<Value = Cluster> {
 }
 
 /// Returns `true` if every range can commit without the nodes in `stopped`. Either its leader still reaches a
-/// majority, or a majority is fully connected and so can elect one. A range that loses a replica must also do
-/// without drained nodes and unreported replicas.
+/// majority, or a majority is fully connected and so can elect one. If a range has a replica on a stopped
+/// node, its majority must not include drained nodes or replicas whose progress is not reported.
 fn serves_without(cluster: &Cluster, stopped: &BTreeSet<u64>) -> bool {
     cluster.ranges.values().all(|(leader, replicas)| {
         let homes = [&replicas.voters, &replicas.outgoing, &replicas.learners];

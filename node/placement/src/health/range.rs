@@ -32,7 +32,7 @@ pub struct RangeHealth {
     pub states: BTreeMap<u64, ReplicaState>,
     /// The number of replicas that are present and have caught up.
     pub available: usize,
-    /// The number of nodes, whichever they are, that may stop at the same time without stopping these ranges.
+    /// The number of arbitrary nodes that may stop at the same time while these ranges keep serving.
     pub spare: usize,
     /// The nodes without which the ranges would not serve, or might not.
     pub needed: BTreeSet<u64>,
@@ -87,13 +87,14 @@ impl RangeHealth {
         } else if range.is_majority(&range.nodes(is_linked)) {
             Service::CatchingUp
         } else if range.has_connected_majority(facts, &range.nodes(|state| state != ReplicaState::Barred)) {
-            // The leader is cut off and about to step down. The others can elect another one.
+            // The leader is cut off and about to step down. The other replicas can elect a new leader.
             Service::NoLeader
         } else {
             Service::NoMajority
         };
-        // A learner counts as available only while it waits for a second learner to be promoted with. Any
-        // other learner would be a voter if it had caught up.
+        // Learners are promoted in pairs. A learner counts as available only while the range has too few
+        // replicas, because it may then be waiting for a second learner. Any other learner would be a voter
+        // if it had caught up.
         let is_waiting = range.states.len() < usize::from(facts.replicas);
         let present = range.nodes(is_present).into_iter();
         range.available = present
@@ -144,7 +145,8 @@ impl RangeHealth {
         }
     }
 
-    /// Fills in `reliable`, `needed` and `spare`.
+    /// Determines which node failures these ranges tolerate, and stores the result in `reliable`, `needed`
+    /// and `spare`.
     fn weigh_losses(&mut self, facts: &Facts) {
         let is_reliable = |node: &u64| {
             let is_drained = facts
@@ -182,7 +184,8 @@ impl RangeHealth {
     pub(super) fn survives(&self, facts: &Facts, is_lost: impl Fn(u64) -> bool) -> bool {
         let left = self.reliable.iter().copied().filter(|node| !is_lost(*node));
         let left: BTreeSet<u64> = left.collect();
-        // Every reliable voter is linked to the leader, so a leader that stays needs no other links.
+        // Every voter in `reliable` has a link to the leader. So if the leader keeps running, the links
+        // between the other voters do not matter.
         match self.leader.is_some_and(|leader| left.contains(&leader)) {
             true => self.is_majority(&left),
             false => self.has_connected_majority(facts, &left),

@@ -10,7 +10,7 @@ use super::verdict::Verdict;
 use crate::words::{counted, named};
 use flotilla_meta::NodeState;
 
-/// The share of ranges, in percent, that a ready node may be unable to serve.
+/// The share of ranges, in percent, that a node may be unable to serve and still count as ready.
 const UNSERVED_PERCENT: usize = 5;
 
 /// The stage of a node's start. The conditions for readiness are stricter at first.
@@ -21,18 +21,19 @@ pub enum Stage {
     Connecting,
     /// The node has not been ready yet. It waits for the ranges that can elect a leader.
     Starting,
-    /// The node has been ready. Elections and replicas that fall behind no longer count against it.
+    /// The node has been ready at least once. From then on, elections and replicas that fall behind do not
+    /// make it unready.
     Running,
 }
 
 /// The results of the checks of `/readyz` that follow from the verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
-    /// The node is a member of the cluster.
+    /// The result of checking that the node is a member of the cluster.
     pub member: Result<(), String>,
-    /// The node reaches the leaders of the ranges.
+    /// The result of checking that the node reaches the leaders of the ranges.
     pub leaders: Result<(), String>,
-    /// The node's voting replicas have caught up since it started.
+    /// The result of checking that the node's voting replicas have caught up since it started.
     pub caught_up: Result<(), String>,
 }
 
@@ -45,14 +46,14 @@ impl Readiness {
             .nodes
             .get(&observer)
             .is_some_and(|node| node.state == NodeState::Left);
-        // A node with a full disk cannot catch up until an operator acts, but it forwards requests as well as
-        // any other.
+        // A node with a full disk is ready even if it is behind. It cannot catch up until an operator acts,
+        // but it forwards requests as well as any other node.
         let is_full = verdict
             .facts
             .report(observer)
             .is_some_and(|it| it.impairment == Some(Impairment::FullDisk));
-        // While the links come up, a leader that has not seen this node yet has no information on its
-        // progress.
+        // While the links come up, a leader that has not seen this node yet does not know its progress. The
+        // node then counts as behind in that range.
         let is_unseen = |range: &RangeHealth| match range.states.get(&observer) {
             Some(state) => *state == ReplicaState::CutOff || range.service == Service::Unknown,
             None => false,
@@ -84,8 +85,8 @@ impl Readiness {
 }
 
 fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
-    // The verdict also has the ranges that other nodes report, but only the node's own route table routes
-    // requests.
+    // Check the ranges in this node's own route table, because it can route requests only to those. The
+    // verdict also includes ranges that only other nodes report.
     let mut routed = verdict.facts.ranges.iter().flat_map(|homes| &homes.ids);
     if routed.all(|id| *id == META) {
         return Err("no range is known yet".to_owned());
@@ -97,14 +98,17 @@ fn leaders(verdict: &Verdict, stage: Stage) -> Result<(), String> {
     let answered = |node: &u64| verdict.facts.report(*node).is_some();
     let all = count(&|_| true);
     let unserved = count(&|range| !range.has_leader());
-    // If replicas are down, the others may be learners that never elect a leader.
+    // Wait for an election only if all nodes of the range answered. If some are down, the remaining replicas
+    // may be learners that never elect a leader.
     let is_complete = |range: &RangeHealth| range.states.keys().all(answered);
     let electing = count(&|range| range.service == Service::NoLeader && is_complete(range));
     let lost = count(&|range| range.service == Service::NoMajority);
-    // A request can be relayed by any replica that this node reaches.
+    // A range is out of reach only if none of its nodes answered, because any of them could relay a request
+    // to the leader.
     let out_of_reach =
         count(&|range| range.service == Service::Unknown && !range.states.keys().any(answered));
-    // A node that reaches fewer than half of the nodes may be the one that is cut off.
+    // If this node reaches fewer than half of the nodes, it may itself be cut off, so ranges without a
+    // majority then count against its readiness.
     let has_replica = |node: &u64| verdict.ranges.iter().any(|range| range.states.contains_key(node));
     let missing = verdict
         .facts

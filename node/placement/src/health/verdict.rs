@@ -12,7 +12,8 @@ use super::range::{RangeHealth, Service};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A range that is frozen for this many seconds is a problem. An ordinary merge takes less.
+/// The number of seconds after which a range that is frozen for a merge is reported as a problem. An ordinary
+/// merge takes less.
 pub(super) const FROZEN_SECONDS: u64 = flotilla_meta::limits::LONG_FREEZE.as_secs();
 
 /// The names of the conditions of a range, in the order of [`Verdict::troubles`]. They are used as metric
@@ -31,7 +32,7 @@ pub const TROUBLES: [&str; 8] = [
 /// The health of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// The facts that were judged.
+    /// The survey results from which this verdict was computed.
     pub facts: Facts,
     /// The reasons why the cluster is not healthy, the worst first.
     pub problems: Vec<String>,
@@ -41,15 +42,16 @@ pub struct Verdict {
     pub ranges: Vec<RangeHealth>,
     /// For each zone, the ranges that would not serve without its nodes. Empty if no node has a zone.
     pub zones: BTreeMap<String, Vec<u64>>,
-    /// The ranges that have been frozen for too long.
+    /// The ranges that have been frozen for a merge for at least `FROZEN_SECONDS`.
     pub frozen: BTreeSet<u64>,
-    /// The ranges whose clock is wrong.
+    /// The ranges whose group clock is far from the nodes' clocks.
     pub wrong_clocks: BTreeSet<u64>,
     /// The position of each range in `ranges`.
     index: BTreeMap<u64, usize>,
 }
 
-/// The number of ranges in each condition, without the meta group. Sent as JSON, so fields may be added.
+/// The number of ranges in each health condition, without the meta group. Sent as JSON, so fields may be
+/// added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Counts {
@@ -114,8 +116,8 @@ pub fn judge(facts: Facts) -> Verdict {
     verdict
 }
 
-/// Returns the source for each range. If two nodes claim to lead a range, the report with the higher term is
-/// used.
+/// Returns the best source of information about each range, which is its leader's report or else the range
+/// map. If two nodes claim to lead a range, the report with the higher term is used.
 fn sources(facts: &Facts) -> BTreeMap<u64, Source<'_>> {
     let mut sources = BTreeMap::new();
     for RangeHomes { homes, ids } in &facts.ranges {
@@ -125,8 +127,8 @@ fn sources(facts: &Facts) -> BTreeMap<u64, Source<'_>> {
     for (node, report) in facts.reports() {
         for led in &report.led {
             for (id, term) in &led.ranges {
-                // A range that was merged away stays frozen, and keeps a leader until its replicas are
-                // deleted.
+                // Ignore a range that was merged away. It stays frozen, and keeps a leader until its replicas
+                // are deleted.
                 let is_merged = report.frozen.contains_key(id) && !sources.contains_key(id);
                 if !is_merged && terms.get(id).is_none_or(|known| known < term) {
                     terms.insert(*id, *term);
@@ -165,13 +167,14 @@ impl Verdict {
         self.index.get(&id).map(|at| &self.ranges[*at])
     }
 
-    /// Returns the number of arbitrary nodes that may stop at the same time.
+    /// Returns the number of arbitrary nodes that may stop at the same time while all ranges keep serving.
     pub fn spare(&self) -> usize {
         let has_lost_files = self.facts.reports().any(|(_, report)| report.has_lost_files);
         if !self.is_serving() || has_lost_files {
             return 0;
         }
-        // Replicas beyond the number that the rules ask for are about to be removed.
+        // Cap the result at the failures that the configured number of replicas tolerates, because replicas
+        // beyond that number are about to be removed.
         let lasting = usize::from(self.facts.replicas.saturating_sub(1) / 2).max(1);
         let each = self.ranges.iter().map(|range| range.spare);
         each.fold(lasting, usize::min)
@@ -202,9 +205,9 @@ impl Verdict {
         ids
     }
 
-    /// Returns `true` if the ranges have fewer available replicas than they should. Ranges are not short
-    /// merely because the cluster never had enough nodes for the rule. Nodes that have left count, so a
-    /// cluster that was recovered from one node is short until it has grown again.
+    /// Returns `true` if the ranges in `range` have fewer available replicas than the placement rules ask
+    /// for. The target is capped at the number of nodes that the cluster has ever had. That includes nodes
+    /// that have left, so a cluster that was recovered from one node lacks replicas until it has grown again.
     pub(super) fn is_short(&self, range: &RangeHealth) -> bool {
         let wanted = usize::from(self.facts.replicas).min(self.facts.nodes.len());
         range.available < wanted && range.service != Service::Unknown

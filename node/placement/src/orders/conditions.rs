@@ -42,7 +42,8 @@ pub fn condition_for(cluster_state: &ClusterState, command: &Command) -> Conditi
             let absent = absent.filter(|other| absence(cluster_state, *other).is_some());
             majorities = Some(majorities_of(cluster_state, node.0, absent.collect()));
         }
-        // With all nodes absent, every range that has or gets a replica on this node depends on it.
+        // A node may become `Left` only while it has no replicas. Treating all nodes as absent makes the
+        // condition cover every range that has or gets a replica on this node.
         Command::SetNode {
             node,
             state: NodeState::Left,

@@ -24,8 +24,8 @@ pub(super) fn weigh(
         .get(&id)
         .is_some_and(|node| node.state == NodeState::Left);
     if has_left && matches!(action, NodeAction::Decommission | NodeAction::Replace) {
-        // Repeating the request is not an error, because an operator may repeat it to wait for its
-        // completion.
+        // Removing a node that has left is not an error, because an operator may repeat the command to wait
+        // for its completion.
         return Ok(Decision::already(format!("node {id} has left already")));
     }
     let state = known(cluster_state, id)?.state;
@@ -79,8 +79,8 @@ fn drain(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<Deci
     }
 }
 
-/// Answers a plain drain of a node in maintenance. The announcement stays, because without it a node that is
-/// down could be replaced at once.
+/// Returns the decision for a drain without `--for` of a node that is already in maintenance. The maintenance
+/// stays in force, because without it a node that is down could be replaced at once.
 fn in_maintenance(id: u64, left: Duration) -> Decision {
     Decision::already(format!(
         "node {id} is draining already, for maintenance that ends in {}. The drain ends at that time too. \
@@ -90,7 +90,8 @@ fn in_maintenance(id: u64, left: Duration) -> Decision {
     ))
 }
 
-/// Checks a drain with announced maintenance. For a node that is draining already, only the end is set.
+/// Checks a drain with announced maintenance of the given `duration`. If the node is draining already, only
+/// the end of the maintenance is set.
 pub(super) fn maintain(
     cluster_state: &ClusterState,
     id: u64,
@@ -177,8 +178,8 @@ fn take_out(cluster_state: &ClusterState, id: u64, state: NodeState) -> Result<D
     Ok(Decision::send(command, says))
 }
 
-/// Returns a warning if ranges tolerate the loss of any one zone as they are placed `now`, but not in the
-/// `end`.
+/// Returns a warning if the ranges tolerate the loss of any one zone in the current state `now`, but not in
+/// the predicted final state `end`.
 fn zone_warning(now: &ClusterState, end: &ClusterState) -> Option<String> {
     let exposed: BTreeSet<u64> = redundancy::zone_dependence(now).into_values().flatten().collect();
     let losses = redundancy::zone_dependence(end)
@@ -201,7 +202,7 @@ fn zone_warning(now: &ClusterState, end: &ClusterState) -> Option<String> {
 /// of the ranges that are on the node.
 fn check_way_out(mut then: ClusterState, id: u64) -> Result<ClusterState, AdminError> {
     then.ranges.retain(|_, range| range.homes.contains(&id));
-    then.settings.is_paused = true; // Forecast only repairs.
+    then.settings.is_paused = true; // Pause rebalancing, so that the forecast contains only repairs.
     let (_, end, mut blocked) = forecast(&then, usize::MAX);
     blocked.retain(|blocked| end.ranges[&blocked.range].homes.contains(&id));
     let Some(first) = blocked.first() else {
@@ -216,7 +217,8 @@ fn check_way_out(mut then: ClusterState, id: u64) -> Result<ClusterState, AdminE
     Err(conflict(why).hint("`flotilla range explain` shows why each node cannot take a replica of a range"))
 }
 
-/// Refuses to let a node stop if a range will need it once an operation in flight is done.
+/// Refuses to let node `id` stop if a range will need it for its majority once an operation in flight is
+/// done.
 fn check_operations(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<(), AdminError> {
     for operation in &cluster_state.running {
         let planned = &operation.planned;
@@ -224,7 +226,8 @@ fn check_operations(cluster_state: &ClusterState, id: u64, action: NodeAction) -
             continue;
         };
         let [before, homes] = before_and_after(&range.homes, Some(planned));
-        // A replica that is added to an odd number of voters stays a learner.
+        // A replica that is added to an odd number of voters stays a learner, so it does not change the
+        // range's majority.
         let adds_learner = homes.len() > before.len() && homes.len().is_multiple_of(2);
         if homes == before || adds_learner {
             continue;
@@ -300,10 +303,11 @@ fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -
     Err(conflict(why + &aside(&absent)).hint(lost::advice_or(cluster_state, &ranges, hint)))
 }
 
-/// Returns the ranges in the map that have no majority without this node and those that are draining already.
+/// Returns the ranges that, according to the range map, have no majority without node `id` and the nodes that
+/// are draining already.
 ///
-/// The verdict finds these too, unless its survey is older than the map. The request's condition accepts
-/// every replica set in the map, so none of them may go unchecked.
+/// The health verdict finds these ranges too, unless its survey is older than the map. The condition that is
+/// sent with the admin request accepts every set of replicas in the map, so each set must be checked here.
 fn shared_with_drained(cluster_state: &ClusterState, id: u64) -> Vec<u64> {
     let may_stop = |home: &u64| {
         let node = cluster_state.nodes.get(home);

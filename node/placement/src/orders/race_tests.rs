@@ -132,7 +132,8 @@ impl Meta {
     }
 }
 
-/// A channel that calls `between` with the number of the attempt each time it has read the cluster state.
+/// A test connection to the meta group. Each time it has read the cluster state, it calls `between` with the
+/// number of the attempt, so that a test can inject a concurrent change.
 struct Race<'a> {
     meta: &'a Meta,
     between: &'a dyn Fn(u64),
@@ -235,7 +236,8 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)
     let pairs = orders
         .iter()
         .flat_map(|first| orders.iter().map(move |second| (first, second)));
-    // A request that is refused or has no effect changes nothing, so it counts as having come first.
+    // Skip second requests that are refused or have no effect in the initial state. They change nothing, so
+    // they count as having run first.
     let has_effect = |order| weigh(&start.cluster_state(), order).is_ok_and(|it| it.command.is_some());
     for (winner, loser) in pairs.filter(|(_, loser)| has_effect(loser)) {
         let (serial, racing) = (start.clone(), start.clone());

@@ -70,7 +70,8 @@ impl At<'_> {
             .copied()
             .filter(|home| *home != from)
             .collect();
-        // A draining node may stop at any time.
+        // Replicas on draining nodes do not count towards the remaining majority, because such a node may
+        // stop at any time.
         let is_draining = |home: &u64| {
             let node = self.cluster_state.nodes.get(home);
             node.is_some_and(|node| node.state == NodeState::Draining)
@@ -240,8 +241,9 @@ impl At<'_> {
         self.check_spread(id, node, leaving).map(|()| id)
     }
 
-    /// Refuses a target that spreads the replicas less widely than they are now and than another node would.
-    /// The scheduler would undo such a move.
+    /// Refuses node `id` as the target if the range's replicas would then be spread over failure domains less
+    /// widely than they are now, and less widely than with another target. The scheduler would undo such a
+    /// move.
     fn check_spread(&self, id: u64, node: &Node, leaving: Option<u64>) -> Result<(), AdminError> {
         let (cluster_state, crowd) = (self.cluster_state, self.crowding(node, leaving));
         let old = leaving.and_then(|from| cluster_state.nodes.get(&from));
@@ -323,8 +325,8 @@ impl At<'_> {
         })
     }
 
-    /// Returns, for each spread label, how many of the range's replicas share the value that `node` has. The
-    /// replica on `leaving` is not counted.
+    /// Returns, for each label across which replicas are spread, how many of the range's replicas are on
+    /// nodes with the same value as `node`. The replica on `leaving` is not counted.
     fn crowding(&self, node: &Node, leaving: Option<u64>) -> Vec<usize> {
         let homes = self.range.homes.iter().filter(|home| Some(**home) != leaving);
         let homes: Vec<&Node> = homes

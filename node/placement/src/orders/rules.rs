@@ -36,7 +36,8 @@ pub(super) fn weigh(cluster_state: &ClusterState, rules: &Rules) -> Result<Decis
         return Ok(Decision::already(format!("already set: {settings}")));
     }
     check_numbers(&settings)?;
-    // The default spread rule is always accepted. It takes effect as soon as nodes have its labels.
+    // Do not check the labels of the default spread rule. It is always accepted, and takes effect as soon as
+    // nodes have its labels.
     let known = [&now.spread[..], &Settings::default().spread].concat();
     let mut new = settings.spread.iter().filter(|label| !known.contains(label));
     new.try_for_each(|label| check_spread(cluster_state, label))?;
@@ -69,7 +70,8 @@ fn check_numbers(settings: &Settings) -> Result<(), AdminError> {
     Err(AdminError::new(ErrorKind::Usage, why))
 }
 
-/// Refuses a spread label that some serving node lacks, or that has the same value on all of them.
+/// Refuses to spread replicas across `label` if a node that should hold replicas lacks the label, or if all
+/// such nodes have the same value.
 fn check_spread(cluster_state: &ClusterState, label: &str) -> Result<(), AdminError> {
     let serving = cluster_state.nodes.iter().filter(|(_, node)| node.state.serves());
     let value = |node: &Node| node.labels.get(label).cloned();

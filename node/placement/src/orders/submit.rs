@@ -10,9 +10,9 @@ use crate::cluster_state::ClusterState;
 use flotilla_meta::{Answer, Command, Ending, Failed, NodeState, Refused};
 use multiraft::NodeId;
 
-/// The number of times that a request is checked before it fails. An attempt is repeated only after a
-/// conflicting change, so this many simultaneous requests all get an answer. Waiting between attempts would
-/// not help.
+/// The maximum number of times that an admin request is checked and sent before it fails. An attempt is
+/// repeated only after a conflicting change was applied, so up to this many simultaneous requests all get an
+/// answer. Waiting between attempts would not help.
 const ATTEMPTS_MAX: usize = 200;
 
 /// The connection to the meta group.
@@ -37,7 +37,7 @@ pub trait Channel {
 /// An admin request that was applied, or that had nothing to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Submitted {
-    /// The result of the last check.
+    /// The result of the last check of the admin request.
     pub decision: Decision,
     /// The ID of the operation that the request started, if it started one.
     pub operation: Option<u64>,
@@ -114,7 +114,7 @@ async fn stay_in_steps<C: Channel>(channel: &C, node: NodeId) -> Result<Option<A
                 ending: Ending::Cancelled,
                 reason: format!("an operator cancelled the decommission of node {}", node.0),
             };
-            // A refusal means that the operation has ended already.
+            // Ignore a refusal by the meta group, because it means that the operation has ended already.
             channel.send(&cancel).await?;
         }
     }

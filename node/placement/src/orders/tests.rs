@@ -607,7 +607,8 @@ fn taking_out_the_last_node_of_a_third_zone_warns() {
     assert!(!says(&cluster_state, 1, NodeAction::Decommission).contains("Warning"));
     put_down(&mut cluster_state, 3);
     assert!(says(&cluster_state, 3, NodeAction::Replace).contains(warning));
-    // A cluster with two zones did not tolerate the loss of a zone before, so there is no warning.
+    // A cluster with two zones already cannot tolerate the loss of a zone, so the decommission causes no
+    // warning.
     assert!(!says(&zoned("aabb", &[1, 2, 3]), 1, NodeAction::Decommission).contains("Warning"));
     // The meta group shrinks from five voters to three, one in each zone.
     let mut five = zoned("abcab", &[1, 2, 3]);

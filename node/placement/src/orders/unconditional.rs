@@ -18,7 +18,8 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// Extracts the baseline from the cluster state that is sent to a client.
+    /// Extracts the parts of `cluster_state` that are needed to interpret later commands of the client to
+    /// which that state is sent.
     pub fn of(cluster_state: &ClusterState) -> Baseline {
         let nodes = cluster_state.nodes.iter();
         let leaving = nodes.filter(|(_, node)| node.state == NodeState::Leaving);
@@ -28,7 +29,8 @@ impl Baseline {
         }
     }
 
-    /// Returns the admin request that produces `command` in this baseline, or `None` if no request does.
+    /// Returns the admin request that produces `command` in the cluster state that the client last received,
+    /// or `None` if no request does.
     pub fn order_of(&self, command: &Command) -> Option<AdminRequest> {
         Some(match command {
             Command::SetNode { node, state, .. } => {
@@ -66,8 +68,8 @@ impl Baseline {
     }
 }
 
-/// Returns the admin request for exactly this operation. It keeps the chosen node, which the client reports
-/// to its user.
+/// Returns the admin request that starts exactly the operation `planned`. The request names the target node
+/// that the client chose, because the client reports that node to its user.
 fn range_order(planned: &Planned) -> Option<AdminRequest> {
     let (node, to) = (planned.node.0, Some(planned.node.0));
     let change = match planned.kind {

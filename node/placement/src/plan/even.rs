@@ -13,10 +13,11 @@ use multiraft::{GroupId, NodeId};
 use std::cmp::Reverse;
 
 /// The maximum number of rebalancing moves of one range within an hour. If a range reaches this limit, moving
-/// it evidently does not help.
+/// it evidently does not improve the balance.
 pub(crate) const MOVES_OF_A_RANGE_MAX: u32 = 3;
 
-/// The best step found so far: its gain, the index of the range, and the index of the target node.
+/// The best rebalancing step found so far: how much it improves the balance, the index of the range, and the
+/// index of the target node.
 type Best = Option<(i128, usize, usize)>;
 
 /// Plans replica moves from heavily loaded nodes to lightly loaded ones.
@@ -90,9 +91,9 @@ pub(crate) fn leaders(planning: &mut PlanningState<'_>, plan: &mut Plan) {
     }
 }
 
-/// Returns the most loaded node that is not `done` and has clearly more load than `least`. Callers mark unfit
-/// nodes as done from the start, because those give up leadership by themselves or lose their replicas
-/// through repairs.
+/// Returns the most loaded node that is not marked in `done`, and whose load clearly exceeds the minimum
+/// weight `least`. Callers mark unfit nodes as done from the start, because those give up leadership by
+/// themselves or lose their replicas through repairs.
 fn next(
     planning: &PlanningState<'_>,
     done: &[bool],
@@ -104,8 +105,8 @@ fn next(
     givers.max_by_key(|node| (load(&planning.nodes[*node]).weight.total(), Reverse(*node)))
 }
 
-/// Returns the minimum weight of `nodes`, part by part. No real node yields a greater gain as a target than a
-/// node with this weight would.
+/// Returns the minimum of the weights of `nodes`, separately for range count, bytes and requests. No real
+/// node is a better target for a move than a node with this weight would be.
 fn least<'n>(
     planning: &PlanningState<'_>,
     nodes: impl Iterator<Item = &'n usize>,
@@ -119,7 +120,7 @@ fn least<'n>(
 struct Takers {
     place: Place,
     nodes: Vec<usize>,
-    /// The minimum weight of these nodes, part by part.
+    /// The minimum of these nodes' weights, taken separately for range count, bytes and requests.
     least: Weight,
 }
 
@@ -190,8 +191,8 @@ fn best_move(
             let is_better = gain > best.map_or(0, |(gain, ..)| gain);
             (is_better && is_worth_it(has, taker, replica, average)).then_some(gain)
         };
-        // Prune with lower bounds: skip the range if even the best possible target gains too little, and then
-        // skip failure domains in the same way.
+        // Skip the range if even a target with the minimum weight of all nodes would improve the balance too
+        // little. The loop below skips failure domains in the same way.
         if gain_with(least, &best).is_none() {
             continue;
         }
@@ -254,10 +255,12 @@ fn other_successors(planning: &PlanningState<'_>, at: usize, named: [usize; 2]) 
     }))
 }
 
-/// The name of the balanced quantity, and a function that reads it from a node.
+/// The name of the quantity that is being balanced (replicas or leaders), and a function that returns a
+/// node's load in that quantity.
 type Measure = (&'static str, fn(&Site<'_>) -> Load);
 
-/// Returns the inputs and the reason of a step from one node to another.
+/// Returns two texts for the journal about a rebalancing step from one node to another: the facts on which
+/// the step is based, and its reason.
 fn describe(
     planning: &PlanningState<'_>,
     at: usize,

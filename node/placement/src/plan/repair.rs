@@ -86,8 +86,8 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
     if count > planning.wanted(at) {
         let from = worst.map_or_else(|| least_useful(planning, at), |(_, home)| home);
         let cause = worst.map_or(Cause::Surplus, |(flaw, _)| Cause::Flaw(flaw));
-        // While another replica is unavailable, keep the available ones. They may be needed until it is clear
-        // whether that replica comes back.
+        // While another replica is unavailable, do not remove an available one. The range may need it until
+        // it is clear whether the unavailable replica comes back.
         let is_lost = cause != Cause::Surplus && !planning.answers(at, from);
         return match live < count && !is_lost {
             true => Err(unsure(planning, at, from)),
@@ -102,7 +102,8 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
             }
         }
         Some((flaw, from)) => Ok(Some(of(Cause::Flaw(flaw), from, false))),
-        None if live < count => Ok(None), // The missing replica comes back or soon counts as lost.
+        // Wait, because the unavailable replica either comes back or soon counts as lost.
+        None if live < count => Ok(None),
         None => Ok(crowded(planning, at).map(|from| of(Cause::Crowded, from, false))),
     }
 }
@@ -169,14 +170,14 @@ fn crowded(planning: &PlanningState<'_>, at: usize) -> Option<usize> {
     best.map(|(_, Reverse(home))| home)
 }
 
-/// Adds the step for `need` to the plan if the limits allow it. Returns `false` if the step must wait for
-/// moves that rebalancing would compete with.
+/// Adds the repair for `need` to the plan if the limits on concurrent moves allow it. Returns `false` if the
+/// repair has to wait, and new rebalancing moves could delay it further.
 fn begin(planning: &mut PlanningState<'_>, plan: &mut Plan, need: &Need) -> bool {
     let Need { at, from, ends, .. } = *need;
     let sender = planning.sender(Some(at), from);
     if !planning.nodes[sender].can_send() {
-        // If `from` sends the replica itself, the repair only waits for other moves away from that node,
-        // which rebalancing elsewhere does not delay.
+        // The sending node is at its limit of outgoing moves. If that node is `from`, the repair only waits
+        // for other moves away from `from`, so rebalancing elsewhere does not delay it and may go on.
         return sender == from;
     }
     if ends {
@@ -205,9 +206,9 @@ fn begin(planning: &mut PlanningState<'_>, plan: &mut Plan, need: &Need) -> bool
     true
 }
 
-/// Returns the best target node for a repair. It prefers the widest spread, and then the lowest load, so that
-/// the replica need not move again soon. For the same reason, it returns `None` if all nodes with the widest
-/// spread are at their limit on incoming moves.
+/// Returns the best target node for a repair. It prefers the widest spread over failure domains, and then the
+/// lowest load, so that the replica need not move again soon. For the same reason, it returns `None` if all
+/// nodes with the widest spread are at their limit on incoming moves.
 fn target(planning: &PlanningState<'_>, need: &Need) -> Option<usize> {
     let here = planning.nodes[need.from].place;
     let replica = &planning.ranges[need.at].replica;

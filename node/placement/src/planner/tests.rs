@@ -121,7 +121,7 @@ fn a_node_that_was_just_killed_gets_no_leaders() {
 fn the_meta_group_is_asked_to_end_maintenance_whatever_the_wall_clock_shows() {
     let mut cluster_state = four(1);
     assert_eq!(maintenance_to_check(&cluster_state), []);
-    let ahead = u64::MAX / 2; // far ahead of any wall clock
+    let ahead = u64::MAX / 2; // This meta group time is far ahead of any wall clock.
     cluster_state.maintenance = BTreeMap::from([(1, ahead + 9), (2, ahead), (3, ahead + 5)]);
     assert_eq!(maintenance_to_check(&cluster_state), [NodeId(2)]);
     cluster_state.meta_clock = ahead + 5;

@@ -10,7 +10,7 @@ use crate::protocol::reply::Refused;
 use crate::protocol::shape::Shape;
 use flotilla_kv::{BitOperation, Query, Slice, StringCommand, number};
 
-/// The commands of this family. `commands!` explains the columns.
+/// The bitmap commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "bitcount" -2 [readonly] (1 1 1) bitmap "Count the set bits in a value." => bitcount;
     "bitop" -4 [write denyoom] (2 -1 1) bitmap "Apply a bitwise operation to keys that share a tag." => bitop;

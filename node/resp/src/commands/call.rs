@@ -25,7 +25,8 @@ use std::sync::Arc;
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-/// The error for a command on keys after a failed SELECT. `tests/released` pins this text.
+/// The error for a command on keys after a failed SELECT. A test in `tests/released` checks this exact text,
+/// so it must not change.
 const NO_DATABASE: &str =
     "ERR this connection chose another database than 0, and there is none: nothing is done until SELECT 0";
 /// The maximum number of bytes of a key that an error message shows.
@@ -65,12 +66,13 @@ macro_rules! commands {
 
 pub(crate) use commands;
 
-/// The result of a command handler. `Ok(None)` means that the handler has already written the reply.
+/// The result of a command handler. `Ok(None)` means that the handler has already written the reply, and
+/// `Ok(Some(_))` holds the requests that the reply needs.
 pub(crate) type Outcome = Result<Option<Work>, Refused>;
 
 /// The requests that must be answered before a command's reply can be written.
 pub(crate) enum Work {
-    /// One request, and the shape of the reply to build from its answer.
+    /// One request, and the rule for converting its answer into the Redis reply.
     One(Part, Shape),
     /// Several requests, and the state that combines their answers.
     Many(Vec<Part>, Gather),
@@ -117,12 +119,12 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Sends one write, and replies with its answer in the given `shape`.
+    /// Sends `command` to the range of its key. `shape` says how to convert the answer into the Redis reply.
     pub(crate) fn write<'c>(&self, command: impl Into<Command<'c>>, shape: Shape) -> Outcome {
         Ok(Some(Work::One(self.write_part(command)?, shape)))
     }
 
-    /// Sends one read, and replies with its answer in the given `shape`.
+    /// Sends `query` to the range of its key. `shape` says how to convert the answer into the Redis reply.
     pub(crate) fn read(&self, query: &Query<'_>, shape: Shape) -> Outcome {
         Ok(Some(Work::One(self.read_part(query)?, shape)))
     }

@@ -7,7 +7,7 @@ use crate::protocol::reply::{Protocol, Refused};
 use flotilla_kv::number;
 use std::sync::{Arc, PoisonError};
 
-/// The commands of this family. `commands!` explains the columns.
+/// The connection commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "auth" -2 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Authenticate." => auth;
     "client" -2 [] (0 0 0) connection "Inspect and configure connections." => client, {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
 use flotilla_kv::{ExpireCondition, KeyCommand, Lifetime, Query, Slice};
 
-/// The commands of this family. `commands!` explains the columns.
+/// The commands on keys of any type, and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "copy" -3 [write denyoom] (1 2 1) generic "Copy a value and its expiry time to a key with the same tag." => copy;
     "del" -2 [write] (1 -1 1) generic "Delete keys." => del;

@@ -13,7 +13,7 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The commands of this family. `commands!` explains the columns.
+/// The server commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "config" -2 [] (0 0 0) server "Read the configuration." => config, {
         "get" -3 "help" 2 "set" -4
@@ -46,8 +46,8 @@ fn flush(call: &mut Call<'_>) -> Outcome {
             format!("NOPERM {name} is disabled on this node: set resp.allow_flush to enable it").into(),
         );
     }
-    // Retry only if all nodes support fencing. Without it, the first attempt could arrive after the reply and
-    // delete later writes.
+    // Retry a delete with an unknown outcome only if all nodes support fences. Without a fence, the first
+    // attempt could take effect after the reply to FLUSHALL, and delete keys that were written later.
     let retry_time = match call.node.service.allows(FENCING_LEVEL) {
         true => call.node.options.request_timeout,
         false => Duration::ZERO,

@@ -8,7 +8,7 @@ use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use flotilla_kv::{Condition, Lifetime, Query, Slice, StringCommand};
 use flotilla_service::Kind;
 
-/// The commands of this family. `commands!` explains the columns.
+/// The string commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "append" 3 [write denyoom fast] (1 1 1) string "Append to a value." => append;
     "decr" 2 [write denyoom fast] (1 1 1) string "Decrement an integer by one." => decr;

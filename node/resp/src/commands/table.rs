@@ -25,7 +25,7 @@ pub(crate) fn find(name: &[u8]) -> Option<usize> {
 
 const LONGEST_NAME: usize = 16;
 
-/// The commands that report on the table itself.
+/// The commands COMMAND and ACL, which report on the table of commands itself.
 const INTROSPECTION: &[Handler] = commands! {
     "acl" -2 [] (0 0 0) server "Inspect users and command categories. The only user is `default`." => acl, {
         "cat" -2 "help" 2 "users" 2 "whoami" 2
@@ -148,7 +148,8 @@ fn write_info(reply: &mut Reply<'_>, spec: &Spec) {
     categories
         .iter()
         .for_each(|category| reply.simple(&format!("@{category}")));
-    (0..3).for_each(|_| reply.set(0)); // Tips, key specifications and subcommands are empty.
+    // The last three fields of a COMMAND INFO entry (tips, key specifications and subcommands) are empty.
+    (0..3).for_each(|_| reply.set(0));
 }
 
 fn write_docs(reply: &mut Reply<'_>, specs: &[Option<&'static Spec>]) {

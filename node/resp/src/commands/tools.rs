@@ -7,7 +7,8 @@ use crate::protocol::reply::Reply;
 use flotilla_kv::number;
 use flotilla_service::slow::Slow;
 
-/// The commands of this family. `commands!` explains the columns.
+/// The commands for tools and client libraries, and their handlers. The macro `commands!` explains the
+/// columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "asking" 1 [fast] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
     "cluster" -2 [] (0 0 0) cluster "Always fails. Redis Cluster is not supported." => cluster;
@@ -98,7 +99,7 @@ fn write_slow(reply: &mut Reply<'_>, slow: &Slow) {
         .collect();
     reply.array(words.len());
     words.into_iter().for_each(|word| reply.bulk(word.as_bytes()));
-    // Jedis always parses this field as `host:port`, so an unknown address needs that form too.
+    // Jedis always parses the client's address as `host:port`, so an unknown address needs that form too.
     reply.bulk(slow.client.as_deref().unwrap_or("?:0").as_bytes());
     reply.bulk(slow.client_name.as_deref().unwrap_or_default().as_bytes());
 }

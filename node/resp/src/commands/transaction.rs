@@ -17,7 +17,7 @@ use flotilla_kv::{Command, Query, Slice, Step, StringCommand};
 use flotilla_service::Kind;
 use std::sync::Arc;
 
-/// The commands of this family. `commands!` explains the columns.
+/// The transaction commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "discard" 1 [noscript loading stale fast allow_busy] (0 0 0) transactions "Discard the queued commands."
         => discard;
@@ -157,7 +157,8 @@ fn exec(call: &mut Call<'_>) -> Outcome {
         })?
     } else {
         // `Command::Transaction` takes effect even if its answers are too long, and then loses some of them.
-        // If that could happen, read the lengths of the values first.
+        // If the answers could be too long, first read the lengths of the values that the transaction would
+        // return.
         let lengths: Vec<Bytes> = plan.parts.iter().flat_map(lengths_of).collect();
         let is_short = lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX;
         let transaction = call.write_part(Command::Transaction {
@@ -178,8 +179,8 @@ fn exec(call: &mut Call<'_>) -> Outcome {
     )))
 }
 
-/// Returns queries for the current lengths of the values that the step `part` would return. The lengths do
-/// not reflect earlier writes of the same transaction.
+/// Returns queries for the current lengths of the values that the request `part` would return as a step of a
+/// transaction. The lengths do not reflect earlier writes of the same transaction.
 fn lengths_of(part: &Part) -> Vec<Bytes> {
     let keys = match part.kind {
         Kind::Write => match Command::decode(&part.payload) {
@@ -227,8 +228,8 @@ impl Plan {
                 StepReply::Shaped(&queued.handler.spec, shape)
             }
             Ok(Some(Work::Many(_, mut gather))) if queued.handler.spec.keys.0 == 0 => {
-                // The command is INFO. A transaction cannot query other ranges, so fail the request, which
-                // omits the keyspace section.
+                // The queued command is INFO. A transaction cannot query other ranges, so fail INFO's request
+                // for the key counts. The reply then omits the keyspace section.
                 let none = multiraft::Outcome::Refused(multiraft::Refusal::Stopping);
                 gather.take(0, none, &*call.node.service);
                 let protocol = call.session.protocol;

@@ -50,7 +50,8 @@ pub(crate) struct Waiting {
     /// The size of the payload or the number of bytes that the request can add to the state, whichever is
     /// larger.
     pub(crate) weight: usize,
-    /// Whether the request may be joined with others. It must be the only request of its command.
+    /// Whether the request may be combined with others into one `Command::Exec`. For that, it must be the
+    /// only request of its Redis command.
     pub(crate) joins: bool,
 }
 
@@ -64,11 +65,11 @@ impl Waiting {
     }
 }
 
-/// The waiting requests that can be sent.
+/// The waiting requests that have become ready to send, and the way to send them.
 pub(crate) enum Ready {
     /// Requests to send individually.
     Single(Vec<Waiting>),
-    /// Requests to send as one joined command.
+    /// Requests to send together, as the steps of one `Command::Exec`.
     Joined(Vec<Waiting>),
 }
 
@@ -78,7 +79,7 @@ struct Read {
     keys: Keys,
     request: Request,
     answer_bytes: usize,
-    /// Whether the read was answered before an earlier read of the same key. The earlier read could return a
+    /// Whether this read was answered before an earlier read of the same key. The earlier read could return a
     /// newer value, so this read is repeated after it.
     is_early: bool,
 }
@@ -88,7 +89,8 @@ struct Read {
 pub(crate) struct GroupOrder {
     /// The outstanding reads, in the order of their commands.
     reads: VecDeque<Read>,
-    /// The number of entries in `reads` that have `is_early` set.
+    /// The number of entries in `reads` that were answered before an earlier read of the same key, and must
+    /// be repeated.
     early: usize,
     /// The key hashes of the outstanding single-key writes.
     writes: Vec<u64>,
@@ -167,8 +169,9 @@ impl GroupOrder {
         !is_early
     }
 
-    /// Returns the reads that were answered too early and can be resent. Each entry holds the request number,
-    /// the request, and the maximum size of its answer.
+    /// Returns the reads that must be repeated because they were answered before an earlier read of the same
+    /// key, and that can be resent now. Each entry holds the request number, the request, and the maximum
+    /// size of its answer.
     pub(crate) fn again(&mut self) -> Vec<(u64, Request, usize)> {
         if self.early == 0 {
             return Vec::new();
@@ -184,7 +187,8 @@ impl GroupOrder {
         due.into_iter().map(ask).collect()
     }
 
-    /// Replaces an outstanding read with its next step, which keeps the read's position in the order.
+    /// Replaces the outstanding read `number` with the follow-up `request` of the same command, which keeps
+    /// the read's position in the order.
     pub(crate) fn replace(&mut self, number: u64, request: &Request, answer_bytes: usize) {
         if let Some(at) = self.position(number) {
             self.reads[at].request = request.clone();
@@ -202,8 +206,8 @@ impl GroupOrder {
         None
     }
 
-    /// Puts the members of a joined request that was not executed at the front of the queue, to be sent
-    /// individually.
+    /// Puts the requests of a combined command that was not executed back at the front of the queue, to be
+    /// sent individually.
     pub(crate) fn put_back(&mut self, members: Vec<Waiting>) {
         for member in members.into_iter().rev() {
             self.waiting.push_front(Waiting {
@@ -235,8 +239,8 @@ impl GroupOrder {
         Ready::Single(ready)
     }
 
-    /// Returns how many requests at the front of the queue can be joined. Returns 0 if they are all reads,
-    /// because reads can be sent concurrently and need no log entry.
+    /// Returns how many requests at the front of the queue can be combined into one command. Returns 0 if
+    /// they are all reads, because reads can be sent concurrently and need no log entry.
     fn joinable(&self, count_max: usize) -> usize {
         let (mut count, mut bytes, mut writes) = (0, 0, false);
         for next in self.waiting.iter().take(JOINED_MAX.min(count_max)) {
@@ -257,8 +261,8 @@ const ANSWER_FRAME_BYTES: usize = 8;
 /// Several requests that are sent as one command.
 pub(crate) struct Joined {
     members: Vec<Waiting>,
-    /// The claim of the joined request. It counts as a write to several keys, so all other requests to the
-    /// group wait for it.
+    /// The ordering properties of the combined request. It counts as a write to several keys, so all other
+    /// requests to the group wait for it.
     pub(crate) claim: Claim,
 }
 
@@ -269,14 +273,15 @@ impl Joined {
             group: members[0].claim.group,
             kind: Kind::Write,
             keys: Keys::Several,
-            bytes: 0, // The members' bytes are already counted.
+            bytes: 0, // Each member's payload is already counted in its own claim.
             answer_bytes: JOINED_ANSWER_BYTES_MAX.min(answers),
         };
         Joined { members, claim }
     }
 
-    /// Returns the joined request. It is addressed to the group instead of a key. If one of the keys has
-    /// moved to another group, the whole request has no effect, and its members are then routed individually.
+    /// Returns the one request that combines all members. It is addressed to the group instead of a key. If
+    /// one of the keys has moved to another group, the whole request has no effect, and its members are then
+    /// routed individually.
     pub(crate) fn request(&self) -> Request {
         let command = Command::Exec {
             watched: Vec::new(),
@@ -301,8 +306,8 @@ impl Joined {
                 Some(parts) => parts.into_iter().map(Outcome::Answered).collect(),
                 None => vec![Outcome::Unknown; count],
             },
-            // Resend the members individually, because reads and writes that free space may still be
-            // accepted.
+            // The combined request was rejected as a whole. Resend its members individually, because reads,
+            // and writes that free space, may still be accepted.
             Outcome::Refused(Refusal::NoSpace | Refusal::NoSuchGroup | Refusal::TooLarge) => {
                 return (Vec::new(), self.members);
             }
@@ -311,8 +316,8 @@ impl Joined {
         if outcomes[0] != Outcome::Unknown {
             return (self.members.into_iter().zip(outcomes).collect(), Vec::new());
         }
-        // Reads after the last write can be repeated. Earlier reads cannot, because they could see writes
-        // that follow them in the pipeline.
+        // The outcome of the combined request is unknown. Reads after its last write can be repeated. Earlier
+        // reads cannot, because they could see writes that follow them in the pipeline.
         let is_read = |member: &Waiting| member.claim.kind == Kind::Read;
         let last_write = self.members.iter().rposition(|member| !is_read(member));
         let mut members = self.members;

@@ -58,28 +58,31 @@ pub(crate) struct ReplyFormat {
     pub(crate) silent: bool,
 }
 
-/// The commands of one connection whose replies have not been written yet. Each command occupies one slot.
+/// The commands of one connection whose replies have not been written yet. Each command has one `Slot`, which
+/// collects its answers.
 pub(crate) struct Pipeline {
     service: Arc<dyn Service>,
     client: Arc<dyn Caller>,
     sink: Arc<dyn AnswerSink>,
     timeout: Duration,
     slots: VecDeque<Slot>,
-    /// The sequence number of the command in the first slot.
+    /// The sequence number of the oldest command whose reply has not been written, which is the first in
+    /// `slots`.
     first: u64,
     orders: BTreeMap<GroupId, GroupOrder>,
-    /// The joined requests in flight, keyed by the request number of their first member.
+    /// The requests in flight that each combine several pipelined requests, keyed by the number of the first
+    /// of those.
     joined: BTreeMap<u64, Joined>,
-    /// The value of `Service::layout` when the outstanding commands started. `None` if the layout changed
-    /// while a command was being routed.
+    /// The version of the route table (`Service::layout`) when the outstanding commands started. `None` if
+    /// the table changed while a command was being routed.
     layout: Option<u64>,
-    /// The commands that wait because they were routed with a different range layout than the outstanding
-    /// commands.
+    /// The commands that wait because they were routed with a different version of the route table than the
+    /// outstanding commands.
     held: VecDeque<Held>,
     /// The total payload size of the unanswered requests, in bytes.
     bytes: usize,
-    /// The requests that wait for memory for their answers, keyed by request number. Each has the maximum
-    /// size of its answer.
+    /// The requests that are not sent yet because there is no memory for their answers, keyed by request
+    /// number. Each is paired with the maximum size of its answer.
     waiting: BTreeMap<u64, (Request, usize)>,
     /// The number of requests that were submitted to the service and are not answered yet.
     under_way: usize,
@@ -87,11 +90,11 @@ pub(crate) struct Pipeline {
     expected: usize,
     /// The size of the largest recent answer, in bytes. It decays by a sixteenth with each answer.
     usual: usize,
-    /// The memory used by the slots and the answers that they hold, in bytes.
+    /// The memory used by the pending commands in `slots` and by the answers that they hold, in bytes.
     kept: usize,
     /// The size of the replies in the output buffer that have not been sent to the client, in bytes.
     unsent: usize,
-    /// The number of slots that still wait for answers.
+    /// The number of pending commands that still wait for answers.
     incomplete: usize,
     share: Share,
 }
@@ -223,8 +226,8 @@ impl Pipeline {
         self.slots.push_back(slot);
     }
 
-    /// Queues the requests of the next command, and sends those that need not wait. `layout` is the value of
-    /// `Service::layout` from before the command was routed.
+    /// Queues the requests of the next command, and sends those that need not wait. `layout` is the version
+    /// of the route table (`Service::layout`) from before the command was routed.
     pub(crate) fn push(&mut self, format: ReplyFormat, work: Work, layout: u64) {
         let number = (self.first + self.slots.len() as u64) << PARTS_BITS;
         let (state, parts) = match work {
@@ -254,8 +257,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns `true` if a command that was routed with `layout` may be sent while the earlier commands are
-    /// outstanding.
+    /// Returns `true` if a command that was routed with version `layout` of the route table may be sent while
+    /// the earlier commands are outstanding.
     fn may_send(&self, layout: Option<u64>) -> bool {
         self.orders.is_empty() || (layout.is_some() && layout == self.layout)
     }
@@ -310,7 +313,8 @@ impl Pipeline {
         is_in_turn
     }
 
-    /// Handles the outcome of a joined request. Each member either gets its own outcome or is queued again.
+    /// Handles the outcome of a request that combines several pipelined requests. Each of those either gets
+    /// its own outcome or is queued again.
     fn on_joined(&mut self, number: u64, joined: Joined, outcome: Outcome) {
         let claim = joined.claim;
         self.expected -= claim.answer_bytes;
@@ -327,7 +331,7 @@ impl Pipeline {
         self.finished(number, &claim);
     }
 
-    /// Returns the index of the slot that request `number` belongs to.
+    /// Returns the index in `slots` of the command that request `number` belongs to.
     fn position(&self, number: u64) -> usize {
         let at = (number >> PARTS_BITS)
             .checked_sub(self.first)
@@ -335,8 +339,8 @@ impl Pipeline {
         usize::try_from(at).expect("slots are few")
     }
 
-    /// Stores an outcome in its slot. Returns the claim of the answered request, and the part's next step if
-    /// it has one.
+    /// Stores the outcome of request `number` with its command. Returns the request's ordering properties,
+    /// and the follow-up request if the command needs one.
     fn fill(&mut self, number: u64, outcome: Outcome) -> (Claim, Option<Part>) {
         let at = self.position(number);
         let slot = &mut self.slots[at];
@@ -352,8 +356,8 @@ impl Pipeline {
         filled
     }
 
-    /// Sends the next step of a part. If the step has the same group, kind and keys as the previous one, it
-    /// keeps that step's position in the order.
+    /// Sends `next`, the follow-up to the answered request `number`. If both have the same group, kind and
+    /// keys, the follow-up keeps the answered request's position among the connection's requests.
     fn go_on_with(&mut self, number: u64, claim: &Claim, next: Part) {
         let following = Claim::of(&next);
         self.bytes += following.bytes;
@@ -406,8 +410,8 @@ impl Pipeline {
             number,
             claim,
             request: self.request(part),
-            // The meta group's ID means that the key's range is not known yet. Such requests are routed
-            // individually later.
+            // The group is `GroupId::META` if the key's range is not known yet. Such a request is never
+            // combined with others, and is routed on its own later.
             joins: self.is_whole(number) && claim.group != GroupId::META,
         };
         let order = self.orders.entry(claim.group).or_default();
@@ -459,7 +463,7 @@ impl Pipeline {
         }
     }
 
-    /// Completes an answered request, and sends the requests and held commands that were waiting for it.
+    /// Completes an answered request, and sends the requests and commands that were waiting for it.
     fn finished(&mut self, number: u64, claim: &Claim) {
         self.leave(number, claim);
         self.send_held();
@@ -500,16 +504,16 @@ impl Pipeline {
     }
 }
 
-/// Returns the index of request `number` among the parts of its command.
+/// Returns the index of request `number` among the requests of its command.
 fn part_of(number: u64) -> usize {
     usize::try_from(number).expect("64 bits") & (PARTS_MAX - 1)
 }
 
-/// The memory that a slot uses in addition to its answers, in bytes.
+/// The memory that a pending command uses in addition to its answers, in bytes.
 const SLOT_BYTES: usize = size_of::<Slot>();
 
 impl Slot {
-    /// Returns the memory that the slot and its answers use, in bytes.
+    /// Returns the memory that this pending command and its answers use, in bytes.
     fn kept(&self) -> usize {
         SLOT_BYTES
             + match &self.state {
@@ -519,7 +523,7 @@ impl Slot {
             }
     }
 
-    /// Returns the claim of the outstanding request `number`.
+    /// Returns the ordering properties of the outstanding request `number`.
     fn claim(&self, number: u64) -> Claim {
         match &self.state {
             State::One(claim, _) => *claim,
@@ -528,8 +532,8 @@ impl Slot {
         }
     }
 
-    /// Stores the outcome of request `number`. Returns that request's claim, and the part's next step if it
-    /// has one.
+    /// Stores the outcome of request `number`. Returns that request's ordering properties, and the follow-up
+    /// request if the command needs one.
     fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> (Claim, Option<Part>) {
         if let State::Many(many) = &mut self.state {
             return many.on_answer(number, outcome, service);

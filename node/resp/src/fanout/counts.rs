@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 /// The state of a count of the keys in all ranges.
 pub(crate) struct Count {
-    /// The range that each part counts.
+    /// The ranges to count, indexed by the number of the request (`Part`) that counts each.
     ranges: Vec<RangeRoute>,
     /// The number of keys counted so far.
     keys: u64,
@@ -39,8 +39,8 @@ impl Count {
         Next::Done
     }
 
-    /// Returns the request to send instead after `part` failed with `failure`, or `None` if there is no
-    /// fallback.
+    /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
+    /// there is no fallback.
     pub(crate) fn instead(&self, part: usize, failure: Failure) -> Option<Part> {
         let range = &self.ranges[part];
         // After a split, the range does not know its number of keys yet, so count them page by page.
@@ -52,8 +52,8 @@ impl Count {
     }
 }
 
-/// The state of an INFO command that includes the keyspace section. The first half of the parts counts the
-/// keys of each range, and the second half counts the keys that have an expiry time.
+/// The state of an INFO command that includes the keyspace section. It sends two requests to each range. The
+/// first half of the requests count all keys, and the second half count the keys that have an expiry time.
 pub(crate) struct Info {
     text: String,
     ranges: Vec<RangeRoute>,
@@ -106,13 +106,14 @@ impl Info {
         }
     }
 
-    /// Returns the request to send instead after `part` failed with `failure`, or `None` if there is no
-    /// fallback.
+    /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
+    /// there is no fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
         let Some(range) = part.checked_sub(self.ranges.len()) else {
             return self.count.instead(part, failure);
         };
-        // The range cannot count expiring keys. Complete the part with a cheap query whose answer is ignored.
+        // The range cannot count expiring keys. Send it a cheap query instead, whose answer is ignored, so
+        // that the command can complete.
         self.tells_expiring = false;
         let key = &self.ranges[range].start;
         Some(read_part(

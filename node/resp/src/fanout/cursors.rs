@@ -94,7 +94,7 @@ impl Cursors {
         Some(position)
     }
 
-    /// Returns the positions of recent scans in `range`, most recent first.
+    /// Returns the cached keys in `range` at which recent scans continue, the most recently used first.
     fn trails(&self, range: &RangeRoute) -> Vec<Bytes> {
         let positions = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = positions.by_use.values().rev().take(TRAILS_LOOKED_AT_MAX);
@@ -128,7 +128,8 @@ fn is_before(key: &Bytes, end: Option<&Bytes>) -> bool {
     end.is_none_or(|end| key < end)
 }
 
-/// The number of keys that a search examines from each position of a recent scan.
+/// The number of keys that the search for an uncached cursor's key examines after each position of a recent
+/// scan.
 const TRAIL_KEYS: u32 = 256;
 
 /// The state of a search for the key of a cursor that is not in this node's cache.
@@ -139,8 +140,8 @@ struct Search {
     /// restarts at the first matching range in key order.
     others: Vec<RangeRoute>,
     fallback: Bytes,
-    /// A stack of keys from which to search. Each entry is searched for one page, except the bottom one,
-    /// which is searched to the end of the range.
+    /// A stack of keys from which to search for the cursor's key. The search reads one page from each entry,
+    /// except from the bottom one, where it continues to the end of the range.
     starts: Vec<Bytes>,
 }
 
@@ -188,8 +189,8 @@ impl Search {
         scan_part(&self.range, start, None, examine)
     }
 
-    /// Searches one page. Returns the key at which the scan continues, or `None` if the search needs another
-    /// page.
+    /// Searches `page` for the key whose hash the cursor holds. Returns the key at which the scan continues,
+    /// or `None` if the search needs another page.
     fn take(&mut self, page: Page, cursors: &Cursors) -> Option<Bytes> {
         let mut keys = page.rows.into_iter().map(|(key, _)| key);
         if let Some(found) = keys.find(|key| stands_for(self.cursor, self.range.group, key)) {
@@ -224,14 +225,15 @@ fn starts_in(range: &RangeRoute, cursors: &Cursors) -> Vec<Bytes> {
 /// The state of one SCAN command.
 pub(crate) struct ScanStep {
     cursors: Arc<Cursors>,
-    /// The search for the cursor's key. `None` once the start of the page is known.
+    /// The search for the key that the client's cursor stands for. `None` once the key at which the scan
+    /// continues is known.
     search: Option<Search>,
     /// The glob pattern given with MATCH.
     pattern: Option<Bytes>,
     /// The number of keys to examine, given with COUNT.
     examine: u32,
-    /// The value of `Service::layout` when the command started. If it changes, the command does not continue
-    /// into the next range.
+    /// The version of the route table (`Service::layout`) when the command started. If it changes, the
+    /// command does not continue into the next range.
     layout: u64,
     /// The range being scanned.
     range: RangeRoute,
@@ -281,8 +283,8 @@ impl ScanStep {
         scan_part(&self.range, start, self.pattern.as_deref(), self.examine)
     }
 
-    /// Handles one page. If the page reaches the end of its range without a key to return, the scan continues
-    /// in the next range.
+    /// Handles one page of keys from the range. If the page reaches the end of its range without a key to
+    /// return, the scan continues in the next range.
     pub(crate) fn take(&mut self, page: Page, service: &dyn Service) -> Next {
         if let Some(search) = &mut self.search {
             let Some(start) = search.take(page, &self.cursors) else {

@@ -13,13 +13,13 @@ use std::hash::{BuildHasher, RandomState};
 
 /// The number of keys that one request examines.
 const KEYS: u32 = 64;
-/// The maximum number of non-empty pages that one RANDOMKEY reads.
+/// The maximum number of non-empty pages of keys that one RANDOMKEY reads.
 const JUMPS: u32 = 3;
 
 /// The state of one RANDOMKEY command.
 pub(crate) struct Draw {
     range: RangeRoute,
-    /// The keys of the last non-empty page, from which the result is picked.
+    /// The keys that the last non-empty scan returned. RANDOMKEY picks its result from them.
     keys: Vec<Bytes>,
     jumps: u32,
     /// Whether the search has wrapped around from the last range to the first.

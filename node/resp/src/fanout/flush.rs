@@ -12,14 +12,15 @@ use flotilla_kv::{Answer, Command, KeyCommand, Query, Scan, Slice};
 use flotilla_service::{Kind, RangeRoute, Target};
 use std::time::Duration;
 
-/// One step deletes at most this many keys, and stops after this many bytes of keys.
+/// The limits of one delete request of FLUSHALL. It names at most `STEP_KEYS_MAX` keys, and takes no more
+/// once their names reach `STEP_BYTES_SOFT` bytes.
 const STEP_KEYS_MAX: usize = 1024;
 const STEP_BYTES_SOFT: usize = 32 << 10;
 
-/// The state of one FLUSHALL command. Each range is one part.
+/// The state of one FLUSHALL command, with the progress in each range.
 pub(crate) struct Flush {
     ranges: Vec<Progress>,
-    /// The time after the last answer within which a step with an unknown outcome is retried.
+    /// The time after the command's last answer within which a request with an unknown outcome is retried.
     pub(crate) retry_time: Duration,
 }
 
@@ -29,7 +30,7 @@ struct Progress {
     next: Option<Bytes>,
     /// The value that `next` gets when the delete in flight has succeeded. `None` if no delete is in flight.
     after_delete: Option<Option<Bytes>>,
-    /// The number of keys that the next step lists.
+    /// The number of keys that the next scan of the range lists for deletion.
     keys: usize,
 }
 
@@ -47,7 +48,8 @@ impl Flush {
         (Flush { ranges, retry_time }, parts)
     }
 
-    /// Returns the request that restarts the current step for the range with index `part`.
+    /// Returns the request that repeats the current round of listing and deleting keys in the range with
+    /// index `part`.
     pub(crate) fn repeat(&mut self, part: usize) -> Part {
         self.ranges[part].begin_step()
     }

@@ -26,7 +26,7 @@ use multiraft::Outcome;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// The command-specific state that combines the answers of all parts.
+/// The command-specific state that combines the answers to all requests of one command.
 pub(crate) enum Join {
     /// The sum of the integer answers, for DEL and EXISTS.
     Sum(i64),
@@ -38,7 +38,7 @@ pub(crate) enum Join {
     Keys {
         /// The glob pattern that keys must match.
         pattern: Bytes,
-        /// The range that each part scans.
+        /// The ranges to scan, indexed by the number of the request (`Part`) that scans each.
         ranges: Vec<RangeRoute>,
         /// The matching keys found so far.
         keys: Vec<Bytes>,
@@ -67,8 +67,8 @@ pub(crate) struct Walk {
     pub(crate) limit: u32,
     /// Whether the reply includes the values.
     pub(crate) values: bool,
-    /// The value of `Service::layout` when the command started. If it changes, the command returns the keys
-    /// found so far.
+    /// The version of the route table (`Service::layout`) when the command started. If it changes, the
+    /// command returns the keys found so far.
     pub(crate) layout: u64,
     /// The keys found so far, with their values if requested.
     pub(crate) rows: Vec<(Bytes, Option<Bytes>)>,
@@ -78,12 +78,12 @@ pub(crate) struct Walk {
     pub(crate) next: Option<Bytes>,
 }
 
-/// Collects the answers and errors of all parts of one command, and writes its reply.
+/// The collector of the answers and errors of all requests of one command. It writes the command's reply.
 pub(crate) struct Gather {
     join: Join,
     bytes: usize,
     error: Option<Problem>,
-    /// Whether some part has taken effect or may have taken effect.
+    /// Whether one of the command's requests has taken effect or may have taken effect.
     is_begun: bool,
     /// The time at which the last answer arrived, or at which the command started.
     heard: Instant,
@@ -111,8 +111,8 @@ impl Gather {
         }
     }
 
-    /// Divides large requests into smaller steps. This is called only outside transactions, because a command
-    /// in a transaction must be a single step.
+    /// Divides large reads and deletes into several smaller requests. This is called only outside
+    /// transactions, because a command in a transaction must be a single request.
     pub(crate) fn cut(&mut self, parts: &mut Vec<Part>) {
         match &mut self.join {
             Join::Reading(reading) => reading.cut(parts),
@@ -131,7 +131,8 @@ impl Gather {
         }
     }
 
-    /// Handles the outcome of one request of `part`, and returns the part's next step, if any.
+    /// Handles the outcome of the command's request with index `part`, and returns the follow-up request, if
+    /// any.
     pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Next {
         let bytes = match outcome {
             Outcome::Answered(bytes) => bytes,
@@ -153,7 +154,8 @@ impl Gather {
         }
     }
 
-    /// Handles a decoded answer for `part`, and returns the part's next step, if any.
+    /// Handles the decoded answer to the command's request with index `part`, and returns the follow-up
+    /// request, if any.
     pub(crate) fn take_answer(&mut self, part: usize, answer: Answer, service: &dyn Service) -> Next {
         if let Answer::Failed(failure) = answer {
             let instead = match self.error {
@@ -248,8 +250,8 @@ impl Join {
         Next::Done
     }
 
-    /// Returns the request to send instead after `part` failed with `failure`, or `None` if there is no
-    /// fallback.
+    /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
+    /// there is no fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
         match (self, failure) {
             (Join::Info(info), failure) => info.instead(part, failure),
@@ -259,7 +261,7 @@ impl Join {
         }
     }
 
-    /// Discards the results collected so far, because a part of the command has failed.
+    /// Discards the results collected so far, because one of the command's requests has failed.
     fn forget(&mut self) {
         match self {
             Join::Keys { keys, .. } => *keys = Vec::new(),
@@ -296,8 +298,8 @@ impl Join {
 }
 
 impl Walk {
-    /// Adds one page to the result. Requests another page unless the scan is complete, has reached a limit,
-    /// or the range layout has changed.
+    /// Adds one page of keys to the result of FLOTILLA.SCAN. Requests another page unless the scan is
+    /// complete or has reached a limit, or the route table has changed.
     fn take(&mut self, page: Page, service: &dyn Service) -> Next {
         let size = |(key, value): &(Bytes, Option<Bytes>)| key.len() + value.as_ref().map_or(0, Bytes::len);
         self.bytes += page.rows.iter().map(size).sum::<usize>();
@@ -310,7 +312,7 @@ impl Walk {
         Next::More(self.part(self.next.as_deref().unwrap_or_default(), service))
     }
 
-    /// Returns the request for the page that begins at `start`.
+    /// Returns the request for the page of keys that begins at `start`.
     pub(crate) fn part(&self, start: &[u8], service: &dyn Service) -> Part {
         let found = u32::try_from(self.rows.len()).expect("limited by WALK_KEYS_MAX");
         let scan = Scan {
@@ -420,8 +422,9 @@ impl ExecReply {
         self.is_void = true;
     }
 
-    /// Assigns the answers to the transaction's steps in order. If the transaction is held back, the answers
-    /// are the lengths of its values, and it is sent if they are within the limit.
+    /// Assigns `answers` to the transaction's queued commands in order. If the transaction has not been sent
+    /// yet (`held_back`), the answers are instead the lengths of the values that it would return, and it is
+    /// sent if their sum is within `EXEC_BYTES_MAX`.
     pub(crate) fn take(&mut self, answers: Vec<Answer>, service: &dyn Service) -> Next {
         if let Some(transaction) = self.held_back.take() {
             const AROUND_BYTES: u64 = 16;
@@ -442,7 +445,8 @@ impl ExecReply {
                 StepReply::Ready(_) => {}
                 StepReply::Shaped(spec, shape) => *step = StepReply::Answered(spec, shape.clone(), next()),
                 StepReply::Gathered(_, gather) => {
-                    // Commands that need several steps cannot be queued.
+                    // One answer completes the command, because commands that need several requests cannot be
+                    // queued in a transaction.
                     gather.take_answer(0, next(), service);
                 }
                 StepReply::Answered(..) => unreachable!("answers come once"),

@@ -12,7 +12,8 @@ use std::hash::{DefaultHasher, Hasher};
 /// One request to one group, before it is sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
-    /// The group that served the key when the request was built. It is used only for ordering.
+    /// The group that served the key when the request was built. It is used only to order the request
+    /// relative to the connection's other requests.
     pub(crate) group: GroupId,
     /// The key or group by which the service routes the request.
     pub(crate) target: Target,
@@ -33,7 +34,7 @@ pub(crate) enum Keys {
     One(u64),
     /// Several keys, or all keys of the group.
     Several,
-    /// All keys of the group, for a step of FLUSHALL. The request is ordered as a write even if it only
+    /// All keys of the group, for a request of FLUSHALL. The request is ordered as a write even if it only
     /// reads.
     Flushed,
 }
@@ -47,11 +48,11 @@ impl Keys {
     }
 }
 
-/// The action to take after a part has received an answer.
+/// The action to take after one of a command's requests has been answered.
 pub(crate) enum Next {
-    /// The part is complete.
+    /// No follow-up request is needed.
     Done,
-    /// The part continues with this request.
+    /// The command continues with this follow-up request.
     More(Part),
 }
 

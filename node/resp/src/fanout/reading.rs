@@ -30,7 +30,8 @@ use std::collections::BTreeMap;
 /// The state of one MGET or EXISTS command that reads its keys in batches.
 pub(crate) struct Reading {
     courses: Vec<Course>,
-    /// For each key argument, its index in `courses` and its index among the keys of that course.
+    /// For each key argument, the index of its range in `courses`, and its index among the keys that are read
+    /// from that range.
     places: Vec<(u32, u32)>,
     /// Whether the reply holds the values (MGET) instead of the number of existing keys (EXISTS).
     values: bool,
@@ -51,15 +52,16 @@ struct Course {
     keys: Vec<Sought>,
     names: Vec<u8>,
     pass: Pass,
-    /// The indexes of the keys that the current pass reads.
+    /// The indexes in `keys` of the keys to read in the current pass over the range.
     todo: Vec<u32>,
     /// The number of entries of `todo` that have been read.
     done: usize,
-    /// The number of batches answered so far.
+    /// The number of requests for a batch of keys that the range has answered so far.
     looks: u32,
-    /// The number of completed passes that checked for changes.
+    /// The number of completed passes that reread the keys' versions to detect concurrent writes.
     rounds: u32,
-    /// The indexes of the keys that the current check has found to be changed.
+    /// The indexes of the keys whose versions the current pass has found to be changed since their values
+    /// were read.
     changed: Vec<u32>,
 }
 
@@ -142,8 +144,9 @@ impl Reading {
         }
     }
 
-    /// Returns a request that reads all keys of `course` at once, for a leader that does not support
-    /// `MultiGet`. Returns `None` if the failed request was already of that kind.
+    /// Returns a request that reads all keys of the range with index `course` at once, as a fallback for a
+    /// leader that does not support `MultiGet`. Returns `None` if the request that failed already read all
+    /// keys at once.
     pub(crate) fn ask_for_all(&mut self, course: usize) -> Option<Part> {
         if self.courses[course].pass == Pass::Whole {
             return None;
@@ -152,8 +155,8 @@ impl Reading {
         Some(self.look(course))
     }
 
-    /// Handles an answer from the range of `course`. Returns the next request to that range, or `None` if its
-    /// keys are complete.
+    /// Handles an answer from the range with index `course`. Returns the next request to that range, or
+    /// `None` if all its keys have been read.
     pub(crate) fn take(
         &mut self,
         course: usize,
@@ -190,7 +193,7 @@ impl Reading {
         Ok(goes_on.then(|| self.look(course)))
     }
 
-    /// Returns the next request for the course with index `at`.
+    /// Returns the next request to the range with index `at` in `courses`.
     fn look(&self, at: usize) -> Part {
         let course = &self.courses[at];
         let left = &course.todo[course.done..];
@@ -304,7 +307,7 @@ impl Course {
         &self.names[start..self.keys[key as usize].end]
     }
 
-    /// Returns a query for all keys at once. Its answer holds only values if `values` is set, and only
+    /// Returns a query for all keys at once. It reads their values if `values` is set, and only their
     /// versions otherwise.
     fn whole(&self, values: bool) -> Bytes {
         let keys = (0..self.keys.len() as u32)
@@ -323,8 +326,8 @@ impl Course {
         self.done = 0;
     }
 
-    /// Starts the next pass after the current one has completed. Returns `false` if no more passes are
-    /// needed, and an error if the keys keep changing.
+    /// Starts the next pass over the keys, which either reads them or checks their versions. Returns `false`
+    /// if no more passes are needed, and an error if the keys keep changing.
     fn next_pass(&mut self) -> Result<bool, &'static str> {
         match self.pass {
             Pass::Whole => return Ok(false),

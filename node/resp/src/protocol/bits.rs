@@ -74,7 +74,8 @@ pub(crate) fn write_count(reply: &mut Reply<'_>, value: Option<&[u8]>, part: &Re
     match (value, part) {
         (None, _) => reply.integer(0),
         (Some(_), Err(error)) => reply.error(&error.0),
-        // Redis returns 0 here even if both offsets lie before the start of the value.
+        // If both offsets are negative and the start is after the end, Redis returns 0, even if both lie
+        // before the start of the value.
         (Some(_), Ok(part)) if part.is_reversed() => reply.integer(0),
         (Some(value), Ok(part)) => reply.integer(count(value, part.of(value)).into()),
     }

@@ -62,7 +62,8 @@ pub(crate) struct Decoder {
     ranges: Vec<Range<usize>>,
     /// The number of arguments that are still missing. `None` until the array's header has been parsed.
     missing: Option<usize>,
-    /// The length of the argument whose header has been read.
+    /// The length of the argument that is being received, or `None` until its `$length` header has been
+    /// parsed.
     bulk: Option<usize>,
     /// The offset in the buffer at which parsing resumes.
     at: usize,

@@ -33,9 +33,11 @@ impl Spec {
         let end = match usize::try_from(last) {
             Ok(0) => 0,
             Ok(last) => last + 1,
-            Err(_) => arguments.len(), // The last key is the last or the second-to-last argument.
+            // A negative index means that the keys extend to the last or the second-to-last argument.
+            Err(_) => arguments.len(),
         };
-        let end = end.min(arguments.len()); // A HELP subcommand has no key.
+        // A HELP subcommand has no key, so it has fewer arguments than `last` implies.
+        let end = end.min(arguments.len());
         let arguments = *arguments;
         (first..end).step_by(step.max(1)).map(move |at| arguments.get(at))
     }
@@ -48,7 +50,9 @@ impl Spec {
     /// Returns the command's ACL categories, with the names that ACL CAT uses.
     pub(crate) fn categories(&self) -> Vec<&'static str> {
         let of_group = match (self.group, self.name) {
-            _ if self.flags.is_empty() => None, // In Redis, only its subcommands have a category.
+            // A command without flags only groups subcommands. In Redis, only those subcommands have a
+            // category.
+            _ if self.flags.is_empty() => None,
             (_, "command" | "wait") | ("cluster", _) => Some("connection"),
             ("generic", _) | (_, "dbsize" | "flushall" | "flushdb") => Some("keyspace"),
             ("transactions", _) => Some("transaction"),

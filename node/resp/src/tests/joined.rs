@@ -4,7 +4,8 @@
 use super::*;
 use crate::limits::JOINED_MAX;
 
-/// Releases held requests one at a time until none is left. Returns the replies and the number of requests.
+/// Executes the requests that the test service holds back, one at a time, until none is left. Returns the
+/// replies and the number of requests.
 fn release_all(rig: &mut Rig) -> (String, usize) {
     let (mut replies, mut requests) = (String::new(), 0);
     while !rig.service.held().is_empty() {

@@ -89,7 +89,8 @@ fn parse_decimal(text: &[u8]) -> Option<Float> {
     let (digits, mark) = split_at_mark(text, b'e');
     let (number, fraction) = read_digits(digits, 10)?;
     let exponent = mark.map_or(Some(0), read_exponent)? - fraction;
-    // This estimate counts leading zeros too. That is accurate enough, because such tiny numbers never affect
+    // Estimate the number's power of ten, in order to reject numbers that underflow. The estimate counts
+    // leading zeros as digits. That is accurate enough, because numbers near the underflow limit never affect
     // a printed sum.
     let magnitude = exponent + i64::try_from(digits.len()).ok()?;
     match exponent {

@@ -84,7 +84,8 @@ fn range_problems(verdict: &Verdict) -> Vec<String> {
     problems.into_iter().flatten().collect()
 }
 
-/// Returns a caveat if the observer cannot distinguish an outage of the cluster from its own isolation.
+/// Returns a caveat if the node that ran the survey cannot distinguish an outage of the cluster from its own
+/// isolation.
 fn isolation(verdict: &Verdict) -> Option<String> {
     let ((reached, members), observer) = (verdict.live_nodes(), verdict.facts.observer);
     (2 * reached <= members && verdict.counts().no_majority > 0).then(|| {
@@ -150,7 +151,8 @@ fn is_joining(verdict: &Verdict, id: u64) -> bool {
     is_new && !verdict.ranges.iter().any(|range| range.votes(id))
 }
 
-/// Returns the conditions that are not problems, but that an operator should know about before the next step.
+/// Returns the conditions that are not problems, such as a drain, but that an operator should know about
+/// before changing the cluster.
 pub(crate) fn notes(verdict: &Verdict) -> Vec<String> {
     let note = |(id, node): (u64, &NodeFacts)| match (node.state, node.maintenance_seconds) {
         (NodeState::Draining, Some(seconds)) => Some(format!(
@@ -205,10 +207,11 @@ pub(crate) fn stop_blockers(verdict: &Verdict, id: u64) -> Vec<String> {
 }
 
 impl Verdict {
-    /// Returns the pairs of running nodes that do not reach each other, the lower ID first.
+    /// Returns the pairs of running nodes that do not reach each other. Each pair is in ascending order of
+    /// IDs.
     ///
-    /// A node that is hidden from the observer has no report, but the reports of the others show which of
-    /// them reach it. Its link to the observer is left out, because that is a problem of its own.
+    /// A node that did not answer the survey has no report, but the reports of the others show which of them
+    /// reach it. Its link to the surveying node is left out, because that is reported as a separate problem.
     pub(crate) fn cut_links(&self) -> Vec<(u64, u64)> {
         let facts = &self.facts;
         let runs = |id: &u64| facts.report(*id).is_some() || facts.is_hidden(*id);
@@ -229,8 +232,8 @@ impl Verdict {
             .collect()
     }
 
-    /// Returns the reasons why the ranges that need node `id` cannot rely on their other voters. The list is
-    /// empty if they simply have too few voters.
+    /// Returns the reasons why the ranges that need node `id` for their majority cannot rely on their other
+    /// voters. The list is empty if those ranges simply have too few voters.
     pub(crate) fn unreliable_nodes(&self, id: u64) -> Vec<String> {
         let (mut causes, cuts) = (BTreeSet::new(), self.cut_links());
         for range in self.ranges.iter().filter(|range| range.needed.contains(&id)) {
