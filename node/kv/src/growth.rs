@@ -6,9 +6,9 @@ use crate::encoding::{FORMAT, Slice};
 use crate::info::{Growth, Keys};
 use crate::operands::Step;
 
-/// The first bytes of an encoded `Put`. `Put` is by far the most frequent command, so it is recognized by
-/// this prefix, and its growth is estimated without decoding it.
-const PUT_PREFIX: [u8; 2] = [FORMAT, 0];
+/// The numbers of `Put`, `Set`, `PutMany` and `Add`. These commands are frequent and their growth is always
+/// [`Growth::Payload`], so they are not decoded here. Leaving a command out of this list only costs time.
+const FREQUENT_WRITES: [u8; 4] = [0, 1, 5, 6];
 
 /// Returns an upper bound for the bytes by which applying `payload` makes the state grow, without the overhead
 /// of each row. Returns 0 for a command that only deletes keys or sets deadlines.
@@ -34,7 +34,7 @@ impl Cost {
     /// write again. Both are 0 if `decode` rejects the command, because it then changes nothing.
     fn of<'a>(payload: &[u8], decode: impl FnOnce() -> Option<Command<'a>>) -> Cost {
         let size = payload.len() as u64;
-        if payload.starts_with(&PUT_PREFIX) {
+        if matches!(payload, [FORMAT, number, ..] if FREQUENT_WRITES.contains(number)) {
             return Cost {
                 growth: size,
                 rewrites: 0,
@@ -186,13 +186,30 @@ mod tests {
     }
 
     #[test]
-    fn the_shortcut_for_a_put_agrees_with_its_description() {
-        let put = Command::String(StringCommand::Put {
-            key: KEY,
-            value: VALUE,
-        });
-        assert!(put.encode().starts_with(&PUT_PREFIX));
-        assert_eq!(put.info().growth, Growth::Payload);
+    fn the_shortcut_for_frequent_writes_agrees_with_their_descriptions() {
+        let (key, value, pairs) = (KEY, VALUE, vec![(KEY, VALUE)]);
+        let (condition, lifetime) = (Condition::Absent, Lifetime::After(1));
+        let commands = [
+            StringCommand::Put { key, value },
+            StringCommand::Set {
+                key,
+                value,
+                condition,
+                lifetime,
+                get: true,
+            },
+            StringCommand::PutMany { pairs, absent: true },
+            StringCommand::Add { key, delta: 1 },
+        ];
+        assert_eq!(
+            commands.each_ref().map(|command| command.encode()[1]),
+            FREQUENT_WRITES
+        );
+        assert!(
+            commands
+                .iter()
+                .all(|command| command.info().growth == Growth::Payload)
+        );
     }
 
     #[test]

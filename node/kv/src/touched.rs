@@ -6,7 +6,7 @@
 
 use crate::command::Command;
 use crate::encoding::Slice;
-use crate::info::{Access, Keys};
+use crate::info::{Access, Keys, NamedKeys};
 use crate::keyspace::span::Span;
 use crate::operands::Step;
 use crate::query::Query;
@@ -62,6 +62,8 @@ impl<'a> Touched<'a> {
 
     fn by_keys(keys: Keys<'_, 'a>, draw: u64) -> Option<Touched<'a>> {
         match keys {
+            // Such keys share a tag, so the first one represents all of them.
+            Keys::Named(NamedKeys::OneAndList((first, _), _)) => Some(key(first.0)),
             Keys::Named(keys) => Some(key(keys.get(index(draw, keys.count())?)?.0.0)),
             // A scan without an end reads only one page, so it counts against its start key.
             Keys::Within(Span { start, end })
