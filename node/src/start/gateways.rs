@@ -15,6 +15,9 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::start::node";
+
 impl Core {
     /// Lets native clients and other nodes send requests. They are served on the network thread.
     pub(super) fn serve_native(&self, overview: &Arc<Overview>) {
@@ -51,7 +54,7 @@ impl Core {
         let until = stopped(stopping.clone());
         gateways.spawn(async move {
             if let Err(error) = http::serve(http, pages, until).await {
-                tracing::error!(%error, "the HTTP server failed");
+                tracing::error!(target: LOG_TARGET, %error, "the HTTP server failed");
             }
         });
         let service = self.requests.service(Api::Resp);
