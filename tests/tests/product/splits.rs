@@ -218,7 +218,7 @@ fn check_reasons(cluster: &Cluster) {
             };
             splits.iter().any(found)
         };
-        has("split.bytes is 1048576") && has("split.requests is 20")
+        has("split.bytes is 1 MiB") && has("split.requests is 20")
     });
     let hot = items(cluster, "range hot --limit 1000");
     let because = |range: &&Value| {
