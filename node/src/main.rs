@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 /// Uses mimalloc, because the system allocator took a third of the CPU time per put with 1,000 clients.
+/// Neither jemalloc nor transparent huge pages are faster.
 #[global_allocator]
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -4,6 +4,9 @@
 //! Appends are built once per `ready`, so that all proposals of one turn share one append per peer. The
 //! commit index travels with the next append or heartbeat, and causes no message of its own. A follower may
 //! therefore apply an entry up to one heartbeat interval late.
+//!
+//! All peers get their appends at once. Delaying those to each group's third replica by 5 to 20 ms does not
+//! improve performance with 64 clients.
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;

@@ -2,6 +2,10 @@
 //! next event or deadline.
 //!
 //! The loop runs either on a dedicated thread or as a task on the application's runtime.
+//!
+//! Turns run as soon as there is work. Limiting a worker to one turn every 0.2 to 0.8 ms does not improve
+//! performance. Neither do smaller turns, batches of 48 groups, or prefetching the memory of the next
+//! replicas.
 
 use super::Observer;
 use super::clock::HostClock;

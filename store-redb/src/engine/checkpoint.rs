@@ -9,6 +9,8 @@
 //! and the delay gives the groups a whole checkpoint interval to truncate them first.
 //!
 //! A clean shutdown writes a final checkpoint, which does not move the tail.
+//!
+//! Running checkpoints at a lower CPU priority, or on the log's thread, does not improve performance.
 
 use super::Engine;
 use super::transaction::Publication;
