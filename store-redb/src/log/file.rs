@@ -210,8 +210,8 @@ pub(crate) fn read_slots(disk: &dyn Disk, at: u64) -> io::Result<[Vec<u8>; 2]> {
     Ok([first, second])
 }
 
-/// Returns the newest valid header at offset `at`, together with the bytes of its slot. Returns `None` if no
-/// header was ever written.
+/// Reads the two copies of the log's header at offset `at`, and returns the newer valid one with its bytes.
+/// Returns `None` if no header was ever written.
 pub(crate) fn read_header(disk: &dyn Disk, at: u64) -> Result<Option<(Header, Vec<u8>)>, OpenError> {
     let (mut valid, mut is_blank) = (Vec::new(), true);
     for block in read_slots(disk, at).map_err(|source| io_error("read the log's header", source))? {

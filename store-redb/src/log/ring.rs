@@ -151,8 +151,8 @@ impl Ring {
         self.head
     }
 
-    /// Returns the number of bytes of records that are guaranteed to fit without a release and without using
-    /// the reserve.
+    /// Returns the number of bytes of records that are guaranteed to fit before a checkpoint frees more space.
+    /// The part of the ring that is reserved for writes that cannot be rejected does not count.
     ///
     /// `record_bytes_max` is the size of the largest record. Up to that much space may stay unused at the end
     /// of a lap.

@@ -214,7 +214,7 @@ impl World {
         *heard = records.max(*heard);
     }
 
-    /// Completes a turn on an old disk without checking it.
+    /// Completes a turn without running the checkers, for a node whose disk was rolled back to an earlier copy.
     pub(super) fn pass_over(&mut self, place: Place) {
         let node = self.node(place.node);
         let ledger = &node.ledgers[place.worker];

@@ -48,12 +48,12 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Role {
-    /// Start A and B, and measure the latency.
+    /// Start the stand-ins for the leader and the follower, and measure the latency of a request.
     Client {
         /// Folder with `ca.crt`, `client.*`, `node-1.*` and `node-2.*`.
         #[arg(long)]
         certs: PathBuf,
-        /// File that B writes. It is created anew.
+        /// The file that the follower's stand-in writes. It is created anew.
         #[arg(long)]
         file: PathBuf,
         /// Seconds to measure.
@@ -63,7 +63,7 @@ enum Role {
         #[arg(long, default_value_t = 1.0)]
         warmup: f64,
     },
-    /// Forward requests to B, and return its answers.
+    /// Forward requests to the follower's stand-in, and return its answers.
     A {
         #[arg(long)]
         certs: PathBuf,
