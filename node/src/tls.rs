@@ -726,8 +726,8 @@ mod tests {
         }
         let mixed = load_node_files(&ca(&new), &Files::of_node(old.path(), NodeId(1)), NodeId(1));
         assert!(matches!(mixed, Err(TlsError::WrongCa { .. })), "{mixed:?}");
-        let (stranger, _) = cluster();
-        std::fs::write(&both, text(ca(&new)) + &text(ca(&stranger))).unwrap();
+        let (foreign, _) = cluster();
+        std::fs::write(&both, text(ca(&new)) + &text(ca(&foreign))).unwrap();
         let mixed = load_node_files(&both, &Files::of_node(new.path(), NodeId(1)), NodeId(1));
         assert!(matches!(mixed, Err(TlsError::MixedClusters { .. })), "{mixed:?}");
     }

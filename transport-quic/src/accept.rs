@@ -11,7 +11,7 @@ use crate::hello::{self, Heard, Hello, HelloError, Purpose, StreamKind};
 use crate::identity::{CertifiedName, certified_name};
 use crate::limits::{
     BACKOFF_MAX, CLIENT_RECEIVE_WINDOW, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_UNVALIDATED_MAX,
-    SETTLING, STRANGER_LOG_INTERVAL,
+    REFUSAL_LOG_INTERVAL, SETTLING,
 };
 use crate::link::{self, Greeted};
 use crate::peer::{Declined, Peer, Process};
@@ -134,22 +134,22 @@ fn goes_on(calls: &mut Option<[Instant; 2]>, now: Instant) -> bool {
     now.duration_since(first) >= SETTLING
 }
 
-/// Logs refused connections, with at most one warning per `STRANGER_LOG_INTERVAL`. The limit is needed
+/// Logs refused connections, with at most one warning per `REFUSAL_LOG_INTERVAL`. The limit is needed
 /// because any remote host can cause a refusal and could otherwise flood the log.
 async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, Refused)>) {
     let mut last: Option<Instant> = None;
     let mut silent = 0_u64;
-    let mut strangers = None;
+    let mut unknown_nodes = None;
     while let Some((address, why)) = refusals.recv().await {
         let Some((_, reason)) = why.refusal() else {
             tracing::debug!(%address, %why, "connection not accepted");
             continue;
         };
-        if reason == Refusal::NotAMember && !goes_on(&mut strangers, Instant::now()) {
+        if reason == Refusal::NotAMember && !goes_on(&mut unknown_nodes, Instant::now()) {
             tracing::debug!(%address, %reason, %why, "connection refused");
             continue;
         }
-        if last.is_some_and(|last| last.elapsed() < STRANGER_LOG_INTERVAL) {
+        if last.is_some_and(|last| last.elapsed() < REFUSAL_LOG_INTERVAL) {
             silent += 1;
             tracing::debug!(%address, %reason, %why, "connection refused");
             continue;

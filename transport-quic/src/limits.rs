@@ -193,7 +193,7 @@ pub(crate) const REPLACED_LINGER: Duration = Duration::from_secs(1);
 /// sides.
 pub(crate) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum interval between warnings about refused incoming connections.
-pub(crate) const STRANGER_LOG_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 const _: () = {
     // The send window must exceed the windows of all streams together. Otherwise a stream that is not read

@@ -205,10 +205,10 @@ fn a_host_without_groups_sleeps_for_good_and_still_stops() {
 const NEVER: Duration = Duration::from_secs(1_000);
 
 /// The timeout after which a wait fails the test.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn add_one(raft: &Raft) {
-    let answer = tokio::time::timeout(PATIENCE, raft.write(Tally::add(1))).await;
+    let answer = tokio::time::timeout(WAIT_TIMEOUT, raft.write(Tally::add(1))).await;
     answer.expect("nobody was woken").expect("written");
 }
 
@@ -293,7 +293,7 @@ fn who_waits_for_a_worker_whose_runtime_ends_is_answered() {
         // workers' runtime.
         tokio::task::yield_now().await;
         programs.shutdown_background();
-        let answer = tokio::time::timeout(PATIENCE, waits).await;
+        let answer = tokio::time::timeout(WAIT_TIMEOUT, waits).await;
         assert_eq!(
             answer.expect("in time").expect("no panic"),
             Err(Failure::Refused(Refusal::Stopping))

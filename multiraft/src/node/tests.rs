@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const GROUP: GroupId = GroupId(1);
 /// The timeout for operations that must succeed. It is long enough for an overloaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for operations that are expected to time out.
 const BRIEFLY: Duration = Duration::from_secs(1);
 
@@ -95,7 +95,7 @@ impl Cluster {
     /// Starts nodes 1 to `count` without creating a group.
     fn of(count: u64) -> Cluster {
         let mut cluster = Cluster::default();
-        cluster.options.timeout = PATIENCE;
+        cluster.options.timeout = WAIT_TIMEOUT;
         (1..=count).for_each(|id| cluster.start(id));
         cluster
     }
@@ -151,7 +151,8 @@ impl Cluster {
         let mut watch = self.raft(id).watch();
         // Requesting the status waits for a turn, in which the watch gets its first value.
         self.raft(id).status().await;
-        let waited = tokio::time::timeout(PATIENCE, watch.wait_for(|status| holds(status.as_ref()))).await;
+        let waited =
+            tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|status| holds(status.as_ref()))).await;
         waited.expect("in time").expect("the node runs");
     }
 
@@ -163,7 +164,7 @@ impl Cluster {
 
     /// Waits until node `id` stops by itself, and returns the reason.
     async fn stopped(&self, id: u64) -> String {
-        let stopped = tokio::time::timeout(PATIENCE, self.nodes[&id].stopped()).await;
+        let stopped = tokio::time::timeout(WAIT_TIMEOUT, self.nodes[&id].stopped()).await;
         stopped.expect("it stops").to_string()
     }
 }

@@ -17,7 +17,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 /// The timeout for every wait in the suite.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An event that a [`BulkRecorder`] observed on an incoming bulk stream.
 #[derive(Debug, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl BulkWatch {
     ///
     /// Panics if no outcome is reported within 60 seconds.
     pub fn outcome(&self) -> BulkOutcome {
-        let outcome = self.outcome.recv_timeout(PATIENCE);
+        let outcome = self.outcome.recv_timeout(WAIT_TIMEOUT);
         outcome.expect("the source must receive an outcome")
     }
 }
@@ -219,7 +219,7 @@ impl<'a, H: NetworkHarness> Pair<'a, H> {
 
     fn saw(&self) -> BulkSeen {
         self.seen
-            .recv_timeout(PATIENCE)
+            .recv_timeout(WAIT_TIMEOUT)
             .expect("the receiver must report an event")
     }
 

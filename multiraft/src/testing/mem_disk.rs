@@ -467,7 +467,7 @@ impl Cut {
 }
 
 type Done = (Arc<dyn CompletionSink>, Vec<Completion>);
-type Told = (Arc<dyn CompletionSink>, Vec<(GroupId, Life, Index)>);
+type CheckpointNotice = (Arc<dyn CompletionSink>, Vec<(GroupId, Life, Index)>);
 
 impl Disk {
     fn sync_one(&mut self) -> Option<Done> {
@@ -604,7 +604,7 @@ impl Disk {
 
     /// Applies the current checkpoint. Returns each worker's sink with the checkpointed positions of its
     /// replicas.
-    fn commit_checkpoint(&mut self) -> Vec<Told> {
+    fn commit_checkpoint(&mut self) -> Vec<CheckpointNotice> {
         let cut = self.cut.take().expect("the caller checked");
         let mut told: Vec<_> = self
             .sinks

@@ -78,7 +78,7 @@ pub struct Kept {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Next {
     /// The range's placement status.
-    pub state: Outlook,
+    pub state: PlanStatus,
     /// The explanation of the status, as text for the operator.
     pub why: String,
 }
@@ -86,7 +86,7 @@ pub struct Next {
 /// The placement status of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outlook {
+pub enum PlanStatus {
     /// The range needs no operation.
     Settled,
     /// An operation is in flight.
@@ -262,14 +262,14 @@ impl<'a> View<'a> {
                 described(&operation.planned),
                 operation.step_text()
             );
-            (Outlook::Running, why)
+            (PlanStatus::Running, why)
         } else if !self.cluster_state.hold.is_empty() {
             let why = format!("all moves are suspended: {}", self.cluster_state.hold);
-            (Outlook::Blocked, why)
+            (PlanStatus::Blocked, why)
         } else if let Some(step) = moves {
-            (Outlook::Planned, described(step))
+            (PlanStatus::Planned, described(step))
         } else if let Some(blocked) = self.blocked.get(&id) {
-            (Outlook::Blocked, self.plan.blocked[*blocked].why.clone())
+            (PlanStatus::Blocked, self.plan.blocked[*blocked].why.clone())
         } else {
             self.later(at)
         };
@@ -277,24 +277,24 @@ impl<'a> View<'a> {
     }
 
     /// Returns the status of a range that is not blocked and has no replica change running or planned.
-    fn later(&self, at: usize) -> (Outlook, String) {
+    fn later(&self, at: usize) -> (PlanStatus, String) {
         let placed = &self.planning.ranges[at];
         let lacks = self.planning.wanted(at).saturating_sub(placed.homes.len());
         if let Ok(Some(need)) = need(&self.planning, at) {
             let why = because(&self.planning, &need);
             let why = format!("{why}. The repair starts when fewer moves are in flight");
-            (Outlook::Waiting, why)
+            (PlanStatus::Waiting, why)
         } else if let Some(why) = self.trouble(placed.id) {
-            (Outlook::Waiting, why)
+            (PlanStatus::Waiting, why)
         } else if let Some(step) = self.step(placed.id) {
-            (Outlook::Planned, described(step))
+            (PlanStatus::Planned, described(step))
         } else if lacks > 0 {
             let lacks = words::count(lacks, "replica");
             let why =
                 format!("the range lacks {lacks}: its leader adds replicas as soon as nodes can take them");
-            (Outlook::Waiting, why)
+            (PlanStatus::Waiting, why)
         } else {
-            (Outlook::Settled, "no change is needed".to_owned())
+            (PlanStatus::Settled, "no change is needed".to_owned())
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster_state::{ClusterState, Health, Node, Range};
 use crate::compose::{add_usage, hold};
-use crate::explain::Outlook;
+use crate::explain::PlanStatus;
 use crate::plan::{Plan, plan};
 use crate::planning::{COMING_MAX, GOING_MAX};
 use crate::properties::check;
@@ -413,7 +413,7 @@ fn a_range_says_why_it_is_where_it_is() {
     node(&mut cluster_state, 6).state = NodeState::Draining;
     let told = explain_range(&cluster_state, 2).unwrap();
     assert_eq!((told.wanted, told.live, told.leader), (3, 3, Some(1)));
-    assert_eq!(told.next.state, Outlook::Settled);
+    assert_eq!(told.next.state, PlanStatus::Settled);
     assert!(
         told.homes[0]
             .why
@@ -431,17 +431,17 @@ fn a_range_says_why_it_is_where_it_is() {
     node(&mut cluster_state, 3).health = Health::Silent(9);
     assert_eq!(next(&cluster_state, 2).why, "the replica on node 3 is down");
     node(&mut cluster_state, 3).health = Health::Dead;
-    assert_eq!(next(&cluster_state, 2).state, Outlook::Planned);
+    assert_eq!(next(&cluster_state, 2).state, PlanStatus::Planned);
     cluster_state.running = vec![running(OperationKind::MoveReplica { from: NodeId(3) }, 2, 4)];
     let now = next(&cluster_state, 2);
-    assert_eq!(now.state, Outlook::Running);
+    assert_eq!(now.state, PlanStatus::Running);
     assert!(
         now.why.contains("moves to node 4") && now.why.contains("it catches up"),
         "{}",
         now.why
     );
     cluster_state.hold = "only 2 of 6 nodes responded recently".to_owned();
-    assert_eq!(next(&cluster_state, 3).state, Outlook::Blocked);
+    assert_eq!(next(&cluster_state, 3).state, PlanStatus::Blocked);
     assert_eq!(explain_range(&cluster_state, 99), None);
 }
 
@@ -453,15 +453,15 @@ fn a_node_says_what_keeps_it_from_leaving() {
     let told = explain_node(&cluster_state, 3).unwrap();
     assert!(told.outlook.contains("6 replicas must move"), "{}", told.outlook);
     let states = told.kept_by.iter().map(|kept| kept.next.state);
-    let planned = [Outlook::Planned; GOING_MAX].into_iter();
-    assert!(states.eq(planned.chain([Outlook::Waiting; 2])), "{told:?}");
+    let planned = [PlanStatus::Planned; GOING_MAX].into_iter();
+    assert!(states.eq(planned.chain([PlanStatus::Waiting; 2])), "{told:?}");
     node(&mut cluster_state, 4).state = NodeState::Left;
     node(&mut cluster_state, 2).health = Health::Silent(3);
     let told = explain_node(&cluster_state, 3).unwrap();
     assert!(
         told.kept_by
             .iter()
-            .all(|kept| kept.next.state == Outlook::Blocked),
+            .all(|kept| kept.next.state == PlanStatus::Blocked),
         "{told:?}"
     );
 }

@@ -236,13 +236,13 @@ impl Connection {
             false => self.progressed + options.write_timeout,
         };
         let slow = (!self.session.out.is_empty()).then_some(patience);
-        let stranger =
+        let unauthenticated =
             (!self.session.is_authenticated()).then(|| self.accepted + options.authentication_timeout);
         let idle = options
             .idle_timeout
             .filter(|_| self.session.wants_input())
             .map(|timeout| self.active + timeout);
-        [slow, stranger, idle].into_iter().flatten().min()
+        [slow, unauthenticated, idle].into_iter().flatten().min()
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const NODES: u64 = 4;
 /// A lock that runs some tests one at a time. They depend on nodes connecting in time, and one of them
 /// saturates the machine.
@@ -139,7 +139,7 @@ impl Drop for Cluster {
 
 fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < WAIT_TIMEOUT {
         if let Some(found) = look() {
             return Some(found);
         }

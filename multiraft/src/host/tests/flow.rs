@@ -76,11 +76,11 @@ impl Scene {
 async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let polling = async {
         while !condition() {
-            // pace: The condition can only be polled. `PATIENCE` limits the total wait.
+            // pace: The condition can only be polled. `WAIT_TIMEOUT` limits the total wait.
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    let held = tokio::time::timeout(PATIENCE, polling).await;
+    let held = tokio::time::timeout(WAIT_TIMEOUT, polling).await;
     held.unwrap_or_else(|_| panic!("still waiting: {what}"));
 }
 
@@ -122,7 +122,7 @@ fn writes_go_on_while_a_slow_disk_reads_for_a_member_that_lags() {
         scene.disks[0].hold_fetches(false);
         scene.disks[0].sync();
         let caught_up = metrics.wait_for(|status| third_holds(status, last));
-        let caught_up = tokio::time::timeout(PATIENCE, caught_up).await;
+        let caught_up = tokio::time::timeout(WAIT_TIMEOUT, caught_up).await;
         caught_up.expect("the third catches up").expect("the host runs");
     });
     scene.stop();
@@ -149,7 +149,7 @@ fn a_leader_without_its_quorum_takes_what_fits_and_refuses_the_rest_at_once() {
             metrics.wait_for(|status| status.as_ref().is_some_and(|status| status.last.index > Index(2)));
         drop(taken.await.expect("the host runs"));
         // If this write were accepted, it would wait forever for a quorum.
-        let one = tokio::time::timeout(PATIENCE, raft.write(Tally::add(1))).await;
+        let one = tokio::time::timeout(WAIT_TIMEOUT, raft.write(Tally::add(1))).await;
         assert_eq!(one.expect("refused at once"), overloaded);
         scene.cut_second(false);
         let answers = many.await.unwrap();

@@ -22,9 +22,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 pub(super) const NODES: usize = 3;
 const MILLISECOND: u64 = 1_000_000;
 /// The step by which simulated time advances, in milliseconds. A group without faults must make progress
-/// within `PATIENCE` steps, which is one minute.
+/// within `STEPS_MAX` steps, which is one minute.
 const TICK: u64 = 50;
-const PATIENCE: usize = 1200;
+const STEPS_MAX: usize = 1200;
 
 /// The simulated clock, in nanoseconds since the start of the current seed.
 struct Time(u64);
@@ -278,7 +278,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
     /// Proposes until a new command is acknowledged.
     pub(super) fn commit(&mut self) {
         let mut last = None;
-        for _ in 0..PATIENCE {
+        for _ in 0..STEPS_MAX {
             self.propose();
             self.tick();
             let mut is_done = false;
@@ -305,7 +305,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
     pub(super) fn recover(&mut self) {
         self.cut_off = None;
         self.commit();
-        for _ in 0..PATIENCE {
+        for _ in 0..STEPS_MAX {
             if (0..NODES).all(|node| self.status(node).applied == self.referee.borrow().committed()) {
                 return;
             }

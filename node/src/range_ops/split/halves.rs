@@ -189,10 +189,10 @@ mod tests {
     #[test]
     fn a_range_is_cut_where_its_requests_fall_into_halves() {
         assert_eq!(range(&keys(200)), Ok("k100".into()));
-        let mut with_strangers = keys(200);
-        with_strangers.extend((0..300).map(|_| touch("z")));
+        let mut with_foreign_keys = keys(200);
+        with_foreign_keys.extend((0..300).map(|_| touch("z")));
         assert_eq!(
-            range(&with_strangers),
+            range(&with_foreign_keys),
             Ok("k100".into()),
             "what a split took away does not count"
         );
