@@ -130,7 +130,7 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
     let connection = &arguments.node.order.connection;
     if matches!(command, NodeOrderCommand::Replace { yes: false, .. }) && !arguments.node.order.dry_run {
         let cluster_state = with_client(connection, async |client| survey::cluster_state(&client).await)?;
-        if let Some(warning) = replace_warning(&cluster_state, node) {
+        if let Some(warning) = replace_warning(&cluster_state, node)? {
             confirm(node, &warning, output)?;
         }
     }
@@ -140,20 +140,25 @@ pub(super) fn run(command: &NodeOrderCommand, output: Format) -> Result<(), Fail
 }
 
 /// Returns a warning if `node replace` would remove a node that does not count as lost yet.
-fn replace_warning(cluster_state: &ClusterState, id: u64) -> Option<String> {
-    let node = cluster_state.nodes.get(&id).filter(|node| node.state.serves())?;
+///
+/// Fails if the node is up. The request must not be sent in that case, because it is checked again against a
+/// newer cluster state, and could then be accepted without a confirmation.
+fn replace_warning(cluster_state: &ClusterState, id: u64) -> Result<Option<String>, Failure> {
+    let Some(node) = cluster_state.nodes.get(&id).filter(|node| node.state.serves()) else {
+        return Ok(None);
+    };
     let (health, node, action) = (node.health, id, NodeAction::Replace);
     let seconds = match health {
         // Warn even if this cluster state would reject the request, because the request is checked again
         // later and may then be accepted.
         Health::Silent(seconds) => seconds,
-        Health::Live if weigh(cluster_state, &AdminRequest::Node { node, action }).is_ok() => 0,
-        Health::Live | Health::Dead => return None,
+        Health::Live => weigh(cluster_state, &AdminRequest::Node { node, action }).map(|_| 0)?,
+        Health::Dead => return Ok(None),
     };
-    Some(format!(
+    Ok(Some(format!(
         "node {id} was seen only {} ago, and may just be restarting. A replaced node can never rejoin",
         spoken(Duration::from_secs(seconds))
-    ))
+    )))
 }
 
 /// Asks for confirmation on a terminal. Without a terminal it only warns, so that scripts do not block.
@@ -344,8 +349,9 @@ mod tests {
             cluster_state.nodes.get_mut(&2).unwrap().health = health;
             replace_warning(&cluster_state, 2)
         };
-        assert!(warning(Health::Silent(6)).unwrap().contains("6s ago"));
-        assert_eq!([warning(Health::Dead), warning(Health::Live)], [None, None]);
+        assert!(warning(Health::Silent(6)).unwrap().unwrap().contains("6s ago"));
+        assert_eq!(warning(Health::Dead).unwrap(), None);
+        assert!(warning(Health::Live).is_err(), "the request is not sent");
     }
 
     #[test]

@@ -153,26 +153,36 @@ fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_
     });
 }
 
-#[test]
-fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
-    let mut cluster = Cluster::start(4, 4, &[]);
-    insist(&cluster, 0, "node decommission 4 --dry-run");
-    cluster.nodes[3].kill();
-    insist(&cluster, 0, "node replace 4 --dry-run");
-    // `script` of util-linux runs the command on a terminal.
-    let mut script = connected(&cluster, 0, "script".into());
-    let line = format!("'{}' node replace 4", flotilla().display());
-    let mut child = script
+/// Runs a command line on a terminal, which `script` of util-linux provides, and types "n".
+fn decline(cluster: &Cluster, line: &str) -> Output {
+    let line = format!("'{}' {line}", flotilla().display());
+    let mut child = connected(cluster, 0, "script".into())
         .args(["--quiet", "--return", "--command", &line, "/dev/null"])
         .stdin(Stdio::piped())
         .spawn()
         .expect("`script` is installed");
     let mut keyboard = child.stdin.take().expect("piped");
     keyboard.write_all(b"n\n").expect("it reads");
-    let declined = child.wait_with_output().expect("it ends");
-    let shown = String::from_utf8_lossy(&declined.stdout);
-    assert!(shown.contains("Replace node 4? [y/N]"), "{shown}");
-    assert_eq!(declined.status.code(), Some(4), "{shown}");
+    child.wait_with_output().expect("it ends")
+}
+
+#[test]
+fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
+    let mut cluster = Cluster::start(4, 4, &[]);
+    insist(&cluster, 0, "node decommission 4 --dry-run");
+    cluster.nodes[3].kill();
+    insist(&cluster, 0, "node replace 4 --dry-run");
+    // Like any admin request, the command fails while the cluster state is unavailable. It must never succeed,
+    // because the only answer that it gets is no.
+    wait_until("the command asks for confirmation", || {
+        let declined = decline(&cluster, "node replace 4");
+        let shown = String::from_utf8_lossy(&declined.stdout);
+        println!("{shown}");
+        assert!(!declined.status.success(), "{shown}");
+        let has_asked = shown.contains("Replace node 4? [y/N]");
+        assert!(!has_asked || declined.status.code() == Some(4), "{shown}");
+        has_asked
+    });
     assert_eq!(row(&cluster, 0, 4).expect("its row")["state"], "joined");
     let scripted = ask(
         cluster.dir.path(),
