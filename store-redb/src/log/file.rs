@@ -25,7 +25,7 @@ impl LogFile {
     /// Opens an existing log whose `header` has already been read. Fails if the file is shorter than the
     /// header states.
     pub(crate) fn open(disk: GuardedDisk, header: Header) -> Result<LogFile, OpenError> {
-        let (found, needed) = (length_of(&disk)?, RING_AT + header.ring_bytes());
+        let (found, needed) = (log_length(&disk)?, RING_AT + header.ring_bytes());
         if found < needed {
             let what = format!("the log is cut short: it has {found} bytes, but should have {needed}");
             return Err(OpenError::Corrupt(what));
@@ -171,6 +171,12 @@ fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, usize)> {
 pub(crate) fn length_of(disk: &dyn Disk) -> Result<u64, OpenError> {
     let length = disk.bytes();
     length.map_err(|source| io_error("read a file's length", source))
+}
+
+/// Returns the length of the log file. Unlike [`length_of`], it attributes an error to the log.
+pub(crate) fn log_length(log: &dyn Disk) -> Result<u64, OpenError> {
+    let length = log.bytes();
+    length.map_err(|source| io_error("read the length of the log", source))
 }
 
 /// Checks that `disk` has enough free space for a new log with a ring of `ring_bytes`.

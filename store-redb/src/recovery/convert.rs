@@ -17,7 +17,7 @@ use crate::disk::overlay::view;
 use crate::disk::{Disk, Disks};
 use crate::error::{OpenError, io_error};
 use crate::limits::LOG_AT;
-use crate::log::file::{check_space, length_of, read_header};
+use crate::log::file::{check_space, length_of, log_length, read_header};
 use crate::options::{Identity, Options};
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ pub(crate) fn convert(disks: &Disks, identity: Identity, options: &Options) -> R
     let ring_bytes = rehearse(&disks.state, identity, options)?
         .next_sizes(options)
         .ring_bytes;
-    if length_of(&*disks.log)? == 0 {
+    if log_length(&*disks.log)? == 0 {
         check_space(&*disks.log, ring_bytes)?;
     }
     let inside = split(disks.state.clone())?;

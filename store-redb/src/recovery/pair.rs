@@ -16,7 +16,7 @@ use crate::error::{OpenError, io_error};
 use crate::format::codec::Malformed;
 use crate::format::header::{FORMAT, Header, IdentityRow, Position};
 use crate::limits::{NEED_BYTES_FIXED, NEW_STATE_BYTES_MAX, PAGE_BYTES};
-use crate::log::file::{LogFile, length_of, read_header};
+use crate::log::file::{LogFile, length_of, log_length, read_header};
 use crate::options::{Identity, Options};
 use redb::{Database, ReadableDatabase};
 use std::sync::Arc;
@@ -115,7 +115,7 @@ fn settle(state: &GuardedDisk, log: &GuardedDisk) -> Result<Option<Header>, Open
         let kept = state.set_len(length).and_then(|()| state.sync());
         kept.map_err(|source| io_error("sync the state file", source))?;
         state.forget(0..length);
-        log.forget(0..length_of(log)?);
+        log.forget(0..log_length(log)?);
     }
     Ok(header)
 }
