@@ -244,7 +244,7 @@ fn a_connection_does_not_watch_without_end() {
     let mut rig = Rig::new(RespOptions::default());
     let watch = format!("WATCH{}\n", " a".repeat(1024));
     let replies: String = (0..5).map(|_| rig.send(&watch)).collect();
-    assert_eq!(replies.matches("+OK").count(), 3);
+    assert_eq!(replies.matches("+OK").count(), 4);
     assert!(replies.ends_with("-ERR too many watched keys: the limit is 4096; run UNWATCH first\r\n"));
     assert_eq!(rig.send("UNWATCH\nWATCH a\n"), "+OK\r\n+OK\r\n");
 }

@@ -71,7 +71,7 @@ fn watch(call: &mut Call<'_>) -> Outcome {
     let first = call.session.watches.first().map(|watch| watch.keys[0].clone());
     call.demand_together(first.as_deref().unwrap_or(call.argument(1)), TRANSACTION)?;
     let already: usize = call.session.watches.iter().map(|watch| watch.keys.len()).sum();
-    if already + call.arguments.len() > WATCHED_MAX {
+    if already + (call.arguments.len() - 1) > WATCHED_MAX {
         return Err(
             format!("ERR too many watched keys: the limit is {WATCHED_MAX}; run UNWATCH first").into(),
         );
