@@ -47,7 +47,12 @@ impl ConnectArguments {
     /// Returns the client options. Settings that were not given come from the `dev` profile if it exists, and
     /// otherwise from the defaults.
     pub(super) fn resolve(&self) -> Result<ClientOptions, Failure> {
-        let profile = Profile::read(Path::new(DEV_DIRECTORY))?;
+        let files = [&self.ca, &self.cert, &self.key];
+        // A damaged profile must not affect a command that takes no setting from it.
+        let profile = match self.endpoints.is_empty() || files.contains(&&None) {
+            true => Profile::read(Path::new(DEV_DIRECTORY))?,
+            false => None,
+        };
         let file = |given: &Option<PathBuf>, of: fn(&Profile) -> &PathBuf, default: &str| {
             let found = given.as_ref().or(profile.as_ref().map(of));
             found
