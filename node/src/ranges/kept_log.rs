@@ -34,8 +34,12 @@ const FULL_PEER_GRACE: Duration = Duration::from_secs(60);
 const AWAY_AFTER: Duration = Duration::from_secs(2);
 /// The time that a node with a full disk gets to catch up after it reconnects.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// A follower with a full disk counts as stuck if it is behind and has taken no entry for this long.
+/// A follower with a full disk counts as stuck if it is behind and has made no progress for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
+/// A follower has made progress once it has taken `1 / PROGRESS_SHARE` of the entries that it lacked. Fewer do
+/// not count, because every checkpoint of a full follower can make room for a few more entries. A follower
+/// that takes less than this share in [`STUCK_AFTER`] would not catch up within [`STUCK_MAX`].
+const PROGRESS_SHARE: u64 = STUCK_MAX.as_secs() / STUCK_AFTER.as_secs();
 /// After this long, a stuck follower gets a snapshot in any case. The range may have shrunk before this node became its leader.
 const STUCK_MAX: Duration = Duration::from_secs(300);
 /// The size above which a range keeps its log for a stuck follower. With the default options, a larger
@@ -96,7 +100,8 @@ impl LogTrimmer {
         }
         let groups = Vec::from_iter(self.view.led_here_with(&full));
         stalls.0.retain(|group, _| groups.binary_search(group).is_ok());
-        let loads = self.loads.rates();
+        let Some(store) = self.store.upgrade() else { return };
+        let (loads, checkpoints) = (self.loads.rates(), store.stats().checkpoints);
         self.truncate(&groups, |group, status| {
             let is_full = |peer| {
                 status
@@ -106,14 +111,20 @@ impl LogTrimmer {
                     .is_some_and(|node| full.contains(node))
             };
             let full = status.peers.iter().filter(|peer| is_full(peer.id));
-            let matched = full.map(|peer| peer.matched);
+            let matched = full.map(|peer| last_entry(peer.matched, peer.next));
             // Ignore followers that need truncated entries, because they are already waiting for a snapshot.
             let behind = matched
                 .filter(|index| (status.truncated..status.applied).contains(index))
                 .min();
             let bytes = loads.get(&group)?.bytes?;
-            let is_due = stalls.needs_snapshot(group, behind, bytes, Instant::now());
-            behind.filter(|_| is_due).map(Index::next)
+            let is_due = stalls.needs_snapshot(group, behind, status.applied, bytes, Instant::now());
+            if !stalls.is_checkpointed(group, is_due, checkpoints) {
+                if is_due {
+                    store.want_checkpoint();
+                }
+                return None;
+            }
+            behind.map(Index::next)
         })
         .await;
     }
@@ -156,6 +167,17 @@ fn is_full(heard: &Heard) -> bool {
     heard.condition.faults & Fault::FullDisk as u8 != 0
 }
 
+/// Returns the last entry that a follower has, as far as its leader knows.
+///
+/// A full follower may never acknowledge an entry to a new leader, so `matched` stays 0. The leader has then
+/// only learned from the follower's rejections which entry to send `next`.
+fn last_entry(matched: Index, next: Index) -> Index {
+    match matched {
+        Index(0) => Index(next.0.saturating_sub(1)),
+        known => known,
+    }
+}
+
 /// Returns how long applied entries are kept before they are truncated. The time is zero if the ring is at
 /// least half full, so that the next truncation empties it.
 fn grace(is_full_peer_awaited: bool, ring_used_bytes: u64, ring_bytes: u64) -> Duration {
@@ -190,34 +212,58 @@ struct Stalls(BTreeMap<GroupId, Stall>);
 
 #[derive(Debug)]
 struct Stall {
-    /// The follower's last entry, and the time at which that was first seen.
-    matched: Index,
+    /// The index that the follower must reach to have made progress.
+    goal: Index,
+    /// The time at which the follower last made progress, or was first seen behind.
     since: Instant,
     /// The largest size of the range in bytes since the follower stalled.
     bytes_max: u64,
+    /// The size of the range in bytes at the previous check.
+    bytes: u64,
+    /// The store's number of checkpoints when the snapshot became due.
+    checkpoints: Option<u64>,
 }
 
 impl Stalls {
-    /// Records the last entry of a follower that is `behind`, and the size of the range. Returns `true` if the follower is
-    /// stuck, and the range is small and has shrunk by an eighth or has waited too long for that.
-    fn needs_snapshot(&mut self, group: GroupId, behind: Option<Index>, bytes: u64, now: Instant) -> bool {
-        let earlier = self
-            .0
-            .remove(&group)
-            .filter(|stall| Some(stall.matched) == behind);
+    /// Records the last entry of a follower that is `behind` the leader's `applied` index, and the size of the
+    /// range. Returns `true` if the follower is stuck, and the range is small and has shrunk by an eighth or has
+    /// waited too long for that.
+    fn needs_snapshot(
+        &mut self,
+        group: GroupId,
+        behind: Option<Index>,
+        applied: Index,
+        bytes: u64,
+        now: Instant,
+    ) -> bool {
+        let earlier = self.0.remove(&group);
         let Some(matched) = behind else { return false };
-        let (since, bytes_max) =
-            earlier.map_or((now, bytes), |stall| (stall.since, stall.bytes_max.max(bytes)));
-        self.0.insert(
-            group,
-            Stall {
-                matched,
-                since,
-                bytes_max,
-            },
-        );
-        let has_shrunk = bytes <= bytes_max / 8 * 7;
-        bytes <= SNAPSHOT_BYTES_MAX && now - since >= if has_shrunk { STUCK_AFTER } else { STUCK_MAX }
+        let mut stall = earlier.filter(|stall| matched < stall.goal).unwrap_or(Stall {
+            goal: Index(matched.0 + (applied.0 - matched.0).div_ceil(PROGRESS_SHARE)),
+            since: now,
+            bytes_max: bytes,
+            bytes,
+            checkpoints: None,
+        });
+        // Wait while the range shrinks quickly, as between the steps of FLUSHALL. A snapshot that is taken then
+        // may not fit, and the follower rejects further snapshots for a while after one did not fit.
+        let is_shrinking = bytes < stall.bytes / 8 * 7;
+        (stall.bytes, stall.bytes_max) = (bytes, stall.bytes_max.max(bytes));
+        let has_shrunk = bytes <= stall.bytes_max / 8 * 7;
+        let is_stuck = now - stall.since >= if has_shrunk { STUCK_AFTER } else { STUCK_MAX };
+        self.0.insert(group, stall);
+        is_stuck && !is_shrinking && bytes <= SNAPSHOT_BYTES_MAX
+    }
+
+    /// Returns `true` if a snapshot of `group` is due, and a whole checkpoint has been written since it became
+    /// due. A snapshot is read from the last checkpoint, so an earlier one could still hold the deleted keys.
+    fn is_checkpointed(&mut self, group: GroupId, is_due: bool, checkpoints: u64) -> bool {
+        let Some(stall) = self.0.get_mut(&group) else {
+            return false;
+        };
+        stall.checkpoints = is_due.then(|| stall.checkpoints.unwrap_or(checkpoints));
+        // The first checkpoint that ends may have begun before the deletes.
+        stall.checkpoints.is_some_and(|before| checkpoints >= before + 2)
     }
 }
 
@@ -230,7 +276,7 @@ mod tests {
         let (mut stalls, start) = (Stalls::default(), Instant::now());
         let mut needs = |second, behind: Option<u64>, bytes| {
             let now = start + Duration::from_secs(second);
-            stalls.needs_snapshot(GroupId(2), behind.map(Index), bytes, now)
+            stalls.needs_snapshot(GroupId(2), behind.map(Index), Index(20), bytes, now)
         };
         assert!(!needs(0, Some(7), 800) && !needs(10, Some(7), 1600) && !needs(11, Some(7), 1500));
         assert!(needs(12, Some(7), 1400));
@@ -242,6 +288,46 @@ mod tests {
         );
         assert!(!needs(319, Some(8), 80) && needs(320, Some(8), 80));
         assert!(!needs(321, Some(8), SNAPSHOT_BYTES_MAX + 1));
+    }
+
+    #[test]
+    fn a_trickle_of_entries_does_not_delay_the_snapshot_but_catching_up_does() {
+        let first_due = |entries_per_second: u64| {
+            let (mut stalls, start) = (Stalls::default(), Instant::now());
+            (0..60).find(|second| {
+                let (behind, now) = (
+                    Index(second * entries_per_second),
+                    start + Duration::from_secs(*second),
+                );
+                stalls.needs_snapshot(GroupId(2), Some(behind), Index(6000), 0, now)
+            })
+        };
+        assert_eq!([first_due(1), first_due(100)], [Some(5), None]);
+    }
+
+    #[test]
+    fn the_snapshot_waits_while_the_range_shrinks_quickly() {
+        let (mut stalls, start) = (Stalls::default(), Instant::now());
+        let due = [(0, 9000), (10, 5000), (11, 800), (12, 0), (13, 0)].map(|(second, bytes)| {
+            let now = start + Duration::from_secs(second);
+            stalls.needs_snapshot(GroupId(2), Some(Index(7)), Index(20), bytes, now)
+        });
+        assert_eq!(due, [false, false, false, false, true]);
+    }
+
+    #[test]
+    fn the_snapshot_waits_for_a_checkpoint_that_holds_the_deletes() {
+        let mut stalls = Stalls::default();
+        stalls.needs_snapshot(GroupId(2), Some(Index(7)), Index(20), 0, Instant::now());
+        let ready = [(false, 1), (true, 5), (true, 6), (true, 7), (false, 8), (true, 9)]
+            .map(|(is_due, checkpoints)| stalls.is_checkpointed(GroupId(2), is_due, checkpoints));
+        assert_eq!(ready, [false, false, false, true, false, false]);
+    }
+
+    #[test]
+    fn a_new_leader_knows_the_last_entry_of_a_follower_that_acknowledges_nothing() {
+        assert_eq!(last_entry(Index(0), Index(8)), Index(7));
+        assert_eq!(last_entry(Index(5), Index(8)), Index(5));
     }
 
     #[test]
