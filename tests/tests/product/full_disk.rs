@@ -444,12 +444,14 @@ fn deletes_free_a_follower_that_is_stuck_on_a_full_disk() {
     let disk = Disk::mount(dir.path().join("data-3"), "28m");
     let options = [&SMALL[..], &["--resp-allow-flush=true"]].concat();
     let cluster = Cluster::start_in(dir, NODES, 1, &options);
-    let (follower, mut written) = (&cluster.nodes[2], 0);
+    let (follower, mut written, mut numbers) = (&cluster.nodes[2], 0, 0_usize..);
     let mut connection = connect(cluster.nodes[0].resp_port).expect("a ready node takes connections");
     // Only the follower's disk is small, so the other two nodes accept more data than it has room for.
+    // A retry uses new keys. Overwrites would let the follower free space by merging and keep taking entries,
+    // so it would not be stuck.
     wait_until("16 MB are written", || {
         let mut sets = redis::pipe();
-        for key in (written..written + 1000).map(|number| number.to_string()) {
+        for key in numbers.by_ref().take(1000).map(|number| number.to_string()) {
             sets.set(&key, value_of(&key));
         }
         written += if sets.exec(&mut connection).is_ok() {
