@@ -88,7 +88,7 @@ pub(super) fn run(arguments: &CheckArguments, output: Format) -> Result<(), Fail
 }
 
 async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<View>, StuckReplicas), Failure> {
-    let client = connect(connection.resolve()?).await?;
+    let client = connect(connection).await?;
     let stuck = StuckReplicas::ask_lasting(&client).await;
     let nodes = client.nodes().await.map_err(failure)?;
     let asked: Vec<_> = nodes

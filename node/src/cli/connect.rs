@@ -44,15 +44,24 @@ pub(super) struct ConnectArguments {
 }
 
 impl ConnectArguments {
+    /// Returns `true` if the CA certificate, the client certificate and the key were all given.
+    fn has_all_files(&self) -> bool {
+        self.ca.is_some() && self.cert.is_some() && self.key.is_some()
+    }
+
+    /// Reads the `dev` profile in `directory`. Returns `None` if there is none, or if all settings were given,
+    /// because a damaged profile must not affect a command that takes no setting from it.
+    fn profile(&self, directory: &Path) -> Result<Option<Profile>, Failure> {
+        match self.endpoints.is_empty() || !self.has_all_files() {
+            true => Profile::read(directory),
+            false => Ok(None),
+        }
+    }
+
     /// Returns the client options. Settings that were not given come from the `dev` profile if it exists, and
     /// otherwise from the defaults.
     pub(super) fn resolve(&self) -> Result<ClientOptions, Failure> {
-        let files = [&self.ca, &self.cert, &self.key];
-        // A damaged profile must not affect a command that takes no setting from it.
-        let profile = match self.endpoints.is_empty() || files.contains(&&None) {
-            true => Profile::read(Path::new(DEV_DIRECTORY))?,
-            false => None,
-        };
+        let profile = self.profile(Path::new(DEV_DIRECTORY))?;
         let file = |given: &Option<PathBuf>, of: fn(&Profile) -> &PathBuf, default: &str| {
             let found = given.as_ref().or(profile.as_ref().map(of));
             found
@@ -78,13 +87,43 @@ impl ConnectArguments {
             ..ClientOptions::new(endpoints, tls)
         })
     }
+
+    /// Converts a failed connection into a failure whose hint fits the cause. `dev_directory` is where the
+    /// `dev` profile may be.
+    fn cannot_connect(&self, mut error: ConnectError, dev_directory: &Path) -> Failure {
+        let mut hint = advice(error.cause()).to_owned();
+        if error.cause() != ConnectCause::Certificate {
+            for (endpoint, why) in &mut error.0 {
+                if lacks_port(endpoint) && self.endpoints.iter().any(|given| given.trim() == endpoint) {
+                    "the port is missing".clone_into(why);
+                    let host = endpoint.trim_end_matches(':');
+                    hint = format!("add the node's QUIC port, as in --endpoints {host}:7400");
+                }
+            }
+        } else if !self.has_all_files() && matches!(self.profile(dev_directory), Ok(Some(_))) {
+            hint = format!(
+                "the command used certificates from {DEV_DIRECTORY}, which takes precedence over \
+                 {DEFAULT_CERTS}. For another cluster, pass --ca, --cert and --key, or run the command in a \
+                 directory without {DEV_DIRECTORY}"
+            );
+        }
+        Failure::new(Code::CannotConnect, format!("cannot connect: {error}")).hint(hint)
+    }
 }
 
 /// Connects to the cluster, and adds a hint to the error if that fails.
-pub(super) async fn connect(options: ClientOptions) -> Result<Client, Failure> {
+pub(super) async fn connect(arguments: &ConnectArguments) -> Result<Client, Failure> {
+    connect_with(arguments, arguments.resolve()?).await
+}
+
+/// Connects with `options`, which were derived from `arguments`, and adds a hint to the error if that fails.
+pub(super) async fn connect_with(
+    arguments: &ConnectArguments,
+    options: ClientOptions,
+) -> Result<Client, Failure> {
     Client::connect(options)
         .await
-        .map_err(|error| cannot_connect(&error))
+        .map_err(|error| arguments.cannot_connect(error, Path::new(DEV_DIRECTORY)))
 }
 
 /// Connects to one specific node. This uses the address that the node advertises to its peers, so that
@@ -94,20 +133,23 @@ pub(super) async fn connect_to(arguments: &ConnectArguments, node: &NodeRow) -> 
         endpoints: vec![node.address.clone()],
         ..arguments.resolve()?
     };
-    connect(options).await
+    connect_with(arguments, options).await
 }
 
 /// Opens `count` connections, using the endpoints in turn.
-pub(super) async fn connect_pool(options: ClientOptions, count: usize) -> Result<Pool, Failure> {
+pub(super) async fn connect_pool(
+    arguments: &ConnectArguments,
+    options: ClientOptions,
+    count: usize,
+) -> Result<Pool, Failure> {
     Pool::connect(options, count)
         .await
-        .map_err(|error| cannot_connect(&error))
+        .map_err(|error| arguments.cannot_connect(error, Path::new(DEV_DIRECTORY)))
 }
 
-fn cannot_connect(error: &ConnectError) -> Failure {
-    let message = format!("cannot connect: {error}");
-    let hint = advice(error.cause());
-    Failure::new(Code::CannotConnect, message).hint(hint)
+/// Returns `true` if `endpoint` is a host name, an IPv4 address or a bracketed IPv6 address without a port.
+fn lacks_port(endpoint: &str) -> bool {
+    !endpoint.is_empty() && (!endpoint.contains(':') || endpoint.ends_with([']', ':']))
 }
 
 /// Returns the hint for a failed connection. A rejected certificate means that a node did respond, so the
@@ -135,7 +177,7 @@ where
         exactly_once: true,
         ..arguments.resolve()?
     };
-    runtime()?.block_on(async { command(connect(options).await?).await })
+    runtime()?.block_on(async { command(connect_with(arguments, options).await?).await })
 }
 
 /// Creates a single-threaded runtime, which is enough for a client and the cheapest to start.
@@ -175,6 +217,61 @@ pub(super) fn failure(error: Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns arguments with one endpoint, and with all three certificate files set to `file`.
+    fn arguments(endpoint: &str, file: Option<&str>) -> ConnectArguments {
+        let file = file.map(PathBuf::from);
+        ConnectArguments {
+            endpoints: vec![endpoint.to_owned()],
+            ca: file.clone(),
+            cert: file.clone(),
+            key: file,
+            timeout: Duration::from_secs(1),
+        }
+    }
+
+    fn error(endpoint: &str, why: &str) -> ConnectError {
+        ConnectError(vec![(endpoint.to_owned(), why.to_owned())])
+    }
+
+    #[test]
+    fn a_damaged_profile_fails_only_commands_that_need_it() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(crate::cli::profile::FILE), "endpoints = 3").unwrap();
+        assert_eq!(arguments("a:1", Some("f")).profile(directory.path()), Ok(None));
+        assert!(arguments("a:1", None).profile(directory.path()).is_err());
+    }
+
+    #[test]
+    fn rejected_certificates_of_a_dev_cluster_are_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let names_dev = |file| {
+            let error = error("a:1", "invalid peer certificate: UnknownIssuer");
+            let failure = arguments("a:1", file).cannot_connect(error, directory.path());
+            failure.hint.unwrap().contains("flotilla-dev")
+        };
+        assert!(!names_dev(None));
+        Profile::of_dev(vec![], vec![]).write(directory.path()).unwrap();
+        assert!(names_dev(None) && !names_dev(Some("f")));
+    }
+
+    #[test]
+    fn a_missing_port_is_named() {
+        for (endpoint, is_missing) in [
+            ("127.0.0.1", true),
+            ("[::1]", true),
+            ("a:", true),
+            ("[::1]:1", false),
+        ] {
+            let failure = arguments(endpoint, None).cannot_connect(error(endpoint, "invalid"), Path::new(""));
+            assert_eq!(failure.code, Code::CannotConnect);
+            assert_eq!(
+                failure.message.ends_with("the port is missing"),
+                is_missing,
+                "{endpoint}"
+            );
+        }
+    }
 
     #[test]
     fn wrong_certificates_are_not_taken_for_a_wrong_address() {

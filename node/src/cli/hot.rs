@@ -83,7 +83,7 @@ pub(super) fn run(arguments: &HotArguments, output: Format) -> Result<(), Failur
 }
 
 async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<RangeRow>, Vec<Heard>), Failure> {
-    let client = connect(connection.resolve()?).await?;
+    let client = connect(connection).await?;
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
     let asked: Vec<_> = nodes
         .into_iter()

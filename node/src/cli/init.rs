@@ -1,6 +1,6 @@
 //! `flotilla init`: bootstraps a new cluster on one node.
 
-use super::connect::{ConnectArguments, connect, failure, runtime};
+use super::connect::{ConnectArguments, connect_with, failure, runtime};
 use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
 use clap::Args;
@@ -120,7 +120,7 @@ async fn is_ready(connection: &ConnectArguments, deadline: Instant) -> Result<bo
 /// Connects to the node. Retries until `deadline`, because the node may still be starting.
 async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Client, Failure> {
     loop {
-        match connect(connection.resolve()?).await {
+        match connect_with(connection, connection.resolve()?).await {
             Err(failure) if failure.code == Code::CannotConnect && Instant::now() < deadline => {}
             connected => return connected,
         }

@@ -92,7 +92,7 @@ async fn look(
     connection: &ConnectArguments,
     id: u64,
 ) -> Result<(RangeRow, Vec<Seen>, Option<FrozenRange>), Failure> {
-    let client = connect(connection.resolve()?).await?;
+    let client = connect(connection).await?;
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
     let range = ranges.into_iter().find(|range| range.id == id);
     let range = range.ok_or_else(|| {
@@ -339,7 +339,7 @@ pub(super) fn locate(arguments: &LocateArguments, output: Format) -> Result<(), 
         .collect::<Result<_, _>>()
         .map_err(|why| Failure::new(Code::Usage, why))?;
     let ranges = runtime()?.block_on(async {
-        let client = connect(arguments.connection.resolve()?).await?;
+        let client = connect(&arguments.connection).await?;
         client.ranges().await.map_err(failure)
     })?;
     let found = keys
@@ -417,7 +417,7 @@ struct Looked {
 }
 
 async fn look_at_node(connection: &ConnectArguments, id: u64) -> Result<Looked, Failure> {
-    let client = connect(connection.resolve()?).await?;
+    let client = connect(connection).await?;
     let nodes = client.nodes().await.map_err(failure)?;
     let row = nodes.into_iter().find(|node| node.id == id);
     let row = row.ok_or_else(|| {

@@ -151,7 +151,7 @@ async fn cancel(client: &Client, id: u64, is_dry: bool) -> Result<Operation, Fai
 }
 
 async fn wait(arguments: &ShowArguments) -> Result<Operation, Failure> {
-    let client = connect(arguments.connection.resolve()?).await?;
+    let client = connect(&arguments.connection).await?;
     let deadline = Instant::now() + arguments.connection.timeout;
     loop {
         let operation = one(&client, arguments.id).await?;

@@ -6,22 +6,18 @@ use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table
 use super::range_table::bound;
 use crate::exit::{Code, Failure};
 use crate::placement::words::size;
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_client::{Client, PartRow, SplitBy, SplitOrder, SplitReport};
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("method").required(true).args(["at", "parts", "by"])))]
 pub(super) struct SplitArguments {
     /// Split only the range with this ID, as shown by `flotilla range ls`.
     #[arg(value_name = "ID", required_unless_present = "at")]
     range: Option<u64>,
     /// Split at these keys. Each key becomes the first key of a range.
-    #[arg(
-        long,
-        value_delimiter = ',',
-        value_name = "KEY,...",
-        required_unless_present_any = ["parts", "by"]
-    )]
+    #[arg(long, value_delimiter = ',', value_name = "KEY,...")]
     at: Vec<String>,
     /// Split the range into N parts of about the same size.
     #[arg(long, value_name = "N", requires = "range", conflicts_with = "at", value_parser = clap::value_parser!(u32).range(2..=256))]
@@ -78,7 +74,7 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
 /// Connects to a node that can execute the split. Any node can, except that a split by load needs the range's
 /// leader, because only the leader knows the load.
 async fn whom(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
-    let client = connect(connection.resolve()?).await?;
+    let client = connect(connection).await?;
     let Some(id) = order.range else {
         return Ok(client);
     };

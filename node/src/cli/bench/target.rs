@@ -115,7 +115,7 @@ async fn native(arguments: &BenchArguments) -> Result<Pool, Failure> {
     let options = arguments.connection.resolve()?;
     let default = (options.endpoints.len() as u64).min(arguments.clients);
     let count = arguments.connections.unwrap_or(default);
-    connect_pool(options, count as usize).await
+    connect_pool(&arguments.connection, options, count as usize).await
 }
 
 async fn resp(arguments: &BenchArguments) -> Result<Vec<RespClient>, Failure> {
