@@ -2,6 +2,7 @@
 
 use super::output::{self, Format, json_list};
 use crate::exit::{Code, Failure};
+use crate::options::values;
 use crate::tls::{self, Files, TlsError};
 use clap::{Args, Subcommand};
 use multiraft::NodeId;
@@ -25,7 +26,7 @@ pub(super) enum CertCommand {
     /// Create a node certificate in the CA's directory.
     Node {
         /// The ID of the node.
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, value_name = "N", value_parser = node_id)]
         id: u64,
         /// Add a host name or IP address of the node, for clients that verify it. Can be repeated.
         #[arg(long = "host", value_name = "HOST")]
@@ -58,11 +59,16 @@ pub(super) struct Place {
 pub(super) struct Life {
     /// The number of days for which the certificate is valid.
     #[arg(long, default_value_t = tls::LEAF_LIFETIME.as_secs() / SECONDS_PER_DAY, value_name = "DAYS",
-          value_parser = clap::value_parser!(u64).range(1..=3650))]
+          value_parser = |text: &str| values::count(text, 1, 3650))]
     days: u64,
 }
 
 const SECONDS_PER_DAY: u64 = 24 * 3600;
+
+fn node_id(text: &str) -> Result<u64, &'static str> {
+    let id = text.parse().ok().filter(|id| *id > 0);
+    id.ok_or("a node ID is a whole number, 1 or higher")
+}
 
 impl Life {
     fn duration(&self) -> Duration {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 #[derive(Debug, Args)]
 pub(super) struct ExplainArguments {
-    /// The ID of the range or node, as shown by `ls`.
+    // Each of the two commands sets its own help text for this argument.
     #[arg(value_name = "ID")]
     id: u64,
     #[command(flatten)]

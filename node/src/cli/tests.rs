@@ -85,6 +85,19 @@ fn misuse_is_json_where_json_is_asked_for() {
 }
 
 #[test]
+fn usage_errors_say_what_is_accepted() {
+    let text = |line| parse(line).expect_err("it is invalid").to_string();
+    let split = text("range split 1");
+    assert!(
+        ["--at", "--parts", "--by"]
+            .iter()
+            .all(|flag| split.contains(flag)),
+        "{split}"
+    );
+    assert!(text("cert node --id 0").contains("1 or higher"));
+}
+
+#[test]
 fn clap_finds_no_fault() {
     Arguments::command().debug_assert();
 }
