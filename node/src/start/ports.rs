@@ -18,11 +18,23 @@ pub(crate) struct Listeners {
 impl Listeners {
     /// Binds the Redis and HTTP ports.
     pub(crate) fn bind(listen: &ListenOptions) -> Result<Listeners, Failure> {
-        Ok(Listeners {
-            resp: bind(listen.resp, "resp")?,
-            http: bind(listen.http, "http")?,
-        })
+        let resp = bind(listen.resp, "resp")?;
+        let http = bind(listen.http, "http").map_err(|failure| match overlap(listen.resp, listen.http) {
+            true => failure.hint(format!(
+                "this node already listens on {} for Redis clients; give --listen-http and --listen-resp \
+                 different ports (for `dev`: --http-port and --resp-port)",
+                listen.resp
+            )),
+            false => failure,
+        })?;
+        Ok(Listeners { resp, http })
     }
+}
+
+/// Returns `true` if two listen addresses claim the same port on the same interface.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_shared = one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
+    is_shared && one.port() == other.port() && one.port() != 0
 }
 
 fn bind(address: SocketAddr, option: &str) -> Result<TcpListener, Failure> {
@@ -91,5 +103,23 @@ mod tests {
         let held = TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = bind(held.local_addr().unwrap(), "http").unwrap_err();
         assert!(taken.hint.unwrap().contains("--http-port"));
+    }
+
+    #[test]
+    fn a_conflict_with_the_own_redis_port_is_named() {
+        // A connected socket keeps other tests from getting this port, but does not keep a listener from it.
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let _client = std::net::TcpStream::connect(address).unwrap();
+        let _accepted = listener.accept().unwrap();
+        drop(listener);
+        let listen = ListenOptions {
+            quic: address,
+            http: address,
+            resp: address,
+        };
+        let failure = Listeners::bind(&listen).unwrap_err();
+        assert_eq!(failure.code, Code::Port);
+        assert!(failure.hint.unwrap().contains("for Redis clients"));
     }
 }
