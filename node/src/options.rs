@@ -539,7 +539,7 @@ fn bad_value(said: &Said, problem: String) -> ConfigError {
         key: said.spec.key.to_string(),
         origin: said.origin.clone(),
         problem,
-        hint: format!("{}: {}", said.spec.form, said.spec.doc),
+        hint: said.spec.doc.to_string(),
     }
 }
 
@@ -589,14 +589,14 @@ fn check_shared(options: &NodeOptions, origins: &Origins) -> Result<(), ConfigEr
     }
     if raft.election_timeout_min * 3 / 2 > raft.election_timeout_max {
         let problem = format!(
-            "the span from {:?} to {:?} is too narrow",
-            raft.election_timeout_min, raft.election_timeout_max
+            "{:?} is too short, because raft.election_timeout_min is {:?}",
+            raft.election_timeout_max, raft.election_timeout_min
         );
-        return wrong(
-            "raft.election_timeout_max",
-            problem,
-            "use at least 1.5 times raft.election_timeout_min",
+        let hint = format!(
+            "use {:?} or more (1.5 times the minimum), or lower raft.election_timeout_min",
+            raft.election_timeout_min * 3 / 2
         );
+        return wrong("raft.election_timeout_max", problem, &hint);
     }
     if options.limits.request_timeout.is_zero() {
         return wrong(

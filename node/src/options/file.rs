@@ -90,7 +90,7 @@ impl File<'_> {
             self.error(
                 key,
                 at,
-                format!("the value has the wrong type: expected {}", spec.form),
+                format!("the value has the wrong type: expected {}", spec.expected()),
                 String::new(),
             )
         })

@@ -57,6 +57,19 @@ impl OptionSpec {
     pub fn is_switch(&self) -> bool {
         self.form == SWITCH
     }
+
+    /// Describes the values that the option accepts, for an error about a TOML value of the wrong type.
+    pub(super) fn expected(&self) -> String {
+        match self.form {
+            "N" => "a whole number".to_owned(),
+            SWITCH => "true or false".to_owned(),
+            SIZE => "a size such as \"64MiB\"".to_owned(),
+            TIME => "a duration such as \"250ms\"".to_owned(),
+            SECRET | "DIR" | "FILE" | "FILTER" => "a string".to_owned(),
+            "ADDRESS" => "an address such as \"127.0.0.1:7400\"".to_owned(),
+            form => format!("a string of the form {form}"),
+        }
+    }
 }
 
 const SECRET: &str = "SECRET";

@@ -124,7 +124,7 @@ fn bad_values_name_key_and_origin() {
         text,
         "storage.ring_bytes (f.toml:2): `64MB/s` is not a size: write it like 64MiB or 4096"
     );
-    assert!(hint.starts_with("SIZE: "));
+    assert_eq!(hint, table::find("storage.ring_bytes").expect("it exists").doc);
     let env = |name: &str| (name == "FLOTILLA_LISTEN_QUIC").then(|| "nowhere".to_string());
     let error = resolve(Layers {
         file: None,
@@ -174,7 +174,7 @@ fn toml_errors_and_wrong_types_name_the_line() {
     assert!(
         refused("workers = 1.5\n")
             .0
-            .contains("(f.toml:1): the value has the wrong type")
+            .contains("(f.toml:1): the value has the wrong type: expected a whole number")
     );
     assert!(refused("split_keys = [\"a,b\"]\n").1.contains("hex:2c"));
 }
@@ -186,7 +186,7 @@ fn an_empty_password_is_told_apart_from_none() {
         text,
         "resp.password (f.toml:2): the value is empty: set one, or omit this option"
     );
-    assert!(hint.starts_with("SECRET: "), "{hint}");
+    assert_eq!(hint, table::find("resp.password").expect("it exists").doc);
 }
 
 #[test]
@@ -232,6 +232,12 @@ fn relations_are_checked() {
             .0
             .starts_with("raft.election_timeout_max")
     );
+    let (text, hint) = refused("raft.election_timeout_min = \"2s\"\n");
+    assert!(
+        text.ends_with("600ms is too short, because raft.election_timeout_min is 2s"),
+        "{text}"
+    );
+    assert!(hint.contains("3s"), "{hint}");
     assert!(
         refused("storage.memtable_bytes = \"1GiB\"\n")
             .0
