@@ -234,6 +234,30 @@ pub enum Refused {
     Changed(String),
 }
 
+impl Refused {
+    /// Returns the message to show to an operator. Unlike the `Display` text, the state machine never stores
+    /// it, so its wording may change.
+    pub fn explanation(&self) -> String {
+        const AS_NEW_NODE: &str = "To add the machine as a new node, create a certificate with an unused ID \
+             (`flotilla cert node --id N`), and start it with --join and an empty data directory";
+        match self {
+            // Nodes search for the phrase "is known with another node file", so it must stay.
+            Refused::UsedNode { node } => format!(
+                "node {node} is known with another node file, so its disk was lost, emptied or replaced. \
+                 {AS_NEW_NODE}"
+            ),
+            Refused::UsedFile { node } => format!(
+                "the data directory is a copy of that of node {node}. Start this node with an empty data \
+                 directory"
+            ),
+            Refused::Left { node } => {
+                format!("node {node} has left the cluster, and cannot rejoin. {AS_NEW_NODE}")
+            }
+            other => other.to_string(),
+        }
+    }
+}
+
 impl Answer {
     /// Encodes the answer for sending.
     pub fn encode(&self) -> Bytes {

@@ -32,7 +32,7 @@ pub use unconditional::Baseline;
 /// The maximum number of reasons that one message lists.
 const NAMED_MAX: usize = 8;
 /// The reason that the journal records for a change that an operator requested.
-const BY_HAND: &str = "ordered by an operator";
+const BY_HAND: &str = "requested by an operator";
 
 /// A change that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -286,7 +286,9 @@ fn known(cluster_state: &ClusterState, id: u64) -> Result<&Node, AdminError> {
             AdminError::new(ErrorKind::NotFound, format!("there is no node {id}"))
                 .hint("`flotilla node ls` lists the nodes"),
         ),
-        Some(node) if node.state == NodeState::Left => Err(conflict(Refused::Left { node: id }.to_string())),
+        Some(node) if node.state == NodeState::Left => {
+            Err(conflict(Refused::Left { node: id }.explanation()))
+        }
         Some(node) => Ok(node),
     }
 }

@@ -54,10 +54,11 @@ pub fn size(bytes: u64) -> String {
     format!("{} {unit}", (value * 10.0).round() / 10.0)
 }
 
-/// Compares `weight` with `average`, as in `12 % more than the average`.
-pub(crate) fn beside(weight: i64, average: i64) -> String {
+/// Compares `weight` with `average`, as in `12 % more than the average`. `what` names the quantity, and
+/// appears only for a weight of zero, as in `no requests`.
+pub(crate) fn beside(weight: i64, average: i64, what: &str) -> String {
     if weight == 0 {
-        return "nothing".to_owned();
+        return format!("no {what}");
     }
     match weight.saturating_mul(100) / average.max(1) - 100 {
         0 => "as much as the average".to_owned(),

@@ -7,7 +7,7 @@ use super::connect::{ConnectArguments, connect_to, failure, with_client};
 use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
 use crate::exit::{Code, Failure};
-use crate::meta::{Answer, KnownRange, NodeRecord, NodeState, Overview, Query};
+use crate::meta::{Answer, KnownRange, NodeRecord, NodeState, Overview, Query, Refused};
 use crate::placement::orders::is_majority;
 use crate::placement::words::{counted, named};
 use clap::{Args, Subcommand};
@@ -265,11 +265,37 @@ fn decisions(overview: &Overview, now: u64) -> String {
             age(entry.when, now),
             entry.kind.to_string(),
             entry.times.to_string(),
-            entry.inputs.clone(),
-            format!("{refused}{}", entry.reason),
+            reworded(&entry.inputs),
+            format!("{refused}{}", reworded(&entry.reason)),
         ]
     });
     table(&columns, rows.collect())
+}
+
+/// Returns a text of the journal in plainer words, or unchanged if it needs none. The state machine cannot
+/// reword its texts, because replicas of all versions must store the same rows. JSON shows the stored text.
+fn reworded(stored: &str) -> String {
+    let words: Vec<&str> = stored.split(' ').collect();
+    let plain = match words[..] {
+        ["node", node, "wants", count] => {
+            (count.parse().ok()).map(|count| format!("node {node} requests {}", counted(count, "ID")))
+        }
+        ["ids", first, "to", last, "are", "node", owner] => {
+            owner.strip_suffix("'s").map(|node| match first == last {
+                true => format!("allocated ID {first} to node {node}"),
+                false => format!("allocated IDs {first} to {last} to node {node}"),
+            })
+        }
+        ["operation", id, kind, group] => (group.strip_prefix('g').and_then(|group| group.parse().ok()))
+            .map(|group| format!("operation {id} {kind} of {}", named("range", &[group]))),
+        ["node", node, ..] => node.parse().ok().and_then(|node| {
+            let refusals = [Refused::UsedNode { node }, Refused::Left { node }];
+            let refusal = refusals.iter().find(|refusal| refusal.to_string() == stored);
+            refusal.map(Refused::explanation)
+        }),
+        _ => None,
+    };
+    plain.unwrap_or_else(|| stored.replace("ordered by an operator", "requested by an operator"))
 }
 
 fn status_json(overview: &Overview) -> Value {
@@ -444,5 +470,23 @@ mod tests {
         let ages = [119, 120, 7200, 172_800].map(|seconds| age(0, seconds * 1000));
         assert_eq!(ages, ["119s", "2m", "2h", "2d"]);
         assert_eq!(age(9_000, 8_000), "0s", "the other clock is ahead");
+    }
+
+    #[test]
+    fn stored_texts_are_reworded_for_the_table() {
+        for (stored, shown) in [
+            ("node 1 wants 1", "node 1 requests 1 ID"),
+            ("ids 7 to 7 are node 1's", "allocated ID 7 to node 1"),
+            ("ids 7 to 9 are node 1's", "allocated IDs 7 to 9 to node 1"),
+            (
+                "operation 3: transfer-leader g26",
+                "operation 3: transfer-leader of range 26",
+            ),
+            ("node 2 joined", "node 2 joined"),
+        ] {
+            assert_eq!(reworded(stored), shown);
+        }
+        let left = Refused::Left { node: 3 };
+        assert_eq!(reworded(&left.to_string()), left.explanation());
     }
 }

@@ -107,7 +107,7 @@ impl Gate for Admission {
             return Some(recovery::refusal(node));
         }
         let has_left = self.cluster_file.has_left(node);
-        has_left.then(|| Refused::Left { node: node.0 }.to_string())
+        has_left.then(|| Refused::Left { node: node.0 }.explanation())
     }
 
     fn unknown(&self, _node: NodeId) {

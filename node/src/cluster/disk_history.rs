@@ -142,6 +142,8 @@ mod tests {
     fn the_phrases_that_other_releases_match_never_change() {
         let old = "node 3 is known with another node file: a disk that was lost or emptied comes back";
         assert_eq!(Rejection::parse(old), Rejection::OtherFile);
+        let new = crate::meta::Refused::UsedNode { node: 3 }.explanation();
+        assert_eq!(Rejection::parse(&new), Rejection::OtherFile);
         assert_eq!(Rejection::parse("node 3 is not a member"), Rejection::Other);
         assert!(
             DiskMismatch::File

@@ -384,7 +384,7 @@ pub(crate) async fn receive(
         }
         Err(Failed::Refused(why)) => {
             tracing::warn!(node = node.0, %why, "rejected a join request");
-            Reception::Refused(why.to_string())
+            Reception::Refused(why.explanation())
         }
         Err(why) => Reception::Later(why.to_string()),
     }

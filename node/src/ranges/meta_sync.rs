@@ -164,7 +164,7 @@ impl MetaSync {
                 Err(Failed::Refused(
                     why @ (Refused::UsedNode { .. } | Refused::UsedFile { .. } | Refused::Left { .. }),
                 )) => {
-                    leave(self.member.node, &why.to_string());
+                    leave(self.member.node, &why.explanation());
                 }
                 Err(why) => {
                     tracing::debug!(node = self.member.node.0, %why, "cannot synchronize with the meta group; will retry");
@@ -420,7 +420,7 @@ fn rejection(links: &[LinkStats], wanted: Rejection) -> Option<&str> {
 fn leave(node: NodeId, why: &str) -> ! {
     crate::telemetry::log::exit(
         ExitReason::Identity,
-        format!("the cluster refuses this node ({}): {why}", node.0),
+        format!("the cluster rejected node {}: {why}", node.0),
     )
 }
 

@@ -289,18 +289,17 @@ fn check_majorities(cluster_state: &ClusterState, id: u64, action: NodeAction) -
         "{} would have no majority without node {id}",
         named("range", &ranges)
     );
-    let hint = match absent.is_empty() {
-        true => {
-            "there are too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla \
-             balance rules --replicas`"
-        }
-        false => {
-            "start those nodes again, let them catch up, repair their links, free up disk space, or end \
-             their drain (`flotilla node undrain`). Replace a lost node first (`flotilla node replace`). If \
-             a majority is permanently lost, use `flotilla debug recover`"
-        }
+    let mut hint = match absent.is_empty() {
+        true => "there are too few replicas: add nodes first (`flotilla start --join`), or raise `flotilla \
+                 balance rules --replicas`"
+            .to_owned(),
+        false => verdict.remedies(id).join("; "),
     };
-    Err(conflict(why + &aside(&absent)).hint(lost::advice_or(cluster_state, &ranges, hint)))
+    // Suggest a recovery only if the node that is to leave is down as well.
+    if action != NodeAction::Drain && !is_up(cluster_state, id) && !absent.is_empty() {
+        hint += ". If a majority is permanently lost, use `flotilla debug recover`";
+    }
+    Err(conflict(why + &aside(&absent)).hint(lost::advice_or(cluster_state, &ranges, &hint)))
 }
 
 /// Returns the ranges that, according to the range map, have no majority without node `id` and the nodes that

@@ -131,7 +131,7 @@ pub fn operation_of(answer: Answer) -> Result<Option<u64>, AdminError> {
     match answer {
         Answer::Begun(id) => Ok(Some(id)),
         Answer::Done => Ok(None),
-        Answer::Refused(refused) => Err(AdminError::new(kind_of(&refused), refused.to_string())),
+        Answer::Refused(refused) => Err(AdminError::new(kind_of(&refused), refused.explanation())),
         _ => Err(AdminError::new(
             ErrorKind::Failed,
             Failed::NotUnderstood.to_string(),

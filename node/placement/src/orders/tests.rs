@@ -83,7 +83,7 @@ fn nodes_that_are_unknown_or_have_left_get_no_orders() {
         }
         let (code, why) = refused(action(&cluster_state, 4, order));
         assert!(
-            code == ErrorKind::Conflict && why.contains("has left the cluster for good"),
+            code == ErrorKind::Conflict && why.contains("has left the cluster, and cannot rejoin"),
             "{why}"
         );
     }
@@ -615,4 +615,21 @@ fn taking_out_the_last_node_of_a_third_zone_warns() {
     place(&mut five, 1, &[1, 2, 3, 4, 5]);
     let text = says(&five, 4, NodeAction::Decommission);
     assert!(!text.contains("Warning"), "{text}");
+}
+
+#[test]
+fn a_refused_drain_names_only_the_remedy_that_applies() {
+    let hint = |state: &ClusterState| action(state, 1, NodeAction::Drain).unwrap_err().hint.unwrap();
+    let mut cluster_state = cluster(3, 3);
+    set(&mut cluster_state, 3, NodeState::Draining);
+    assert_eq!(
+        hint(&cluster_state),
+        "end the other drain first (`flotilla node undrain`)"
+    );
+    set(&mut cluster_state, 3, NodeState::Joined);
+    put_down(&mut cluster_state, 3);
+    assert_eq!(
+        hint(&cluster_state),
+        "start each stopped node again, or replace it if it is lost (`flotilla node replace`)"
+    );
 }

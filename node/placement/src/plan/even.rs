@@ -273,7 +273,7 @@ fn describe(
     let (giver, taker) = (load(from).weight, load(to).weight);
     let ahead = |part: &usize| giver.parts[*part] - taker.parts[*part];
     let part = (0..PARTS.len()).max_by_key(ahead).unwrap_or_default();
-    let beside = |weight: &Weight| words::beside(weight.parts[part], average.parts[part]);
+    let beside = |weight: &Weight| words::beside(weight.parts[part], average.parts[part], PARTS[part]);
     let inputs = format!(
         "the range holds {} and serves {} per second",
         words::size(range.bytes),

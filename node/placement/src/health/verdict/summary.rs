@@ -13,6 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const CUTS_NAMED: usize = 8;
 const UNCONFIRMED: &str = "the meta group has not confirmed the states of the nodes";
 const NO_RANGES: &str = "no range is known yet";
+const START_AGAIN: &str =
+    "start each stopped node again, or replace it if it is lost (`flotilla node replace`)";
+const REPAIR_LINKS: &str = "check the network links between the nodes";
+const AWAIT_CATCH_UP: &str = "wait until the replicas have caught up";
 
 /// Returns everything that makes the cluster unhealthy, the worst first.
 pub(crate) fn problems(verdict: &Verdict) -> Vec<String> {
@@ -144,6 +148,15 @@ fn impaired(id: u64, impairment: Impairment) -> String {
     }
 }
 
+fn remedy_for(impairment: Impairment) -> &'static str {
+    match impairment {
+        Impairment::FullDisk => "free up disk space",
+        Impairment::StuckDisk | Impairment::SlowDisk => "repair or replace the disk",
+        Impairment::Stopping => START_AGAIN,
+        Impairment::Stalled => "check the log of the node that does not respond",
+    }
+}
+
 /// Returns `true` if the node has just joined and no range depends on it. Missing links to such a node are
 /// not reported as a problem.
 fn is_joining(verdict: &Verdict, id: u64) -> bool {
@@ -235,7 +248,18 @@ impl Verdict {
     /// Returns the reasons why the ranges that need node `id` for their majority cannot rely on their other
     /// voters. The list is empty if those ranges simply have too few voters.
     pub(crate) fn unreliable_nodes(&self, id: u64) -> Vec<String> {
-        let (mut causes, cuts) = (BTreeSet::new(), self.cut_links());
+        self.causes(id).into_keys().collect()
+    }
+
+    /// Returns what an operator can do about the reasons that `unreliable_nodes` returns, without duplicates.
+    pub(crate) fn remedies(&self, id: u64) -> Vec<&'static str> {
+        let remedies: BTreeSet<&str> = self.causes(id).into_values().collect();
+        remedies.into_iter().collect()
+    }
+
+    /// Returns each reason for `unreliable_nodes` with its remedy.
+    fn causes(&self, id: u64) -> BTreeMap<String, &'static str> {
+        let (mut causes, cuts) = (BTreeMap::new(), self.cut_links());
         for range in self.ranges.iter().filter(|range| range.needed.contains(&id)) {
             let others = range
                 .states
@@ -245,38 +269,48 @@ impl Verdict {
             let cuts = cuts
                 .iter()
                 .filter(|(one, other)| range.votes(*one) && range.votes(*other));
-            causes
-                .extend(cuts.map(|(one, other)| format!("nodes {one} and {other} cannot reach each other")));
+            causes.extend(cuts.map(|(one, other)| {
+                (
+                    format!("nodes {one} and {other} cannot reach each other"),
+                    REPAIR_LINKS,
+                )
+            }));
         }
-        causes.into_iter().collect()
+        causes
     }
 
-    fn unreliable(&self, range: &RangeHealth, id: u64) -> Option<String> {
+    /// Returns the reason why `range` cannot rely on node `id`, and the remedy. Returns `None` if it can.
+    fn unreliable(&self, range: &RangeHealth, id: u64) -> Option<(String, &'static str)> {
         let is_drained = self
             .facts
             .nodes
             .get(&id)
             .is_some_and(|node| node.state == NodeState::Draining);
-        let why = match (range.states[&id], self.facts.report(id)) {
-            (ReplicaState::Down, _) => "is down",
-            (_, None) => "cannot be reached from the node that was asked",
-            (ReplicaState::Barred, _) => "has a quarantined replica",
+        let (why, remedy) = match (range.states[&id], self.facts.report(id)) {
+            (ReplicaState::Down, _) => ("is down", START_AGAIN),
+            (_, None) => ("cannot be reached from the node that was asked", REPAIR_LINKS),
+            (ReplicaState::Barred, _) => ("has a quarantined replica", "run `flotilla range check`"),
             (
                 _,
                 Some(NodeReport {
                     impairment: Some(impairment),
                     ..
                 }),
-            ) => return Some(impaired(id, *impairment)),
-            (_, Some(report)) if report.misses_nodes => return Some(misses_nodes(id)),
-            _ if is_drained => "is draining",
+            ) => return Some((impaired(id, *impairment), remedy_for(*impairment))),
+            (_, Some(report)) if report.misses_nodes => return Some((misses_nodes(id), REPAIR_LINKS)),
+            _ if is_drained => (
+                "is draining",
+                "end the other drain first (`flotilla node undrain`)",
+            ),
             (ReplicaState::Current | ReplicaState::CutOff, _) => return None,
-            (ReplicaState::Lagging, _) => "is catching up",
-            (ReplicaState::Snapshot, _) => "waits for a snapshot",
-            (ReplicaState::Silent, _) => "does not answer its leader",
-            (ReplicaState::Unconfirmed | ReplicaState::Unreported, _) => "is not known to have caught up",
+            (ReplicaState::Lagging, _) => ("is catching up", AWAIT_CATCH_UP),
+            (ReplicaState::Snapshot, _) => ("waits for a snapshot", AWAIT_CATCH_UP),
+            (ReplicaState::Silent, _) => ("does not answer its leader", REPAIR_LINKS),
+            (ReplicaState::Unconfirmed | ReplicaState::Unreported, _) => {
+                ("is not known to have caught up", AWAIT_CATCH_UP)
+            }
         };
-        Some(format!("node {id} {why}"))
+        Some((format!("node {id} {why}"), remedy))
     }
 
     /// Returns the number of ranges for each number of available replicas, without the meta group and ranges
