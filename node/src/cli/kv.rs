@@ -248,7 +248,10 @@ fn put(key: &[u8], value: &[u8], shared: &Shared, output: Format) -> Result<(), 
     with_client(&shared.connection, async |client| {
         client.put(key, value).await.map_err(failure)
     })?;
-    output::print(&render_changes("written", &[(key.to_vec(), true)], output));
+    output::print(&match output {
+        Format::Table | Format::Wide => "written".to_owned(),
+        Format::Json => render_changes("written", &[(key.to_vec(), true)], output),
+    });
     Ok(())
 }
 

@@ -219,6 +219,10 @@ async fn begin(
     };
     let (what, outcome) = match action {
         NodeAction::Drain => ("draining", "leads no ranges and can be stopped"),
+        NodeAction::Replace => (
+            "removing",
+            "has left the cluster, and its ID cannot be used again",
+        ),
         _ => ("removing", "has left the cluster and can be shut down"),
     };
     let hint = unfinished_hint(node, action);

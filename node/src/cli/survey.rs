@@ -222,7 +222,7 @@ pub(super) async fn cluster_state(client: &Client) -> Result<ClusterState, Failu
     let cluster_state = client.picture().await.map_err(|error| match error {
         error if error.is_unsupported() => Failure::new(
             Code::Failed,
-            "the connected node runs an older version that cannot move replicas",
+            "the connected node runs an older version that does not support this command",
         )
         .hint("upgrade all nodes first"),
         Error::BadRequest(why) => {
