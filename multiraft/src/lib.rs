@@ -33,6 +33,8 @@
 
 pub mod bulk;
 mod counters;
+#[cfg(feature = "node")]
+pub mod custom;
 mod event;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

@@ -250,7 +250,8 @@ pub trait CompletionSink: Send + Sync {
 /// order.
 ///
 /// The methods return no errors. After a failed write, the contents of the disk are unknown, so a store that
-/// cannot write must exit the process.
+/// cannot write must exit the process, or report a fatal error and complete nothing more (see
+/// [`Storage::on_fatal`](crate::parts::Storage::on_fatal)).
 pub trait RaftStorage {
     /// Queues a batch and returns at once. The store reports `Completion::Durable` later. Batches become
     /// durable in the order of submission.

@@ -1,11 +1,14 @@
 //! Defines the [`Storage`] and [`Network`] traits, which `node::Builder` opens when it starts a node.
 //!
 //! store-redb implements the storage, transport-quic implements the network, and `testing` has in-memory
-//! versions of both. You only need this module to implement your own.
+//! versions of both. To use your own, implement the two small traits of `custom`. Implement the traits of this
+//! module only if you need full control over batching and threads.
 
+mod fatal;
 mod network;
 mod storage;
 
+pub use fatal::{FatalError, FatalHandler, FatalKind};
 pub use network::{Answer, Arrivals, CallFault, Caller, Network, OpenNetwork, Rejection};
 pub use storage::{OpenStorage, Opened, Owner, Rows, Storage, Visit};
 

@@ -1,7 +1,7 @@
 //! Defines the traits for a node's storage, which holds the logs of its workers, the rows of its groups and
 //! its roster of peers.
 
-use super::Cause;
+use super::{Cause, FatalHandler};
 use crate::snapshot::SnapshotStaging;
 use crate::storage::{CompletionSink, CutId, RaftStorage, RestoredGroup};
 use crate::types::{EntryId, GroupId, NodeId};
@@ -21,6 +21,13 @@ pub trait Storage {
     /// Returns an error if the storage cannot be read or created. It must also fail if the storage belongs to
     /// another node or cluster, or is in use.
     fn open(self, owner: Owner) -> Result<Opened<Self::Log>, Cause>;
+
+    /// Sets the handler to which the storage should report failed writes and damaged data, instead of exiting
+    /// the process. It is called before [`open`](Self::open), and only if the program wants to outlive its
+    /// node. The default implementation ignores the handler.
+    fn on_fatal(&mut self, handler: FatalHandler) {
+        let _ = handler;
+    }
 }
 
 /// The identity and worker count of the node that opens a storage.
@@ -67,6 +74,14 @@ pub trait OpenStorage: Send + Sync {
     ///
     /// Returns an error if the roster cannot be written durably.
     fn keep_roster(&self, roster: &[u8]) -> std::io::Result<()>;
+    /// Returns a number that grows with every batch that becomes durable, and that a restart never lowers.
+    /// Must not block.
+    ///
+    /// Nodes report this number to their peers, which reject a disk that later shows a lower one. The default
+    /// implementation returns 0, so that a copy made since the node's last start is not detected.
+    fn last_record(&self) -> u64 {
+        0
+    }
     /// Closes the storage after the workers have stopped. When this returns, the storage can be opened again.
     fn close(self: Box<Self>);
 }
@@ -77,7 +92,8 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 /// The applied state of one worker's groups, as one ordered key-value map per group.
 ///
 /// Reads see every write immediately. A checkpoint makes exactly the frozen state durable, and snapshots are
-/// read from that state. As with the log, a failed read or write must terminate the process.
+/// read from that state. As with the log, a failed read or write must not return (see
+/// [`FatalHandler::fail`]).
 pub trait Rows: Send {
     /// Returns the value of `key` in `group`. Returns `None` if the key does not exist or the group was never
     /// created.

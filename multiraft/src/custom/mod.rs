@@ -1,0 +1,15 @@
+//! Runs a node on your own storage or network, for which you implement one small async trait each.
+//!
+//! | you have | implement | pass to the builder |
+//! |---|---|---|
+//! | an ordered key-value store with atomic, durable writes | `Store` | `CustomStorage` |
+//! | a way to send a request to another node and get its response | `Transport` | `CustomNetwork` |
+//!
+//! The two adapters implement the traits of [`parts`](crate::parts). They do the batching, queueing and
+//! admission, and transfer snapshots. Either one can be combined with the built-in version of the other.
+
+mod network;
+mod storage;
+
+pub use network::*;
+pub use storage::*;

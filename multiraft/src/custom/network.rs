@@ -1,0 +1,1 @@
+//! Adapts a request and response transport to the network traits.

@@ -1,0 +1,1 @@
+//! Adapts a key-value store to the storage traits.
