@@ -35,6 +35,7 @@ pub mod bulk;
 mod counters;
 #[cfg(feature = "node")]
 pub mod custom;
+pub mod disk_history;
 mod event;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

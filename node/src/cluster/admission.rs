@@ -9,11 +9,12 @@
 //! emptied, copied or rolled-back version of it, even while the meta group has no quorum.
 
 use crate::cluster::cluster_file::{ClusterFile, Founding, KnownPeer};
-use crate::cluster::disk_history::{self, DiskMismatch, NOT_TOLD, Start, short};
+use crate::cluster::disk_history::{DiskMismatch, short};
 use crate::cluster::recovery;
 use crate::kv::feature_level::CURRENT_LEVEL;
 use crate::meta::Refused;
 use multiraft::NodeId;
+use multiraft::disk_history::{self, NOT_TOLD, Start};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
@@ -196,7 +197,12 @@ impl KnownPeer {
                 "uses a disk that was refused before".to_owned(),
             ))
         } else {
-            disk_history::compare(&self.starts, self.incarnation, self.record, &shown.starts)
+            Ok(disk_history::compare(
+                &self.starts,
+                self.incarnation,
+                self.record,
+                &shown.starts,
+            )?)
         }
     }
 }

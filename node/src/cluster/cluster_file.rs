@@ -3,7 +3,7 @@
 //! The file is small and is replaced atomically, so a crash leaves either the old or the new contents. The
 //! membership of each Raft group is kept in the store, not here.
 
-use crate::cluster::disk_history::{STARTS_MAX, Start, short};
+use crate::cluster::disk_history::short;
 use crate::cluster::messages::Welcome;
 use crate::cluster::placement::Placement;
 use crate::exit::{Code, Failure};
@@ -13,6 +13,7 @@ use crate::meta::record::is_declared_lost;
 use crate::meta::{News, NodeRecord, NodeState};
 use crate::options::NodeOptions;
 use crate::options::values::{hex, unhex};
+use multiraft::disk_history::{STARTS_MAX, Start};
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -295,7 +296,7 @@ impl ClusterFile {
             record,
         };
         if let Some(last) = notes.starts.last()
-            && (last.incarnation >= incarnation || last.record > record)
+            && !start.may_follow(last)
         {
             let message = format!(
                 "the store was copied or rolled back, and has lost acknowledged state: {} records \
