@@ -238,7 +238,7 @@ impl Intake {
 
     /// Makes the worker that owns `group` run a turn, even without events, so that it publishes the group's
     /// status.
-    pub(super) fn wake(&self, group: GroupId) {
+    pub(crate) fn wake(&self, group: GroupId) {
         self.slots[self.worker_of(group)].wakeup.ring();
     }
 

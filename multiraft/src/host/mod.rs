@@ -33,6 +33,7 @@ use crate::counters::Counters;
 use crate::machine::StateMachine;
 use crate::neighbours::Neighbours;
 use crate::network::RaftNetwork;
+use crate::parts::FatalHandler;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::GroupId;
 use crate::worker::{Clock, Turn, Worker, WorkerOptions};
@@ -105,8 +106,27 @@ impl Host {
         N: RaftNetwork + 'static,
         M: StateMachine + Send + 'static,
     {
+        Host::start_supervised(intake, network, parts, options, observer, None)
+    }
+
+    /// Starts one thread per worker. If there is a `fatal` handler, a worker that panics reports that to the
+    /// handler and exits, instead of aborting the process.
+    pub(crate) fn start_supervised<S, N, M>(
+        intake: Intake,
+        network: Arc<N>,
+        parts: Vec<WorkerParts<S, M>>,
+        options: &WorkerOptions,
+        observer: Arc<dyn Observer>,
+        fatal: Option<FatalHandler>,
+    ) -> Host
+    where
+        S: RaftStorage + Send + 'static,
+        N: RaftNetwork + 'static,
+        M: StateMachine + Send + 'static,
+    {
         let (host, workers) = Host::prepare(intake, network, parts, options, &observer);
-        for worker in workers {
+        for mut worker in workers {
+            worker.fatal.clone_from(&fatal);
             let thread = std::thread::Builder::new().name(format!("multiraft-{}", worker.number));
             let thread = thread.spawn(move || worker.run_here());
             drop(thread.expect("the system gives us a thread"));
@@ -187,6 +207,8 @@ impl Host {
                 homes: Arc::clone(intake.homes()),
                 observer: Arc::clone(observer),
                 watches: Arc::clone(&watches),
+                fatal: None,
+                has_panicked: false,
                 _ended: ends.clone(),
             }
         };

@@ -62,6 +62,14 @@ impl Rafts {
     pub fn of(&self, group: GroupId) -> Raft {
         Raft::new(group, self.intake.clone(), Arc::clone(&self.watches))
     }
+
+    /// Replicates `command` like [`Raft::write`], without the cost of creating a handle.
+    #[cfg(feature = "node")]
+    pub(crate) async fn write(&self, group: GroupId, command: Bytes) -> Result<Bytes, Failure> {
+        let pending = Lone::new();
+        self.intake.propose(group, command, pending.ticket());
+        result(pending.await)
+    }
 }
 
 impl Raft {

@@ -16,9 +16,11 @@ use crate::event::{Control, Event};
 use crate::inbox::{Inbox, InboxSender};
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
+use crate::parts::{FatalError, FatalHandler};
 use crate::storage::RaftStorage;
 use crate::types::Instant;
 use crate::worker::{Clock, Turn, Worker};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, mpsc};
 use std::thread;
 
@@ -33,6 +35,10 @@ pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
     pub(super) homes: Arc<Homes>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) watches: Arc<Watches>,
+    /// The handler that learns of a panic. Without one, a panic aborts the process.
+    pub(super) fatal: Option<FatalHandler>,
+    /// Whether a turn has panicked. The worker's state cannot be trusted then, so it takes no further turn.
+    pub(super) has_panicked: bool,
     /// A sender that signals the worker's exit to `Host::stop` when it is dropped. It must be the last field,
     /// so that it is dropped last.
     pub(super) _ended: mpsc::Sender<()>,
@@ -80,9 +86,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
     }
 
     fn step(&mut self) -> Next {
-        let Turn { now, deadline, .. } = self.turn();
-        // A store without its own writer thread writes its batch in this call. store-redb has such a thread.
-        self.worker.write_here();
+        let Some(Turn { now, deadline, .. }) = self.guarded_turn() else {
+            return Next::End;
+        };
         let is_due = deadline.is_some_and(|due| due <= now);
         if self.worker.is_stopped() {
             Next::End
@@ -93,8 +99,22 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         }
     }
 
+    /// Runs a turn, and returns `None` if it panicked. Without a handler, a panic aborts the process, because
+    /// a node with a broken invariant cannot be trusted.
+    fn guarded_turn(&mut self) -> Option<Turn> {
+        let panic = match catch_unwind(AssertUnwindSafe(|| self.turn())) {
+            Ok(turn) => return Some(turn),
+            Err(panic) => panic,
+        };
+        self.has_panicked = true;
+        match &self.fatal {
+            Some(fatal) => fatal.report(FatalError::from_panic(&*panic)),
+            None => std::process::abort(),
+        }
+        None
+    }
+
     fn turn(&mut self) -> Turn {
-        let panics = AbortOnDrop;
         let turn = self.worker.turn(&mut self.inbox, &self.clock);
         for &group in &turn.born {
             // Assign a group that a split has created to this worker before the group sends anything, so that
@@ -103,7 +123,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         }
         self.observer.on_turn(self.number, &turn, self.worker.counters());
         self.watches.publish(self.number, &self.worker, &turn.gone);
-        std::mem::forget(panics);
+        // A store without its own writer thread writes its batch in this call. store-redb has such a thread.
+        self.worker.write_here();
         turn
     }
 }
@@ -112,21 +133,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Drop for Running<S, N, M> 
     /// Stops the worker and answers all pending requests, even if the application drops the runtime that runs
     /// it.
     fn drop(&mut self) {
-        if !self.worker.is_stopped() {
+        if !self.worker.is_stopped() && !self.has_panicked {
             self.sender.push(Event::Control(Control::Stop));
-            self.turn();
+            self.guarded_turn();
         }
         self.inbox.shut();
         self.watches.close(self.number);
-    }
-}
-
-/// A guard that aborts the process if a turn panics, because a node with a broken invariant cannot be
-/// trusted. It is forgotten after a normal turn.
-struct AbortOnDrop;
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        std::process::abort();
     }
 }

@@ -33,12 +33,10 @@ impl Background {
         tokio::time::sleep(time)
     }
 
-    /// Runs `work` with a timeout of `time`. Returns `None` if the timeout expires first.
-    pub(super) async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = self.after(time) => None,
-        }
+    /// Runs `work`, which may block, on another thread, and returns its result.
+    pub(super) async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let done = self.runtime.spawn_blocking(work).await;
+        // The task cannot be cancelled, because `self` keeps the runtime alive.
+        done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 }

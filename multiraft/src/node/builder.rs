@@ -1,24 +1,27 @@
 //! Assembles a node from its storage, network and state machine, and starts these parts in the required
 //! order.
 
-use super::adapter::{Adapter, Living, Make, PeerList};
+use super::adapter::{Adapter, Common, Make};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
-use super::links::ArrivalHandler;
+use super::database::{Database, DatabaseLog, DatabaseStaging, Databases};
+use super::links::{ArrivalHandler, Call};
 use super::metrics::Tallies;
 use super::options::Options;
 use super::roster::{Introduction, Roster};
-use super::shared::{Shared, Signals};
+use super::shared::Shared;
+use super::signals::Signals;
 use super::{Machine, Node, StartError};
 use crate::host::{Host, Intake, WorkerParts, worker_of};
 use crate::inbox::InboxLimits;
-use crate::parts::{Caller, Network, Owner, Rows, Storage};
+use crate::parts::{Caller, FatalHandler, Network, OpenNetwork, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
-use crate::storage::RaftStorage;
+use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::{GroupId, NodeId};
 use crate::worker::WorkerOptions;
 use std::hash::{BuildHasher, RandomState};
 use std::marker::PhantomData;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -30,6 +33,9 @@ pub struct Builder<S, N, M> {
     network: N,
     make: Make<M>,
     options: Options,
+    stops_on_fatal_error: bool,
+    /// The program's database, and the directory for its copies.
+    database: Option<(Box<dyn Database>, PathBuf)>,
 }
 
 impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
@@ -49,12 +55,40 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             network,
             make: Arc::new(machine),
             options: Options::default(),
+            stops_on_fatal_error: false,
+            database: None,
         }
     }
 
     /// Replaces the default options.
     pub fn options(self, options: Options) -> Builder<S, N, M> {
         Builder { options, ..self }
+    }
+
+    /// Makes a [`FatalError`](super::FatalError) stop the node, instead of ending the process.
+    ///
+    /// All pending and later calls then fail, [`Node::stopped`] returns, and [`Node::fatal_error`] returns the
+    /// error. After it has dropped the node, the program may start a new one on the same storage.
+    ///
+    /// In a program that is built with `panic = "abort"`, a panic still aborts the process. After other fatal
+    /// errors, a thread of the node may stay blocked and keep the storage locked.
+    pub fn stop_on_fatal_error(self) -> Builder<S, N, M> {
+        Builder {
+            stops_on_fatal_error: true,
+            ..self
+        }
+    }
+
+    /// Declares that the machines keep all of their state in `database`, and none in `self` or in rows. The
+    /// library then never calls [`Machine::save`] or [`Machine::load`].
+    ///
+    /// `directory` holds temporary copies of the database while snapshots are sent and received. It is created
+    /// if it does not exist, and must not be shared with another node.
+    pub fn database(self, database: impl Database, directory: impl Into<PathBuf>) -> Builder<S, N, M> {
+        Builder {
+            database: Some((Box::new(database), directory.into())),
+            ..self
+        }
     }
 
     /// Opens the storage and the network, and resumes the groups that the storage contains.
@@ -66,33 +100,22 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     /// Returns an error if the options are invalid, the storage or the network cannot be opened, a saved
     /// state cannot be loaded, or the background thread cannot be started.
     pub fn start(self) -> Result<Node<M>, StartError> {
-        let (id, network, options) = (self.id, self.network, self.options);
+        let (id, mut storage, network, options) = (self.id, self.storage, self.network, self.options);
         options.check(id)?;
         let background = Background::start().map_err(StartError::Thread)?;
-        let (living, peers) = (Living::default(), PeerList::default());
-        let adapter = |rows| Adapter::sharing(rows, Arc::clone(&self.make), living.clone(), peers.clone());
-        let disk = Disk::open(id, options.workers, self.storage, &network, adapter)?;
-
         let intake = Intake::new(options.workers, InboxLimits::default());
-        let (signals, (calls, called)) = (Arc::<Signals>::default(), mpsc::unbounded_channel());
-        let door = ArrivalHandler {
-            intake: intake.clone(),
-            snapshots: intake.snapshots(disk.staging),
-            roster: Arc::clone(&disk.roster),
-            signals: Arc::clone(&signals),
-            calls,
-        };
-        let caller = Caller {
-            node: id,
-            incarnation: disk.incarnation,
-            introduction: disk.roster.introduction(),
-            peers: disk.roster.peers(),
-        };
-        let called_by = Instant::now() + network.calling_time();
-        let network = network
-            .open(caller, Arc::new(door))
-            .map_err(StartError::Network)?;
+        let signals = Arc::new(Signals::new(intake.clone()));
+        let fatal = self.stops_on_fatal_error.then(|| {
+            let signals = Arc::clone(&signals);
+            FatalHandler::new(move |error| signals.fail(error))
+        });
+        fatal.iter().for_each(|fatal| storage.on_fatal(fatal.clone()));
+        let mut disk = Disk::open(id, options.workers, storage, &network)?;
+        let common = common(fatal.clone().unwrap_or_default(), self.database)?;
+        let parts = disk.load(&self.make, &common, &signals)?;
 
+        let called_by = Instant::now() + network.calling_time();
+        let (network, calls) = disk.connect(id, network, &intake, &signals)?;
         let sinks = (0..options.workers).map(|worker| intake.sink(worker, network.clone()));
         disk.roster
             .storage()
@@ -100,8 +123,19 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             .expect("it is open")
             .start(sinks.collect());
         let tallies = Arc::new(Tallies::new(options.workers));
+        let export_requests = parts
+            .iter()
+            .map(|parts| Arc::clone(&parts.machine.export_requests))
+            .collect();
         let (way_out, of_workers) = (Arc::new(network.clone()), worker_options(&options));
-        let host = Host::start(intake.clone(), way_out, disk.parts, &of_workers, tallies.clone());
+        let host = Host::start_supervised(
+            intake.clone(),
+            way_out,
+            parts,
+            &of_workers,
+            tallies.clone(),
+            fatal,
+        );
         let shared = Arc::new(Shared {
             id,
             options,
@@ -109,18 +143,17 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             rafts: host.rafts(),
             network,
             roster: disk.roster,
-            living,
-            peers,
+            common,
+            export_requests,
+            changing: Default::default(),
             promises: Default::default(),
             called_by,
             background,
             signals,
-            check: |payload| Adapter::<M>::read_command(payload).map(drop),
+            check: Adapter::<M>::check,
+            check_state: Box::new(move |group, saved| (self.make)(group).load(saved)),
         });
-        shared
-            .background
-            .runtime
-            .spawn(Arc::clone(&shared).attend(called));
+        shared.background.runtime.spawn(Arc::clone(&shared).attend(calls));
         Ok(Node {
             shared,
             host: Some(host),
@@ -136,23 +169,35 @@ impl<S, N, M> std::fmt::Debug for Builder<S, N, M> {
     }
 }
 
+/// Creates the state that the adapters share.
+fn common(fatal: FatalHandler, database: Option<(Box<dyn Database>, PathBuf)>) -> Result<Common, StartError> {
+    let databases = database.map(|(database, directory)| Databases::open(database, directory, fatal.clone()));
+    Ok(Common {
+        databases: databases.transpose().map_err(StartError::Storage)?.map(Arc::new),
+        fatal,
+        ..Common::default()
+    })
+}
+
+/// The parts of each worker.
+type Parts<L, M> = Vec<WorkerParts<DatabaseLog<L>, Adapter<M>>>;
+
 /// The opened storage of a node whose workers have not started yet.
-struct Disk<L, M> {
-    /// The parts of each worker, with the states of its groups already loaded.
-    parts: Vec<WorkerParts<L, Adapter<M>>>,
+struct Disk<L> {
+    workers: Vec<(L, Box<dyn Rows>)>,
+    groups: Vec<RestoredGroup>,
     roster: Arc<Roster>,
     staging: Arc<dyn SnapshotStaging>,
     incarnation: u64,
 }
 
-impl<L: RaftStorage, M: Machine> Disk<L, M> {
+impl<L: RaftStorage + Send + 'static> Disk<L> {
     fn open(
         node: NodeId,
         workers: usize,
         storage: impl Storage<Log = L>,
         network: &impl Network,
-        adapter: impl Fn(Box<dyn Rows>) -> Adapter<M>,
-    ) -> Result<Disk<L, M>, StartError> {
+    ) -> Result<Disk<L>, StartError> {
         let address = network.address(node).map_err(StartError::Network)?;
         let cluster = network.cluster();
         let opened = storage
@@ -162,33 +207,77 @@ impl<L: RaftStorage, M: Machine> Disk<L, M> {
                 workers,
             })
             .map_err(StartError::Storage)?;
-        let of_worker = |(storage, rows)| WorkerParts {
-            storage,
-            machine: adapter(rows),
-            restored: Vec::new(),
-        };
-        let mut parts: Vec<_> = opened.workers.into_iter().map(of_worker).collect();
-        for found in opened.groups {
-            let (group, worker) = (found.group, worker_of(found.group, workers));
-            let loaded = parts[worker].machine.load(group);
-            loaded.map_err(|why| StartError::Load { group, why })?;
-            parts[worker].restored.push(found);
-        }
-        let logs = parts.iter().map(|parts| parts.storage.payload_bytes_max());
-        let own = Introduction::new(
-            opened.disk,
-            opened.incarnation,
-            address,
-            logs.fold(BODY_BYTES_MAX, usize::min),
-        );
+        let logs = opened.workers.iter().map(|(log, _)| log.payload_bytes_max());
+        let start = (opened.incarnation, opened.storage.last_record());
+        let own = Introduction::new(opened.disk, start, address, logs.fold(BODY_BYTES_MAX, usize::min));
         let staging = opened.storage.staging();
         let roster = Roster::begin(node, own, network.peers(), &opened.roster, opened.storage);
         Ok(Disk {
-            parts,
+            workers: opened.workers,
+            groups: opened.groups,
             roster: Arc::new(roster.map_err(StartError::Storage)?),
             staging,
             incarnation: opened.incarnation,
         })
+    }
+
+    /// Builds the parts of each worker, and loads the states of its groups.
+    fn load<M: Machine>(
+        &mut self,
+        make: &Make<M>,
+        common: &Common,
+        signals: &Arc<Signals>,
+    ) -> Result<Parts<L, M>, StartError> {
+        if let Some(databases) = common.databases.clone() {
+            let staging = Arc::clone(&self.staging);
+            self.staging = Arc::new(DatabaseStaging { staging, databases });
+        }
+        let of_worker = |(log, rows)| WorkerParts {
+            storage: DatabaseLog {
+                log,
+                databases: common.databases.clone(),
+            },
+            machine: Adapter::sharing(rows, Arc::clone(make), common.clone()),
+            restored: Vec::new(),
+        };
+        let mut parts: Parts<L, M> = self.workers.drain(..).map(of_worker).collect();
+        let groups = std::mem::take(&mut self.groups);
+        let loaded = signals.supervise(move || {
+            for found in groups {
+                let (group, worker) = (found.group, worker_of(found.group, parts.len()));
+                let loaded = parts[worker].machine.load(group);
+                loaded.map_err(|why| StartError::Load { group, why })?;
+                parts[worker].restored.push(found);
+            }
+            Ok(parts)
+        });
+        loaded.map_err(StartError::Fatal)?
+    }
+
+    /// Opens the network. Returns it with the queue of the calls that it receives.
+    fn connect(
+        &self,
+        node: NodeId,
+        network: impl Network,
+        intake: &Intake,
+        signals: &Arc<Signals>,
+    ) -> Result<(Arc<dyn OpenNetwork>, mpsc::UnboundedReceiver<Call>), StartError> {
+        let (calls, called) = mpsc::unbounded_channel();
+        let handler = ArrivalHandler {
+            intake: intake.clone(),
+            snapshots: intake.snapshots(Arc::clone(&self.staging)),
+            roster: Arc::clone(&self.roster),
+            signals: Arc::clone(signals),
+            calls,
+        };
+        let caller = Caller {
+            node,
+            incarnation: self.incarnation,
+            introduction: self.roster.introduction(),
+            peers: self.roster.peers(),
+        };
+        let network = network.open(caller, Arc::new(handler));
+        Ok((network.map_err(StartError::Network)?, called))
     }
 }
 

@@ -7,7 +7,7 @@ use super::Error;
 use super::codec::{decode, encode_plain};
 use super::roster::Known;
 use crate::limits::PAYLOAD_BYTES_MAX;
-use crate::types::{GroupId, NodeId};
+use crate::types::{EntryId, GroupId, Membership, NodeId, ReplicaId, Term};
 use bytes::Bytes;
 use raft_core::ReadPolicy;
 use serde::de::DeserializeOwned;
@@ -45,6 +45,27 @@ pub(super) enum Request {
     /// Checks that the given node can be forgotten. Fails if it is a member of any group on the receiver.
     Release(NodeId),
     Learn(Known),
+    /// Replicates entries that are safe to repeat. The call's body is a list of their payloads.
+    Batch(GroupId),
+    /// Makes exactly these members the voters. Other voters get the given role.
+    SetVoters(GroupId, BTreeSet<NodeId>, Goal),
+    /// Asks for the status of the receiver's replica.
+    Status(GroupId),
+    /// Makes the receiver append the membership of a forced removal.
+    Force(GroupId, ForcedEntry),
+    /// Asks for the newest durable record of the receiver's log.
+    LastRecord,
+}
+
+/// The membership entry that a replica appends in a forced removal (`force.rs`).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct ForcedEntry {
+    /// The last entry of the replica's log when it was chosen.
+    pub(super) previous: EntryId,
+    pub(super) term: Term,
+    /// The lost member in whose name the entry is appended.
+    pub(super) sender: (ReplicaId, NodeId),
+    pub(super) membership: Membership,
 }
 
 /// The reason why a node did not carry out a request.

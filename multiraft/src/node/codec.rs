@@ -5,8 +5,13 @@
 
 use super::Error;
 use super::inspect::inspect;
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::cell::Cell;
+
+/// The largest buffer that a thread keeps for encoding.
+const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 /// Encodes `value` in the format that [`Machine::save`](super::Machine::save) uses by default.
 ///
@@ -17,6 +22,24 @@ use serde::de::DeserializeOwned;
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
     let written = inspect(value).and_then(|()| rmp_serde::to_vec_named(value));
     written.map_err(|why| fault::<T>("written", why))
+}
+
+/// Returns `prefix` followed by the encoding of `value`. A small value costs a single allocation, which
+/// matters for commands and answers.
+pub(super) fn encode_bytes<T: Serialize>(prefix: &[u8], value: &T) -> Result<Bytes, Error> {
+    thread_local! {
+        static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    }
+    let mut buffer = SCRATCH.take();
+    buffer.clear();
+    buffer.extend_from_slice(prefix);
+    let written = inspect(value).and_then(|()| rmp_serde::encode::write_named(&mut buffer, value));
+    written.map_err(|why| fault::<T>("written", why))?;
+    let bytes = Bytes::copy_from_slice(&buffer);
+    if buffer.capacity() <= SCRATCH_BYTES_MAX {
+        SCRATCH.set(buffer);
+    }
+    Ok(bytes)
 }
 
 /// Decodes a value that [`encode`] produced.

@@ -1,7 +1,7 @@
 //! Defines the errors of the `node` API. Their variants differ in what the caller can conclude about the
 //! request.
 
-use crate::parts::Cause;
+use crate::parts::{Cause, FatalError};
 use crate::types::GroupId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -40,6 +40,13 @@ pub enum Error {
     /// This node has stopped. The text gives the reason.
     #[error("the node has stopped: {0}")]
     Stopped(String),
+    /// An earlier write of the [`Session`](super::Session) has failed, so this one was not applied. The text
+    /// is the error of that write.
+    #[error("an earlier write of the session failed: {0}")]
+    SessionFailed(String),
+    /// The file of an export cannot be written or read, or is damaged.
+    #[error("{0}")]
+    File(String),
 }
 
 /// The reason why a node failed to start.
@@ -66,4 +73,7 @@ pub enum StartError {
     /// The node's background thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
+    /// A fatal error occurred while the groups were loaded, for example because `load` panicked.
+    #[error("{0}")]
+    Fatal(FatalError),
 }

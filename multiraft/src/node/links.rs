@@ -1,9 +1,10 @@
 //! Connects the network to the node. It handles incoming traffic, and runs the task that keeps links and
 //! rosters in sync.
 
-use super::calls::{Miss, Request, pack};
+use super::calls::{Miss, Request, pack, pack_attempt};
 use super::roster::{Known, Roster};
-use super::shared::{Shared, Signals};
+use super::shared::Shared;
+use super::signals::Signals;
 use crate::bulk::{BulkReceiver, BulkSink};
 use crate::host::Intake;
 use crate::parts::{Arrivals, Rejection};
@@ -69,23 +70,44 @@ impl Arrivals for ArrivalHandler {
 
     fn lost(&self, why: String) {
         tracing::error!(%why, "this node is stopping");
-        self.signals.end(&self.intake, why);
+        self.signals.end(why);
     }
 }
 
 impl Shared {
-    /// Serves incoming calls and distributes roster changes until the node stops.
+    /// Serves incoming calls, distributes roster changes and runs the timers until the node stops.
     pub(super) async fn attend(self: Arc<Self>, mut calls: mpsc::UnboundedReceiver<Call>) {
-        let mut ended = std::pin::pin!(self.signals.ended());
-        loop {
-            tokio::select! {
-                _ = &mut ended => return,
-                () = self.signals.news.notified() => self.spread(),
-                Some((call, reply)) = calls.recv() => {
-                    let shared = Arc::clone(&self);
-                    tokio::spawn(async move { reply(shared.serve(call).await) });
-                }
+        let serving = async {
+            while let Some((call, reply)) = calls.recv().await {
+                let shared = Arc::clone(&self);
+                tokio::spawn(async move { reply(shared.serve(call).await) });
             }
+        };
+        let spreading = async {
+            loop {
+                self.signals.news.notified().await;
+                self.spread();
+            }
+        };
+        let tasks = async {
+            tokio::join!(
+                serving,
+                spreading,
+                self.send_heartbeats(),
+                self.signals.deadlines.run()
+            )
+        };
+        tokio::select! {
+            _ = self.signals.ended() => {}
+            _ = tasks => {}
+        }
+        // The links stay up until the node is dropped. Tell callers that their request had no effect, so that
+        // they try another node.
+        drop(self);
+        while let Some((_, reply)) = calls.recv().await {
+            reply(pack_attempt(&Err(Miss::Unreachable(
+                "the node has stopped".to_owned(),
+            ))));
         }
     }
 
@@ -98,7 +120,7 @@ impl Shared {
         }
         let call = pack(&Request::Learn(known), &[]);
         let peers = self.roster.peers();
-        *self.peers.lock() = peers.keys().copied().collect();
+        *self.common.peers.lock() = peers.keys().copied().collect();
         for (node, address) in peers {
             self.network.set_peer(node, &address);
             self.network.call(node, call.clone(), Box::new(drop));
@@ -111,7 +133,7 @@ impl Shared {
         }
         if let Some(rejection) = self.roster.banned(self.id) {
             self.roster.reject(&rejection.words);
-            self.signals.end(&self.intake, rejection.words);
+            self.signals.end(rejection.words);
         }
         Ok(())
     }

@@ -2,8 +2,8 @@
 //! access to its rows and clock.
 
 use super::codec::{decode, encode};
-use crate::parts::{Cause, Rows};
-use crate::types::{GroupId, Index, Stamp};
+use crate::parts::{Cause, FatalError, FatalHandler, FatalKind, Rows};
+use crate::types::{GroupId, Stamp};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,11 +21,14 @@ use std::ops::ControlFlow;
 /// * **The rows** of the [`Context`], in the store. A checkpoint writes only the changes, so they suit any
 ///   amount of data. Each row must be smaller than 64 MiB.
 ///
+/// Alternatively, it can keep all of its state in a [`Database`](super::Database) of the program.
+///
 /// Every replica must reach the same state and answers, so `apply` must be deterministic. It must not depend
 /// on a system clock, random numbers, files or the iteration order of a `HashMap`.
 ///
-/// A panic in `apply` aborts the process, on every replica and again after every restart. Report failures
-/// with a `Result` as the answer instead. A panic in `query` also aborts the process.
+/// A panic in `apply` is a [fatal error](super::Builder::stop_on_fatal_error), on every replica and again
+/// after every restart. Report failures with a `Result` as the answer instead. A panic in `query` is also
+/// fatal.
 pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     /// The type of the commands that change the state.
     type Command: Serialize + DeserializeOwned + Send;
@@ -48,7 +51,7 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     ///
     /// # Errors
     ///
-    /// Returns an error if the state cannot be encoded. The process then exits.
+    /// Returns an error if the state cannot be encoded. That error is fatal.
     fn save(&self) -> Result<Vec<u8>, Cause> {
         Ok(encode(self)?)
     }
@@ -61,8 +64,8 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     ///
     /// # Errors
     ///
-    /// Returns an error if `saved` cannot be decoded. The node then fails to start, or exits if it is already
-    /// running.
+    /// Returns an error if `saved` cannot be decoded. The node then fails to start. If it is already
+    /// running, the error is fatal.
     fn load(&mut self, saved: &[u8]) -> Result<(), Cause> {
         *self = decode(saved)?;
         Ok(())
@@ -85,9 +88,12 @@ const PAGE_BYTES: usize = 1 << 20;
 /// A state machine's access to its group's rows (an ordered key-value map), log index and clock.
 pub struct Context<'a> {
     pub(super) rows: &'a mut dyn Rows,
+    pub(super) fatal: &'a FatalHandler,
     pub(super) group: GroupId,
-    pub(super) index: Index,
+    pub(super) index: u64,
     pub(super) clock: Stamp,
+    /// Whether the state is in the program's database, in which case the machine must not write rows.
+    pub(super) has_database: bool,
     /// Whether the machine has read the clock through this context.
     pub(super) is_timed: Cell<bool>,
 }
@@ -103,7 +109,7 @@ impl Context<'_> {
     ///
     /// The index never decreases, so it can serve as a version number or a fencing token.
     pub fn index(&self) -> u64 {
-        self.index.0
+        self.index
     }
 
     /// Returns the group clock in milliseconds since 1970, as assigned by the group's leaders.
@@ -122,12 +128,35 @@ impl Context<'_> {
 
     /// Sets `key` to `value`.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) {
+        self.check_no_database();
         self.rows.put(self.group, &stored(key.as_ref()), value.into());
     }
 
     /// Deletes `key`. Does nothing if the key does not exist.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) {
+        self.check_no_database();
         self.rows.delete(self.group, &stored(key.as_ref()));
+    }
+
+    /// Reports that the machine cannot read or write its own [`Database`](super::Database). This is a fatal
+    /// error of the kind [`FatalKind::Disk`], and the command is applied again at the next start.
+    ///
+    /// Do not call this for an error that every replica gets, such as a violated constraint. Return that
+    /// error as the answer.
+    pub fn fail(&self, why: impl std::fmt::Display) -> ! {
+        let message = format!(
+            "the machine of {} failed at entry {}: {why}",
+            self.group, self.index
+        );
+        self.fatal.fail(FatalError::new(FatalKind::Disk, message))
+    }
+
+    /// Stops a machine with a database from writing rows, which would miss the commands that a start skips.
+    fn check_no_database(&self) {
+        if self.has_database {
+            let message = "a machine with a database must keep all of its state there, and cannot write rows";
+            self.fatal.fail(FatalError::new(FatalKind::Machine, message));
+        }
     }
 
     /// Returns a lazy iterator over the keys and values from `start` onwards, in byte order.
@@ -173,6 +202,7 @@ impl std::fmt::Debug for Context<'_> {
     }
 }
 
-fn stored(key: &[u8]) -> Vec<u8> {
+/// Returns the key under which the adapter stores a row of the application.
+pub(super) fn stored(key: &[u8]) -> Vec<u8> {
     [&[PREFIX], key].concat()
 }

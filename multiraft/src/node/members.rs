@@ -4,9 +4,10 @@
 //! This module allocates replica IDs, so applications never need to handle them.
 
 use super::Error;
-use super::adapter::MARK;
 use super::calls::{Attempt, Goal, Miss, Request};
 use super::codec::{decode, encode_plain};
+use super::entry::MARK_ENTRY;
+use super::locks::lock;
 use super::roster::Known;
 use super::routing::Pauses;
 use super::shared::Shared;
@@ -31,6 +32,29 @@ pub struct Members {
     pub learners: BTreeSet<NodeId>,
 }
 
+/// What happens to the voters that [`Raft::set_voters`](super::Raft::set_voters) leaves out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Removed {
+    /// They leave the group, and delete their state of it.
+    Leave,
+    /// They stay in the group as learners.
+    BecomeLearners,
+}
+
+/// The reservation of a group for a membership change, which ends when it is dropped.
+pub(super) struct ChangeGuard<'a>(&'a Shared, GroupId);
+
+impl Drop for ChangeGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.changing).remove(&self.1);
+    }
+}
+
+fn in_progress() -> Miss {
+    Miss::Later("another membership change is in progress".to_owned())
+}
+
 fn replica_on(membership: &Membership, node: NodeId) -> Option<ReplicaId> {
     let mut replicas = membership.nodes.iter();
     replicas
@@ -40,7 +64,7 @@ fn replica_on(membership: &Membership, node: NodeId) -> Option<ReplicaId> {
 
 impl Shared {
     /// Returns the status of the local replica after a majority has confirmed that it is the leader.
-    async fn leading(&self, group: GroupId) -> Result<Status, Miss> {
+    pub(super) async fn leading(&self, group: GroupId) -> Result<Status, Miss> {
         self.rafts.of(group).read(Bytes::new()).await?;
         let status = self.status(group).await;
         let status = status.filter(|status| status.role == RoleKind::Leader);
@@ -62,20 +86,85 @@ impl Shared {
         Ok(encode_plain(&members).into())
     }
 
-    pub(super) async fn change(&self, group: GroupId, goals: &[(NodeId, Goal)]) -> Result<(), Miss> {
-        let raft = self.rafts.of(group);
+    /// Reserves `group` for one membership change on this node. Two changes that were both derived from the
+    /// same membership could otherwise combine into one that neither caller wanted.
+    pub(super) fn begin_change(&self, group: GroupId) -> Result<ChangeGuard<'_>, Miss> {
+        let is_first = lock(&self.changing).insert(group);
+        is_first.then(|| ChangeGuard(self, group)).ok_or_else(in_progress)
+    }
+
+    /// Returns the leader's status with a committed membership, and a log index that no other call gets.
+    async fn settled(&self, group: GroupId) -> Result<(Status, u64), Miss> {
         let before = self.leading(group).await?.membership;
         // Commit a no-op entry, for two reasons. First, a membership that is unchanged before and after a
         // committed entry is itself committed. Second, the entry's index is unique, so it yields a replica ID
         // that is higher than all earlier ones. The founders' IDs are at most `MEMBERS_MAX`.
-        let index = decode::<Result<u64, Error>>(&raft.write(MARK).await?)??;
-        if before.is_joint() || self.leading(group).await?.membership != before {
-            return Err(Miss::Later("another membership change is in progress".to_owned()));
+        let index = decode::<Result<u64, Error>>(&self.rafts.write(group, MARK_ENTRY).await?)??;
+        let status = self.leading(group).await?;
+        match before.is_joint() || status.membership != before {
+            true => Err(in_progress()),
+            false => Ok((status, index)),
         }
+    }
+
+    pub(super) async fn change(&self, group: GroupId, goals: &[(NodeId, Goal)]) -> Result<(), Miss> {
+        let _only_change = self.begin_change(group)?;
+        let (status, index) = self.settled(group).await?;
+        self.reach(group, &status.membership, index, goals).await
+    }
+
+    /// Makes the members `voters` the only voters in one joint change, and gives the other voters the role
+    /// `others`.
+    pub(super) async fn set_voters(
+        &self,
+        group: GroupId,
+        voters: &BTreeSet<NodeId>,
+        others: Goal,
+    ) -> Result<(), Miss> {
+        let _only_change = self.begin_change(group)?;
+        let (status, index) = self.settled(group).await?;
+        let before = &status.membership;
+        // A joint membership needs a majority of the new voters for every entry, including the one that would
+        // undo it. So the change starts only if that majority is responding.
+        let timeout = self.options.raft.election_timeout_max;
+        let responding = status.peers.iter().filter(|peer| peer.silent < timeout);
+        let responding = responding
+            .filter_map(|peer| before.nodes.get(&peer.id))
+            .chain([&self.id]);
+        let silent: Vec<String> = (voters - &responding.copied().collect())
+            .iter()
+            .map(NodeId::to_string)
+            .collect();
+        if 2 * silent.len() >= voters.len() {
+            let silent = silent.join(", ");
+            return Err(Miss::Later(format!(
+                "the new voters would have no majority without {silent}"
+            )));
+        }
+        let old = before.voters.iter().map(|replica| before.nodes[replica]);
+        let leaving = old
+            .filter(|node| !voters.contains(node))
+            .map(|node| (node, others));
+        let goals: Vec<_> = voters
+            .iter()
+            .map(|node| (*node, Goal::Voter))
+            .chain(leaving)
+            .collect();
+        self.reach(group, before, index, &goals).await
+    }
+
+    /// Changes the membership `before` so that it meets `goals`. A new replica's ID is derived from `index`.
+    async fn reach(
+        &self,
+        group: GroupId,
+        before: &Membership,
+        index: u64,
+        goals: &[(NodeId, Goal)],
+    ) -> Result<(), Miss> {
         let unused = ReplicaId(MEMBERS_MAX as u64 + index);
         let mut changes = Vec::new();
         for &(node, goal) in goals {
-            let replica = replica_on(&before, node).map(|replica| (replica, before.is_voter(replica)));
+            let replica = replica_on(before, node).map(|replica| (replica, before.is_voter(replica)));
             changes.push(match (goal, replica) {
                 (Goal::Member, None) => self.vouch_for(node).map(|()| MemberChange::Add(unused, node))?,
                 (Goal::Voter, Some((replica, false))) => MemberChange::Promote(replica),
@@ -92,7 +181,9 @@ impl Shared {
         if changes.is_empty() {
             return Ok(());
         }
-        raft.change_membership(changes)
+        self.rafts
+            .of(group)
+            .change_membership(changes)
             .await
             .map_err(|failure| match failure {
                 Failure::Refused(Refusal::Change(ChangeRefused::Behind(replica))) => {
@@ -159,8 +250,8 @@ impl Shared {
             // nothing.
             self.runs()
         };
-        let outcome = self.background.within(self.options.timeout, attempts).await;
-        outcome.unwrap_or(Err(Error::Unavailable(obstacle)))?;
+        let outcome = self.within(self.options.timeout, attempts).await;
+        outcome.unwrap_or_else(|| Err(self.timed_out(obstacle)))?;
         let news = Known {
             forgotten: [node].into(),
             ..Known::default()
@@ -187,7 +278,7 @@ impl Shared {
 
     /// Returns an error if `node` is a member of any group that has a replica on this node.
     pub(super) async fn release(&self, node: NodeId) -> Result<(), Miss> {
-        let groups: Vec<GroupId> = self.living.lock().keys().copied().collect();
+        let groups: Vec<GroupId> = self.common.living.lock().keys().copied().collect();
         for group in groups {
             let Some(status) = self.status(group).await else {
                 continue;

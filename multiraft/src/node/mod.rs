@@ -39,19 +39,33 @@
 //!
 //! | topic | source files |
 //! |---|---|
-//! | writing a command | `raft.rs`, `routing.rs`, `shared.rs`, then `host` and `adapter.rs` |
+//! | writing a command | `raft.rs`, `routing.rs`, `shared.rs`, then `host` and `adapter/` |
 //! | starting a node | `builder.rs`, `roster.rs`, `links.rs` |
 //! | bootstrapping a group and changing its members | `founding.rs`, `members.rs` |
+//! | sessions | `session.rs`, `batches.rs`, `adapter/sessions.rs` |
+//! | state in the program's database | `database/` |
+//! | exports and forced removals | `export/`, `export_format.rs`, `adapter/exports.rs`, `force.rs` |
+//! | timeouts, stopping and fatal errors | `deadlines.rs`, `signals.rs` |
 
 mod adapter;
 mod background;
+mod batches;
 mod builder;
 mod calls;
 mod codec;
+mod database;
+mod deadlines;
+mod entry;
 mod error;
+mod export;
+mod export_format;
+mod force;
 mod founding;
+mod framing;
+mod heartbeats;
 mod inspect;
 mod links;
+mod locks;
 mod machine;
 mod members;
 mod metrics;
@@ -59,19 +73,25 @@ mod options;
 mod raft;
 mod roster;
 mod routing;
+mod session;
 mod shared;
+mod signals;
 #[cfg(test)]
 mod tests;
 
-pub use crate::parts::Cause;
+pub use crate::parts::{Cause, FatalError, FatalKind};
 pub use adapter::Adapter;
 pub use builder::Builder;
 pub use codec::{decode, encode};
+pub use database::Database;
 pub use error::{Error, StartError};
+pub use export::ExportWriter;
+pub use force::Forced;
 pub use machine::{Context, Machine};
-pub use members::Members;
+pub use members::{Members, Removed};
 pub use options::Options;
 pub use raft::Raft;
+pub use session::{BatchFuture, Session};
 
 use crate::counters::Counters;
 use crate::host::Host;
@@ -84,7 +104,8 @@ use std::sync::Arc;
 
 /// A running node with all its groups.
 ///
-/// Dropping the node stops it, and blocks until its storage is closed and its network address is free.
+/// Dropping the node stops it, and blocks until its storage is closed and its network address is free. After
+/// a fatal error, it waits only a few seconds for a thread that hangs.
 #[must_use = "a node stops when it is dropped"]
 pub struct Node<M> {
     shared: Arc<Shared>,
@@ -107,7 +128,7 @@ impl<M: Machine> Node<M> {
 
     /// Returns the groups that have a replica on this node.
     pub fn groups(&self) -> Vec<GroupId> {
-        self.shared.living.lock().keys().copied().collect()
+        self.shared.common.living.lock().keys().copied().collect()
     }
 
     /// Returns the other nodes that this node knows, with their addresses.
@@ -140,25 +161,34 @@ impl<M: Machine> Node<M> {
 
     /// Waits until the node stops by itself, and returns the reason.
     ///
-    /// A node stops if its disk is not the one that its peers know, if the cluster has forgotten it, or if
-    /// its network is lost. A server should then exit.
+    /// A node stops if its disk is not the one that its peers know, if the cluster has forgotten it, if its
+    /// network is lost, or after a [fatal error](Self::fatal_error). The program should then drop it.
     pub async fn stopped(&self) -> Error {
         self.shared.signals.ended().await
+    }
+
+    /// Returns the fatal error that has stopped this node, if there was one. Without
+    /// [`Builder::stop_on_fatal_error`], such an error ends the process instead.
+    pub fn fatal_error(&self) -> Option<FatalError> {
+        self.shared.signals.fatal_error().cloned()
     }
 }
 
 impl<M> Drop for Node<M> {
     fn drop(&mut self) {
-        let shared = &self.shared;
-        shared.signals.end(&shared.intake, "it was dropped".to_owned());
-        if let Some(host) = self.host.take() {
-            host.stop();
-        }
-        shared.network.close();
-        let storage = shared.roster.storage().take();
-        if let Some(storage) = storage {
-            storage.close();
-        }
+        let (signals, roster) = (&self.shared.signals, Arc::clone(&self.shared.roster));
+        signals.end("it was dropped".to_owned());
+        // A step fails only after a fatal error, which has been logged. The remaining steps must still run.
+        let host = self.host.take();
+        let _ = signals.supervise(|| host.map(Host::stop));
+        self.shared.network.close();
+        let is_intact = signals.fatal_error().is_none();
+        let _ = signals.supervise(move || {
+            if is_intact {
+                roster.keep_heard();
+            }
+            roster.close();
+        });
     }
 }
 

@@ -3,16 +3,19 @@
 use super::adapter::Adapter;
 use super::calls::{BODY_BYTES_MAX, Goal, Request};
 use super::codec::decode;
-use super::members::Members;
-use super::routing::Journey;
+use super::force::Forced;
+use super::members::{Members, Removed};
+use super::routing::Route;
+use super::session::Session;
 use super::shared::{Shared, too_large};
 use super::{Error, Machine};
 use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use raft_core::{ReadPolicy, Status};
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -24,39 +27,39 @@ use tokio::sync::watch;
 /// The handle is cheap to clone and cannot stop the node. It can outlive its node, and requests then fail
 /// with [`Error::Stopped`]. Dropping a request's future stops the wait, but does not cancel the request.
 pub struct Raft<M> {
-    shared: Arc<Shared>,
-    group: GroupId,
-    timeout: Duration,
-    guide: Arc<AtomicU64>,
+    route: Route,
     machine: PhantomData<fn() -> M>,
 }
 
 impl<M: Machine> Raft<M> {
     pub(super) fn new(shared: Arc<Shared>, group: GroupId) -> Raft<M> {
-        Raft {
+        let route = Route {
             timeout: shared.options.timeout,
             shared,
             group,
             guide: Arc::default(),
+        };
+        Raft {
+            route,
             machine: PhantomData,
         }
     }
 
     /// Returns the ID of this handle's group.
     pub fn group(&self) -> GroupId {
-        self.group
+        self.route.group
     }
 
     /// Returns a handle to the same group whose requests time out after `timeout`.
     pub fn with_timeout(&self, timeout: Duration) -> Raft<M> {
-        Raft {
-            timeout,
-            ..self.clone()
-        }
+        let mut raft = self.clone();
+        raft.route.timeout = timeout;
+        raft
     }
 
     /// Replicates `command` and returns the state machine's answer once the command is durable on a majority.
-    /// A command takes effect at most once.
+    /// A command takes effect at most once. For writes that are ordered and take effect exactly once, use a
+    /// [`session`](Self::session).
     ///
     /// # Errors
     ///
@@ -65,11 +68,17 @@ impl<M: Machine> Raft<M> {
     /// or [`Error::NoSpace`].
     pub async fn write(&self, command: M::Command) -> Result<M::Answer, Error> {
         let payload = Adapter::<M>::command(&command)?;
-        let answer = self.send(Request::Write(self.group), payload).await?;
-        Adapter::<M>::answer(&answer).map_err(|why| {
-            tracing::error!(group = self.group.0, %why, "a command was applied, but its answer is lost");
-            Error::Unknown
-        })
+        self.route.shared.check_size(payload.len())?;
+        let response = self.route.send(Request::Write(self.route.group), payload).await?;
+        Adapter::<M>::command_answer(self.route.group, &response)
+    }
+
+    /// Creates a session, whose writes apply in order and exactly once, even across a change of the leader.
+    ///
+    /// A session costs one log entry at its first write and one when it is dropped, so keep it for many
+    /// writes.
+    pub fn session(&self) -> Session<M> {
+        Session::start(self.route.clone())
     }
 
     /// Evaluates `query` linearizably, against a state that includes every write that completed before this
@@ -91,7 +100,15 @@ impl<M: Machine> Raft<M> {
     /// Returns the same errors as [`read`](Self::read).
     pub async fn read_as(&self, query: M::Query, policy: ReadPolicy) -> Result<M::Found, Error> {
         let query = Adapter::<M>::query(&query)?;
-        Adapter::<M>::answer(&self.send(Request::Read(self.group, policy), query).await?)
+        if query.len() > BODY_BYTES_MAX {
+            return Err(too_large(query.len(), BODY_BYTES_MAX));
+        }
+        Adapter::<M>::answer(
+            &self
+                .route
+                .send(Request::Read(self.route.group, policy), query)
+                .await?,
+        )
     }
 
     /// Bootstraps the group with `founders` as its voters, and waits for its first leader.
@@ -111,7 +128,12 @@ impl<M: Machine> Raft<M> {
     /// required nodes do not agree before the timeout, and [`Error::Stopped`] if this node has stopped.
     pub async fn found(&self, founders: impl IntoIterator<Item = NodeId>) -> Result<(), Error> {
         let founders = founders.into_iter().collect();
-        if self.shared.found(self.group, &founders, self.timeout).await? {
+        if self
+            .route
+            .shared
+            .found(self.route.group, &founders, self.route.timeout)
+            .await?
+        {
             self.members().await?;
         }
         Ok(())
@@ -125,15 +147,15 @@ impl<M: Machine> Raft<M> {
     ///
     /// Returns the same errors as [`add_voter`](Self::add_voter).
     pub async fn join(&self) -> Result<(), Error> {
-        self.shared.runs()?;
+        self.route.shared.runs()?;
         let status = self.status().await;
         if status.is_some_and(|status| status.membership.is_voter(status.id)) {
             return Ok(());
         }
-        if !self.shared.has_or_had(self.group) {
-            return self.add_voter(self.shared.id).await;
+        if !self.route.shared.has_or_had(self.route.group) {
+            return self.add_voter(self.route.shared.id).await;
         }
-        match self.promote(self.shared.id).await {
+        match self.promote(self.route.shared.id).await {
             // `Invalid` means that this node was removed from the group, so it must not join again.
             Err(Error::Invalid(_)) => Ok(()),
             promoted => promoted,
@@ -208,10 +230,48 @@ impl<M: Machine> Raft<M> {
         }
         let Members { voters, learners, .. } = self.members().await?;
         if !voters.contains(&old) && !learners.contains(&old) && !voters.contains(&new) {
-            return Err(Error::Invalid(format!("{old} is not a member of {}", self.group)));
+            return Err(Error::Invalid(format!(
+                "{old} is not a member of {}",
+                self.route.group
+            )));
         }
         self.add_learner(new).await?;
         self.change([(new, Goal::Voter), (old, Goal::Gone)]).await
+    }
+
+    /// Makes exactly `voters` the voters of the group, in one joint change. `removed` selects what happens to
+    /// the current voters that are left out. Other learners are not affected.
+    ///
+    /// Nodes that are not members yet are first added as learners. The change starts when they have caught
+    /// up, so a large state may need a longer [timeout](Self::with_timeout). The new set need not overlap the
+    /// old one, or include the leader.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if `voters` is empty, includes a forgotten node, or would make the group too
+    /// large. Returns [`Error::Unavailable`] on a timeout, for example if a new voter has not caught up. The
+    /// voters are then either the old or the new ones, and the added learners remain.
+    pub async fn set_voters(
+        &self,
+        voters: impl IntoIterator<Item = NodeId>,
+        removed: Removed,
+    ) -> Result<(), Error> {
+        let voters: BTreeSet<NodeId> = voters.into_iter().collect();
+        if voters.is_empty() {
+            return Err(Error::Invalid("a group needs at least one voter".to_owned()));
+        }
+        let members = self.members().await?;
+        for node in &(&voters - &members.voters) - &members.learners {
+            self.add_learner(node).await?;
+        }
+        let others = match removed {
+            Removed::Leave => Goal::Gone,
+            Removed::BecomeLearners => Goal::Learner,
+        };
+        self.route
+            .send(Request::SetVoters(self.route.group, voters, others), Bytes::new())
+            .await
+            .map(drop)
     }
 
     /// Transfers leadership to the voter on `node`, and waits until it is the leader.
@@ -221,7 +281,8 @@ impl<M: Machine> Raft<M> {
     /// Returns [`Error::Invalid`] if the node is not a voter, and [`Error::Unavailable`] if it does not take
     /// over before the timeout.
     pub async fn transfer_leadership(&self, node: NodeId) -> Result<(), Error> {
-        self.send(Request::Transfer(self.group, node), Bytes::new())
+        self.route
+            .send(Request::Transfer(self.route.group, node), Bytes::new())
             .await
             .map(drop)
     }
@@ -233,19 +294,24 @@ impl<M: Machine> Raft<M> {
     /// Returns [`Error::Unavailable`] if no leader responds before the timeout, and [`Error::Stopped`] if
     /// this node has stopped.
     pub async fn members(&self) -> Result<Members, Error> {
-        decode(&self.send(Request::Members(self.group), Bytes::new()).await?)
+        decode(
+            &self
+                .route
+                .send(Request::Members(self.route.group), Bytes::new())
+                .await?,
+        )
     }
 
     /// Returns the status of the local replica, including its role, term and log positions, and on the leader
     /// each peer's progress. Returns `None` if this node has no initialized replica of the group.
     pub async fn status(&self) -> Option<Status> {
-        self.shared.status(self.group).await
+        self.route.shared.status(self.route.group).await
     }
 
     /// Returns a receiver that observes the status of the local replica. Its initial value is `None`, and the
     /// channel closes when the node stops.
     pub fn watch(&self) -> watch::Receiver<Option<Status>> {
-        self.shared.rafts.of(self.group).metrics()
+        self.route.shared.rafts.of(self.route.group).metrics()
     }
 
     /// Takes a checkpoint of this node now, and truncates the group's local log up to the returned index.
@@ -258,57 +324,137 @@ impl<M: Machine> Raft<M> {
     /// Returns [`Error::Invalid`] if this node has no replica of the group, [`Error::Unavailable`] if the
     /// checkpoint does not complete before the timeout, and [`Error::Stopped`] if this node has stopped.
     pub async fn compact(&self) -> Result<u64, Error> {
-        let raft = self.shared.rafts.of(self.group);
-        let index = match self.shared.background.within(self.timeout, raft.snapshot()).await {
+        let raft = self.route.shared.rafts.of(self.route.group);
+        let index = match self
+            .route
+            .shared
+            .within(self.route.timeout, raft.snapshot())
+            .await
+        {
             Some(Ok(index)) => index,
-            Some(Err(failure)) => return self.shared.runs().and(Err(Error::Invalid(failure.to_string()))),
+            Some(Err(failure)) => {
+                return self
+                    .route
+                    .shared
+                    .runs()
+                    .and(Err(Error::Invalid(failure.to_string())));
+            }
             None => {
-                return Err(Error::Unavailable(
-                    "the checkpoint is still being written".to_owned(),
-                ));
+                return Err(self
+                    .route
+                    .shared
+                    .timed_out("the checkpoint is still being written".to_owned()));
             }
         };
         raft.truncate(index);
         Ok(index.0)
     }
 
-    async fn change<const N: usize>(&self, goals: [(NodeId, Goal); N]) -> Result<(), Error> {
-        self.send(Request::Change(self.group, goals.into()), Bytes::new())
-            .await
-            .map(drop)
+    /// Writes the state of the group to the file `path`, and returns the [index](super::Context::index) that
+    /// it reflects. The state includes every write that completed before this call.
+    ///
+    /// This node must be a member. Writes continue during the export, and the file appears only when it is
+    /// complete. [`found_from`](Self::found_from) reads it, with any storage.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::File`] if the file cannot be written, and [`Error::Unavailable`] if the group has no
+    /// leader. Returns [`Error::Invalid`] if this node has no replica, or if the state is in a
+    /// [`Database`](super::Database).
+    pub async fn export(&self, path: impl AsRef<Path>) -> Result<u64, Error> {
+        if self.status().await.is_some() {
+            self.route
+                .send(Request::Read(self.route.group, ReadPolicy::Here), Bytes::new())
+                .await?;
+        }
+        self.export_local(path).await
     }
 
-    async fn send(&self, request: Request, body: Bytes) -> Result<Bytes, Error> {
-        if body.len() > BODY_BYTES_MAX {
-            let most = match request {
-                Request::Write(_) => self.shared.roster.payload_bytes_max(),
-                _ => BODY_BYTES_MAX,
-            };
-            return Err(too_large(body.len(), most));
-        }
-        let journey = Journey {
-            shared: &self.shared,
-            group: self.group,
-            request,
-            body,
-            guide: &self.guide,
-        };
-        journey.run(self.timeout).await
+    /// Writes the state that this node has applied to the file `path`, like [`export`](Self::export). It needs
+    /// no leader, so it works after the loss of a majority, but the state may lack acknowledged writes.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`export`](Self::export).
+    pub async fn export_local(&self, path: impl AsRef<Path>) -> Result<u64, Error> {
+        self.route
+            .shared
+            .export(self.route.group, path.as_ref(), self.route.timeout)
+            .await
+    }
+
+    /// Bootstraps the group like [`found`](Self::found), with the state in the export at `path`.
+    ///
+    /// The whole file is verified first. One founder calls this, and the others need not have the file. The
+    /// group rejects writes and reads until the import is complete, and no command may be written before it
+    /// begins. A second call with the same file continues an interrupted import, or does nothing.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::File`] if the file cannot be read or is damaged, and [`Error::Encoding`] if the machine
+    /// cannot load it. Returns [`Error::Invalid`] if the group has already applied a command or another
+    /// export. Also returns the errors of [`found`](Self::found) and [`write`](Self::write).
+    pub async fn found_from(
+        &self,
+        founders: impl IntoIterator<Item = NodeId>,
+        path: impl AsRef<Path>,
+    ) -> Result<(), Error> {
+        let founders: Vec<NodeId> = founders.into_iter().collect();
+        self.route.shared.check_versions()?;
+        let export = self
+            .route
+            .shared
+            .verify_export(self.route.group, path.as_ref())
+            .await?;
+        self.found(founders).await?;
+        export.import(&self.route).await
+    }
+
+    /// Removes nodes that are permanently lost, even if the group has no majority without them. **This can
+    /// lose acknowledged writes.**
+    ///
+    /// If the other voters are a majority, this is an ordinary removal, which loses nothing and returns
+    /// `None`. Otherwise all other members must be running. The group then continues with the newest of their
+    /// logs, and the cluster [forgets](super::Node::forget) the lost nodes, which must never be started again.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if `lost` is empty or includes a node that responds. Returns
+    /// [`Error::Unavailable`] if another member does not respond before the timeout. The call is safe to
+    /// repeat.
+    pub async fn force_remove(
+        &self,
+        lost: impl IntoIterator<Item = NodeId>,
+    ) -> Result<Option<Forced>, Error> {
+        let lost: BTreeSet<NodeId> = lost.into_iter().collect();
+        let forced = self
+            .route
+            .shared
+            .force(self.route.group, &lost, self.route.timeout)
+            .await?;
+        // After a forced change, this only waits until the group has committed the new membership.
+        self.change(lost.into_iter().map(|node| (node, Goal::Gone)))
+            .await?;
+        Ok(forced)
+    }
+
+    async fn change(&self, goals: impl IntoIterator<Item = (NodeId, Goal)>) -> Result<(), Error> {
+        let request = Request::Change(self.route.group, goals.into_iter().collect());
+        self.route.send(request, Bytes::new()).await.map(drop)
     }
 }
 
 impl<M> Clone for Raft<M> {
     fn clone(&self) -> Raft<M> {
         Raft {
-            shared: Arc::clone(&self.shared),
-            guide: Arc::clone(&self.guide),
-            ..*self
+            route: self.route.clone(),
+            machine: PhantomData,
         }
     }
 }
 
 impl<M> std::fmt::Debug for Raft<M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Raft({} from {})", self.group, self.shared.id)
+        write!(f, "Raft({} from {})", self.route.group, self.route.shared.id)
     }
 }

@@ -4,26 +4,30 @@
 //! with an older copy of its disk, is refused a link and must stop. No vote or entry is exchanged before both
 //! sides have recorded each other durably.
 //!
-//! Each node announces its most recent starts, with a random number for each. A copy of a disk lacks the
-//! starts that happened after the copy was made. A rejected node records the rejection on its disk and
+//! Each node announces its most recent starts, and reports its durable log position once a second
+//! (`heartbeats.rs`). [`disk_history`] compares them. A rejected node records the rejection on its disk and
 //! refuses to start again. Otherwise a supervisor would restart it until the revealing starts had dropped out
-//! of its list. This method cannot detect a copy made during the last start that the other nodes saw. Only
-//! the detection of lost state (lapses) in `raft_core` covers that case.
+//! of its list.
+//!
+//! Each node also announces its feature level. Once a leader has used the entries of a level, nodes with a
+//! lower level are refused, because they could not apply those entries.
 //!
 //! Nodes share the nodes that they know and those that are forgotten. A joining node therefore needs only one
 //! address, and rejects the same disks as the others.
 
 use super::codec::{decode, encode_plain};
+use super::locks::lock;
+use crate::disk_history::{self, NOT_TOLD, STARTS_MAX, Start};
 use crate::parts::{Cause, OpenStorage, Rejection};
 use crate::types::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
-/// The number of its own recent process starts that a node stores and announces, so that its peers can detect
-/// a rolled-back disk.
-const STARTS_MAX: usize = 8;
+/// The feature level of this version. Level 1 adds the log entries of sessions and imports.
+const LEVEL: u16 = 1;
 
 /// The identity that a node announces when a link is established.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +38,12 @@ pub(super) struct Introduction {
     pub(super) payload_bytes_max: usize,
     /// The node's recent starts as pairs of an incarnation and a random number, oldest first.
     pub(super) starts: Vec<(u64, u32)>,
+    /// The newest log record that each start found, by incarnation. Release 0.1.1 does not send it.
+    #[serde(default)]
+    records: BTreeMap<u64, u64>,
+    /// The node's feature level, which is 0 in release 0.1.1.
+    #[serde(default)]
+    pub(super) level: u16,
 }
 
 /// The durable content of the roster. It is also sent to peers, which learn from it the known nodes
@@ -46,6 +56,12 @@ pub(super) struct Known {
     pub(super) rejected: Option<String>,
     /// The last incarnation in which this node accepted a link with another node.
     pub(super) last_meeting: u64,
+    /// The newest log record that each node has reported to this one as durable.
+    #[serde(default)]
+    pub(super) heard: BTreeMap<NodeId, u64>,
+    /// The highest feature level whose entries a leader may have written.
+    #[serde(default)]
+    pub(super) level_in_use: u16,
 }
 
 /// A node's record of the other nodes, together with the storage that persists it.
@@ -55,35 +71,84 @@ pub(super) struct Roster {
     named: BTreeMap<NodeId, String>,
     /// The current content of the roster. This lock is never held during disk I/O.
     known: Mutex<Known>,
-    /// The storage, or `None` once the node has stopped. This lock is held for the whole of a change, which
-    /// serializes changes.
-    storage: Mutex<Option<Box<dyn OpenStorage>>>,
+    /// The log positions that peers have reported since the start. Every change of the roster stores them.
+    heard: Mutex<BTreeMap<NodeId, u64>>,
+    /// The smallest `payload_bytes_max` in `known`, which every write reads.
+    payload_bytes_max: AtomicUsize,
+    /// A lock that is held for the whole of a change, which serializes changes.
+    changing: Mutex<()>,
+    /// The storage, or `None` once the node has been dropped.
+    storage: RwLock<Option<Box<dyn OpenStorage>>>,
 }
 
 impl Introduction {
-    /// Creates an introduction that lists only the current start.
-    pub(super) fn new(disk: [u8; 16], incarnation: u64, address: String, payload_bytes_max: usize) -> Self {
+    /// Creates an introduction that lists only the current start, at which the log ended at `record`.
+    pub(super) fn new(
+        disk: [u8; 16],
+        (incarnation, record): (u64, u64),
+        address: String,
+        payload_bytes_max: usize,
+    ) -> Self {
         Introduction {
             disk,
             address,
             payload_bytes_max,
             starts: vec![(incarnation, RandomState::new().hash_one(incarnation) as u32)],
+            records: [(incarnation, record)].into(),
+            level: LEVEL,
         }
     }
 
-    fn continues(&self, seen: &Introduction) -> bool {
-        self.disk == seen.disk && seen.starts.last().is_some_and(|last| self.starts.contains(last))
+    /// Returns the node's starts. `unknown` stands in for a log position that was not recorded.
+    fn history(&self, unknown: u64) -> Vec<Start> {
+        let start = |&(incarnation, process): &(u64, u32)| Start {
+            incarnation,
+            process: process.into(),
+            record: self.records.get(&incarnation).copied().unwrap_or(unknown),
+        };
+        self.starts.iter().map(start).collect()
+    }
+}
+
+impl Known {
+    /// Checks a new introduction of `node` against the recorded one. Returns the reason if it shows a
+    /// different or rolled-back disk.
+    pub(super) fn check(&self, node: NodeId, told: &Introduction) -> Result<(), String> {
+        let Some(seen) = self.met.get(&node) else {
+            return Ok(());
+        };
+        if seen.disk != told.disk {
+            return Err("is known with another disk: this one was emptied or replaced".to_owned());
+        }
+        let (Some(last), Some(oldest)) = (seen.starts.last(), told.starts.first()) else {
+            return Ok(());
+        };
+        let heard = self.heard.get(&node).copied().unwrap_or(0);
+        let compared = disk_history::compare(&seen.history(NOT_TOLD), last.0, heard, &told.history(NOT_TOLD));
+        compared.map_err(|why| format!("was started with an older copy of its disk: it {why}"))?;
+        // A node always lists the last start in which it met a peer (see `Roster::begin`), so a list that
+        // skips the start that was seen here comes from a copy.
+        match oldest.0 <= last.0 && !told.starts.contains(last) {
+            true => Err("was started with an older copy of its disk".to_owned()),
+            false => Ok(()),
+        }
     }
 
-    /// Compares a node's recorded introduction, `self`, with its new one, `told`. Returns the reason if the
-    /// new one shows a different or rolled-back disk.
-    fn contradicts(&self, told: &Introduction) -> Option<&'static str> {
-        if self.disk != told.disk {
-            return Some("is known with another disk: this one was emptied or replaced");
-        }
-        let (seen, oldest) = (self.starts.last()?, told.starts.first()?);
-        let lacks = oldest.0 <= seen.0 && !told.starts.contains(seen);
-        lacks.then_some("was started with an older copy of its disk")
+    /// Returns `true` if an introduction that a third node has passed on should replace the recorded one.
+    /// Nodes of release 0.1.1 drop the fields that they do not know, so a start that is already known is
+    /// replaced only by a more complete version.
+    fn is_news(&self, node: NodeId, told: &Introduction) -> bool {
+        let Some(seen) = self.met.get(&node) else {
+            return true;
+        };
+        let continues = seen.starts.last().is_some_and(|last| told.starts.contains(last));
+        let adds = told.starts.last() != seen.starts.last() || told.level > seen.level;
+        continues && adds && self.check(node, told).is_ok()
+    }
+
+    fn payload_bytes_max(&self) -> usize {
+        let each = self.met.values().map(|met| met.payload_bytes_max);
+        each.min().expect("the node itself is met")
     }
 }
 
@@ -104,11 +169,18 @@ impl Roster {
         if let Some(why) = known.rejected {
             return Err(format!("this disk was refused before: {why}").into());
         }
+        if known.level_in_use > LEVEL {
+            return Err("a newer version of multiraft has used this disk: start that version".into());
+        }
         if let Some(before) = known.met.get(&node) {
             if before.disk != own.disk {
                 return Err(format!("{node} has lost its log and state; {ADVICE}").into());
             }
-            if before.starts.last().map(|start| start.0) >= Some(own.starts[0].0) {
+            if before
+                .history(0)
+                .last()
+                .is_some_and(|last| !own.history(0)[0].may_follow(last))
+            {
                 let why = format!("the log and state of {node} are older than its roster; {ADVICE}");
                 known.rejected = Some(why.clone());
                 storage.keep_roster(&encode_plain(&known))?;
@@ -120,14 +192,19 @@ impl Roster {
             let (old, recent) = before.starts.split_at(recent);
             let seen = old.iter().filter(|start| start.0 == known.last_meeting);
             own.starts.splice(..0, seen.chain(recent).copied());
+            let record = |start: &(u64, u32)| Some((start.0, *before.records.get(&start.0)?));
+            own.records.extend(own.starts.iter().filter_map(record));
         }
         known.met.insert(node, own);
         storage.keep_roster(&encode_plain(&known))?;
         Ok(Roster {
             node,
             named,
+            heard: Mutex::default(),
+            payload_bytes_max: known.payload_bytes_max().into(),
             known: Mutex::new(known),
-            storage: Mutex::new(Some(storage)),
+            changing: Mutex::default(),
+            storage: RwLock::new(Some(storage)),
         })
     }
 
@@ -137,9 +214,7 @@ impl Roster {
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
-        self.known
-            .lock()
-            .expect("nothing panics while it holds the roster")
+        lock(&self.known)
     }
 
     /// Returns the addresses of all other nodes that are not forgotten.
@@ -154,9 +229,47 @@ impl Roster {
     /// Returns the largest entry payload that the logs of all known nodes accept. A larger entry would block
     /// a follower's replication forever.
     pub(super) fn payload_bytes_max(&self) -> usize {
+        self.payload_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Returns a known node that cannot apply the entries of this version's feature level, if there is one.
+    pub(super) fn outdated(&self) -> Option<NodeId> {
         let known = self.known();
-        let each = known.met.values().map(|met| met.payload_bytes_max);
-        each.min().expect("the node itself is met")
+        let mut met = known.met.iter();
+        met.find(|(_, met)| met.level < LEVEL).map(|(node, _)| *node)
+    }
+
+    /// Returns `true` if entries of this version's feature level may be written.
+    pub(super) fn is_level_in_use(&self) -> bool {
+        self.known().level_in_use >= LEVEL
+    }
+
+    /// Durably starts to use this version's feature level, unless a known node lacks it.
+    pub(super) fn raise_level(&self) -> Result<bool, String> {
+        self.change(|known| {
+            if known.met.values().all(|met| met.level >= LEVEL) {
+                known.level_in_use = known.level_in_use.max(LEVEL);
+            }
+        })
+    }
+
+    /// Records in memory that the log of `node` is durable up to `record`.
+    pub(super) fn hear(&self, node: NodeId, record: u64) {
+        let mut heard = lock(&self.heard);
+        let newest = heard.entry(node).or_default();
+        *newest = record.max(*newest);
+    }
+
+    /// Writes the log positions that the peers have reported to the disk, if they have changed.
+    pub(super) fn keep_heard(&self) {
+        if let Err(why) = self.change(|_| ()) {
+            tracing::debug!(%why, "cannot record the log positions of the other nodes");
+        }
+    }
+
+    /// Returns the newest durable record of this node's own log.
+    pub(super) fn last_record(&self) -> u64 {
+        self.storage().as_ref().map_or(0, |storage| storage.last_record())
     }
 
     pub(super) fn banned(&self, node: NodeId) -> Option<Rejection> {
@@ -177,9 +290,15 @@ impl Roster {
         }
         let mut verdict = Ok(());
         let changed = self.change(|known| {
-            let wrong = known.met.get(&node).and_then(|seen| seen.contradicts(&told));
+            let wrong = known.check(node, &told).err();
             let wrong = wrong.map(|wrong| rejection(format!("{node} {wrong}; {ADVICE}"), true));
-            match self.banned(node).or(wrong) {
+            let outdated = (told.level < known.level_in_use).then(|| {
+                let words = format!(
+                    "{node} runs a version of multiraft that cannot apply this cluster's logs: upgrade it"
+                );
+                rejection(words, false)
+            });
+            match self.banned(node).or(wrong).or(outdated) {
                 Some(rejection) => verdict = Err(rejection),
                 None => {
                     known.met.insert(node, told);
@@ -195,8 +314,9 @@ impl Roster {
     pub(super) fn learn(&self, theirs: Known) -> Result<bool, String> {
         self.change(|known| {
             known.forgotten.extend(theirs.forgotten);
+            known.level_in_use = known.level_in_use.max(theirs.level_in_use);
             for (node, told) in theirs.met.into_iter().filter(|(node, _)| *node != self.node) {
-                if known.met.get(&node).is_none_or(|seen| told.continues(seen)) {
+                if known.is_news(node, &told) {
                     known.met.insert(node, told);
                 }
             }
@@ -212,20 +332,29 @@ impl Roster {
         }
     }
 
-    /// Applies `change` to the roster and returns `true` if it changed anything. The new content becomes
+    /// Applies `change` to the roster and returns `true` if that changed anything. The new content becomes
     /// visible only after it is durable.
     fn change(&self, change: impl FnOnce(&mut Known)) -> Result<bool, String> {
+        let _changing = lock(&self.changing);
         let storage = self.storage();
         let storage = storage.as_ref().ok_or("the node has stopped")?;
-        let mut next = self.known().clone();
+        let mut before = self.known().clone();
+        for (node, record) in lock(&self.heard).iter() {
+            let newest = before.heard.entry(*node).or_default();
+            *newest = *record.max(newest);
+        }
+        let mut next = before.clone();
         change(&mut next);
         if next == *self.known() {
             return Ok(false);
         }
+        let is_changed = next != before;
         let kept = storage.keep_roster(&encode_plain(&next));
         kept.map_err(|why| format!("{} cannot write its roster: {why}", self.node))?;
+        self.payload_bytes_max
+            .store(next.payload_bytes_max(), Ordering::Relaxed);
         *self.known() = next;
-        Ok(true)
+        Ok(is_changed)
     }
 
     /// Returns `true` if this disk has a tombstone for `group`, which means that its replica here was
@@ -236,10 +365,20 @@ impl Roster {
             .is_some_and(|storage| storage.has_buried(group))
     }
 
-    pub(super) fn storage(&self) -> MutexGuard<'_, Option<Box<dyn OpenStorage>>> {
-        self.storage
-            .lock()
-            .expect("nothing panics while it holds the storage")
+    pub(super) fn storage(&self) -> RwLockReadGuard<'_, Option<Box<dyn OpenStorage>>> {
+        self.storage.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Closes the storage. Waits for a write of the roster that is in progress.
+    pub(super) fn close(&self) {
+        let storage = self
+            .storage
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        if let Some(storage) = storage {
+            storage.close();
+        }
     }
 }
 

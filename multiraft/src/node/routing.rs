@@ -1,22 +1,28 @@
 //! Routes a request to a node that can serve it, and retries until the timeout.
 //!
-//! A write is retried only after a definite refusal, so it takes effect at most once.
+//! A plain write is retried only after a definite refusal, so it takes effect at most once. All other requests
+//! are safe to repeat.
 
 use super::Error;
 use super::calls::{Attempt, Miss, Request};
+use super::deadlines::now;
+use super::framing;
 use super::shared::Shared;
 use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use raft_core::Status;
+use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::time::Instant;
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The minimum remaining time for retrying a write. For short timeouts, a quarter of the timeout applies
 /// instead.
 const LAST_ATTEMPT_TIME: Duration = Duration::from_secs(1);
+
+const NO_RESPONSE: &str = "no response: is a majority of the voters up?";
 
 /// Exponential backoff between attempts. It holds the next delay, which doubles up to `PAUSE_MAX`.
 pub(super) struct Pauses(Duration);
@@ -35,61 +41,106 @@ impl Pauses {
     }
 }
 
-/// A request that is being routed, with the state needed to retry it.
-pub(super) struct Journey<'a> {
-    pub(super) shared: &'a Shared,
+/// The way to one group from this node, which a handle and its sessions share.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub(super) shared: Arc<Shared>,
     pub(super) group: GroupId,
-    pub(super) request: Request,
-    pub(super) body: Bytes,
+    pub(super) timeout: Duration,
     /// The ID of the node that last served a request for this group. It is tried first while this node has no
     /// replica.
-    pub(super) guide: &'a AtomicU64,
+    pub(super) guide: Arc<AtomicU64>,
+}
+
+impl Route {
+    pub(super) async fn send(&self, request: Request, body: Bytes) -> Result<Bytes, Error> {
+        self.send_reporting(request, body).await.0
+    }
+
+    /// Sends a request until it succeeds, fails for good or times out. Also returns whether the outcome of
+    /// any attempt was unknown.
+    pub(super) async fn send_reporting(&self, request: Request, body: Bytes) -> (Result<Bytes, Error>, bool) {
+        let journey = Journey {
+            shared: &self.shared,
+            group: self.group,
+            request,
+            body,
+            guide: &self.guide,
+        };
+        let mut standing = Standing {
+            obstacle: NO_RESPONSE.into(),
+            is_open: false,
+            was_unknown: false,
+        };
+        let attempts = journey.attempts(self.timeout, &mut standing);
+        let outcome = match self.shared.signals.deadlines.within(self.timeout, attempts).await {
+            Some(outcome) => outcome,
+            None if standing.is_open => Err(Error::Unknown),
+            None => Err(self.shared.timed_out(standing.obstacle.into_owned())),
+        };
+        (outcome, standing.was_unknown)
+    }
+
+    /// Replicates an entry of the library that is safe to repeat, and returns its response.
+    pub(super) async fn write_repeatable(&self, payload: Bytes) -> Result<Bytes, Error> {
+        let mut body = Vec::new();
+        framing::push(&mut body, &payload);
+        let reply = self.send(Request::Batch(self.group), body.into()).await;
+        match reply.map(|reply| framing::split(&reply).and_then(|responses| responses.into_iter().next())) {
+            Ok(Some(response)) => Ok(response),
+            Ok(None) | Err(Error::Unknown) => Err(self.shared.timed_out(NO_RESPONSE.to_owned())),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A request that is being routed, with the state needed to retry it.
+struct Journey<'a> {
+    shared: &'a Shared,
+    group: GroupId,
+    request: Request,
+    body: Bytes,
+    guide: &'a AtomicU64,
 }
 
 /// The progress of a request, which determines the error to return if it times out.
 struct Standing {
-    obstacle: String,
+    obstacle: Cow<'static, str>,
     /// Whether a write is in flight, in which case a timeout makes its outcome unknown.
     is_open: bool,
+    /// Whether an attempt was repeated although it may have taken effect.
+    was_unknown: bool,
 }
 
 impl Journey<'_> {
-    pub(super) async fn run(self, timeout: Duration) -> Result<Bytes, Error> {
-        self.shared.runs()?;
-        let mut standing = Standing {
-            obstacle: "no response: is a majority of the voters up?".to_owned(),
-            is_open: false,
-        };
-        let attempts = self.attempts(timeout, &mut standing);
-        match self.shared.background.within(timeout, attempts).await {
-            Some(outcome) => outcome,
-            None if standing.is_open => Err(Error::Unknown),
-            None => Err(Error::Unavailable(standing.obstacle)),
-        }
-    }
-
     async fn attempts(&self, timeout: Duration, standing: &mut Standing) -> Result<Bytes, Error> {
-        let is_write = matches!(self.request, Request::Write(_));
-        let (began, mut pauses) = (Instant::now(), Pauses::new());
+        self.shared.runs()?;
+        let is_repeatable = !matches!(self.request, Request::Write(_));
+        let is_write = matches!(self.request, Request::Write(_) | Request::Batch(_));
+        let (began, mut pauses, mut waited) = (now(), Pauses::new(), Duration::ZERO);
         loop {
             standing.is_open = is_write;
-            let attempt = self.attempt(began.elapsed()).await;
+            let attempt = self.attempt(waited).await;
             standing.is_open = false;
-            match attempt {
+            standing.obstacle = match attempt {
                 Ok(answer) => return Ok(answer),
-                Err(Miss::Failed(Error::Unknown)) if !is_write => {}
-                Err(Miss::Failed(error)) => return Err(error),
-                Err(Miss::Later(why) | Miss::Unreachable(why)) => standing.obstacle = why,
-                Err(Miss::Leader(_)) => standing.obstacle = "the leader is changing".to_owned(),
-                Err(Miss::NoReplica) => {
-                    standing.obstacle = format!("no node that was asked has {}: was it founded?", self.group);
+                Err(Miss::Failed(Error::Unknown)) if is_repeatable => {
+                    standing.was_unknown = true;
+                    NO_RESPONSE.into()
                 }
-            }
-            pauses.wait(self.shared).await?;
+                Err(Miss::Failed(error)) => return Err(error),
+                Err(Miss::Later(why) | Miss::Unreachable(why)) => why.into(),
+                Err(Miss::Leader(_)) => "the leader is changing".into(),
+                Err(Miss::NoReplica) => {
+                    format!("no node that was asked has {}: was it founded?", self.group).into()
+                }
+            };
+            Box::pin(pauses.wait(self.shared)).await?;
+            waited = began.elapsed();
             // Do not retry a write shortly before the timeout. If the timeout interrupted that attempt, a
             // definite refusal would become `Unknown`.
-            if is_write && began.elapsed() + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout {
-                return Err(Error::Unavailable(std::mem::take(&mut standing.obstacle)));
+            if is_write && waited + LAST_ATTEMPT_TIME.min(timeout / 4) > timeout {
+                return Err(Error::Unavailable(standing.obstacle.to_string()));
             }
         }
     }
@@ -97,11 +148,20 @@ impl Journey<'_> {
     /// Makes one attempt to serve the request. Tries the local replica first, because it knows the current
     /// leader better than any cache.
     async fn attempt(&self, waited: Duration) -> Attempt {
+        match self.shared.answer(&self.request, &self.body).await {
+            Ok(answer) => Ok(answer),
+            // The rare paths are boxed, because they would make the future of every request large.
+            Err(miss) => Box::pin(self.ask_others(miss, waited)).await,
+        }
+    }
+
+    /// Continues an attempt that the local replica has answered with `miss`.
+    async fn ask_others(&self, miss: Miss, waited: Duration) -> Attempt {
         let shared = self.shared;
-        let attempt = match shared.ask(shared.id, &self.request, &self.body).await {
-            Err(Miss::Leader(leader)) => self.ask_leader(leader).await,
-            Err(Miss::NoReplica) => return self.ask_around(&[]).await,
-            attempt => attempt,
+        let attempt = match miss {
+            Miss::Leader(leader) => self.ask_leader(leader).await,
+            Miss::NoReplica => return self.ask_around(&[]).await,
+            miss => Err(miss),
         };
         match attempt {
             Err(miss) if waited > shared.options.raft.election_timeout_max => {

@@ -1,24 +1,31 @@
 //! Holds the state that a node's handles share, and serves requests from this node and from its peers.
 
 use super::Error;
-use super::adapter::{Living, PeerList};
+use super::adapter::Common;
+use super::adapter::exports::ExportRequests;
 use super::background::Background;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
+use super::codec::encode_plain;
 use super::options::Options;
 use super::roster::Roster;
+use super::signals::Signals;
 use crate::host::{Failure, Intake, Rafts};
-use crate::parts::{CallFault, OpenNetwork};
+use crate::parts::{CallFault, Cause, OpenNetwork};
 use crate::types::{GroupId, NodeId, Refusal};
 use bytes::Bytes;
 use raft_core::Status;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use tokio::sync::{Notify, oneshot, watch};
+use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// The promises that this node has given about which nodes may bootstrap a group. Each maps a group to its
 /// list of founders and an expiry time.
 pub(super) type Promises = Mutex<BTreeMap<GroupId, (BTreeSet<NodeId>, Instant)>>;
+
+/// A function that checks whether this node's application can load a saved machine.
+pub(super) type CheckState = Box<dyn Fn(GroupId, &[u8]) -> Result<(), Cause> + Send + Sync>;
 
 /// The shared state of a running node, which is independent of its state machine's type.
 pub(super) struct Shared {
@@ -28,8 +35,11 @@ pub(super) struct Shared {
     pub(super) rafts: Rafts,
     pub(super) network: Arc<dyn OpenNetwork>,
     pub(super) roster: Arc<Roster>,
-    pub(super) living: Living,
-    pub(super) peers: PeerList,
+    pub(super) common: Common,
+    /// The queue of requested exports for each worker.
+    pub(super) export_requests: Vec<Arc<ExportRequests>>,
+    /// The groups whose membership this node is changing.
+    pub(super) changing: Mutex<BTreeSet<GroupId>>,
     pub(super) promises: Promises,
     /// The time by which all running nodes that know this node should have connected to it.
     pub(super) called_by: Instant,
@@ -37,38 +47,23 @@ pub(super) struct Shared {
     pub(super) signals: Arc<Signals>,
     /// A function that checks whether this node's application can decode a command's payload.
     pub(super) check: fn(&[u8]) -> Result<(), Error>,
-}
-
-/// Notifications that the network can raise, even before the rest of the node has been constructed.
-#[derive(Default)]
-pub(super) struct Signals {
-    /// Notified when the roster should be sent to the peers, because it changed or a link came up.
-    pub(super) news: Notify,
-    /// The reason why the node has stopped, or `None` while it runs.
-    pub(super) ended: watch::Sender<Option<String>>,
-}
-
-impl Signals {
-    /// Stops the workers and records `why` as the reason, unless an earlier reason is recorded.
-    pub(super) fn end(&self, intake: &Intake, why: String) {
-        self.ended.send_modify(|ended| {
-            ended.get_or_insert(why);
-        });
-        intake.stop();
-    }
-
-    pub(super) async fn ended(&self) -> Error {
-        let mut ended = self.ended.subscribe();
-        let why = ended.wait_for(Option::is_some).await.map(|why| why.clone());
-        Error::Stopped(why.ok().flatten().unwrap_or_default())
-    }
+    pub(super) check_state: CheckState,
 }
 
 impl Shared {
     /// Returns `Error::Stopped` if the node has stopped, and `Ok` while it runs.
     pub(super) fn runs(&self) -> Result<(), Error> {
-        let why = self.signals.ended.borrow().clone();
-        why.map_or(Ok(()), |why| Err(Error::Stopped(why)))
+        self.signals.runs()
+    }
+
+    /// Runs `work` for up to `time`. Returns `None` if that time passes or the node stops first.
+    pub(super) async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
+        self.signals.deadlines.within(time, work).await
+    }
+
+    /// Returns the error for a call that [`within`](Self::within) has ended.
+    pub(super) fn timed_out(&self, obstacle: String) -> Error {
+        self.runs().err().unwrap_or(Error::Unavailable(obstacle))
     }
 
     /// Returns `true` shortly after the start, while an unreachable node may be running but not connected
@@ -107,14 +102,29 @@ impl Shared {
         pack_attempt(&attempt.await)
     }
 
-    async fn answer(&self, request: &Request, body: &Bytes) -> Attempt {
-        let done = match request {
-            Request::Write(group) => return self.write(*group, body).await,
-            Request::Read(group, policy) => {
-                return Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?);
+    /// Serves a request with the local replica.
+    pub(super) async fn answer(&self, request: &Request, body: &Bytes) -> Attempt {
+        match request {
+            Request::Write(group) => {
+                self.check_entry(body)?;
+                Ok(self.rafts.write(*group, body.clone()).await?)
             }
+            Request::Read(group, policy) => Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?),
+            // The other requests are boxed, because they would make the future of every write large.
+            _ => Box::pin(self.answer_other(request, body)).await,
+        }
+    }
+
+    async fn answer_other(&self, request: &Request, body: &Bytes) -> Attempt {
+        let done = match request {
+            Request::Write(_) | Request::Read(..) => unreachable!("`answer` serves it"),
+            Request::Batch(group) => return self.write_batch(*group, body).await,
             Request::Members(group) => return self.members(*group).await,
+            Request::Status(group) => return Ok(encode_plain(&self.status(*group).await).into()),
+            Request::LastRecord => return Ok(encode_plain(&self.roster.last_record()).into()),
             Request::Change(group, goals) => self.change(*group, goals).await,
+            Request::SetVoters(group, voters, others) => self.set_voters(*group, voters, *others).await,
+            Request::Force(group, entry) => self.append_forced(*group, entry.clone()).await,
             Request::Transfer(group, node) => self.transfer(*group, *node).await,
             Request::Promise(group, founders) => self.promise(*group, founders),
             Request::Bear(group, founders) => self.bear(*group, founders),
@@ -124,20 +134,26 @@ impl Shared {
         done.map(|()| Bytes::new())
     }
 
-    async fn write(&self, group: GroupId, payload: &Bytes) -> Attempt {
+    /// Fails if an entry of `bytes` bytes is too large for the log of a known node.
+    pub(super) fn check_size(&self, bytes: usize) -> Result<(), Error> {
         let most = self.roster.payload_bytes_max();
-        if payload.len() > most {
-            return Err(too_large(payload.len(), most).into());
+        if bytes > most {
+            Err(too_large(bytes, most))
+        } else {
+            Ok(())
         }
-        // Reject a command that cannot be decoded, because committing it would make every replica exit.
-        (self.check)(payload)?;
-        Ok(self.rafts.of(group).write(payload.clone()).await?)
+    }
+
+    /// Fails if an entry is too large or cannot be decoded. Committing it would stop every replica.
+    pub(super) fn check_entry(&self, payload: &[u8]) -> Result<(), Error> {
+        self.check_size(payload.len())?;
+        (self.check)(payload)
     }
 
     /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,
     /// because a group is removed from `living` only after its tombstone is durable.
     pub(super) fn has_or_had(&self, group: GroupId) -> bool {
-        let is_living = self.living.lock().contains_key(&group);
+        let is_living = self.common.living.lock().contains_key(&group);
         is_living || self.roster.has_buried(group)
     }
 

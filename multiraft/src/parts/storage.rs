@@ -42,6 +42,17 @@ pub struct Owner {
     pub workers: usize,
 }
 
+impl Owner {
+    /// Creates an owner, so that a test can open a storage without a builder.
+    pub fn new(cluster: [u8; 16], node: NodeId, workers: usize) -> Owner {
+        Owner {
+            cluster,
+            node,
+            workers,
+        }
+    }
+}
+
 /// The contents and handles of a storage that was just opened.
 pub struct Opened<L> {
     /// The log and the rows of each worker.

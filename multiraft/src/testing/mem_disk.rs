@@ -21,6 +21,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// The metadata that a `MemDisk` stores for the node that owns it.
 #[derive(Clone, Default)]
 pub(super) struct Label {
+    /// The number of batches that have become durable.
+    pub(super) records: u64,
     /// The disk's owner and its random ID, which are set when it is first opened.
     pub(super) made: Option<(Owner, [u8; 16])>,
     pub(super) incarnation: u64,
@@ -565,6 +567,7 @@ impl Disk {
     }
 
     fn write(&mut self, batch: LogBatch) -> Vec<Completion> {
+        self.label.records += 1;
         batch.births.into_iter().for_each(|birth| self.bear(birth));
         let mut told: Vec<Completion> = batch
             .installs

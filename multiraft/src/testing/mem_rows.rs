@@ -64,6 +64,10 @@ impl OpenStorage for Open {
         Ok(())
     }
 
+    fn last_record(&self) -> u64 {
+        self.0.label(|label| label.records)
+    }
+
     fn close(self: Box<Self>) {}
 }
 

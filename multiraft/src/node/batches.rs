@@ -1,0 +1,92 @@
+//! Proposes a batch of entries that are safe to repeat, on the leader. Sessions and imports send such batches.
+//!
+//! The body of the request is a list of payloads (`framing.rs`). The reply is a list of the responses to the
+//! first of them. If any further entry may have taken effect, the list ends with [`IN_DOUBT`].
+
+use super::Error;
+use super::calls::{Attempt, BODY_BYTES_MAX, Miss};
+use super::framing::{self, LENGTH_BYTES};
+use super::shared::Shared;
+use crate::host::Failure;
+use crate::types::GroupId;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The last item of a reply that lacks the responses of entries which may have taken effect.
+pub(super) const IN_DOUBT: Bytes = Bytes::from_static(&[2]);
+
+impl Shared {
+    pub(super) async fn write_batch(&self, group: GroupId, body: &Bytes) -> Attempt {
+        let payloads = framing::split(body).filter(|payloads| !payloads.is_empty());
+        let mut payloads = payloads.ok_or_else(|| Error::Encoding("the batch is malformed".to_owned()))?;
+        self.use_feature_level(group).await?;
+        // Propose only the entries before an invalid one. The sender gets its error when it comes first.
+        self.check_entry(&payloads[0])?;
+        let valid = payloads[1..]
+            .iter()
+            .take_while(|payload| self.check_entry(payload).is_ok());
+        payloads.truncate(1 + valid.count());
+        reply(self.rafts.of(group).write_many(payloads).await)
+    }
+
+    /// Fails unless all nodes can apply the entries of sessions and imports. The first success makes the
+    /// cluster refuse older nodes.
+    async fn use_feature_level(&self, group: GroupId) -> Result<(), Miss> {
+        if self.roster.is_level_in_use() {
+            return Ok(());
+        }
+        // Only the leader decides, because another node may not know all members yet.
+        self.leading(group).await?;
+        let roster = Arc::clone(&self.roster);
+        self.background
+            .blocking(move || roster.raise_level())
+            .await
+            .map_err(Miss::Later)?;
+        self.signals.news.notify_one();
+        match self.roster.is_level_in_use() {
+            true => Ok(()),
+            false => Err(self
+                .check_versions()
+                .err()
+                .map_or(Miss::Later("a node was just upgraded".to_owned()), Miss::Failed)),
+        }
+    }
+
+    /// Fails if a known node runs a version without sessions and imports.
+    pub(super) fn check_versions(&self) -> Result<(), Error> {
+        match self.roster.outdated().filter(|_| !self.roster.is_level_in_use()) {
+            Some(node) => Err(Error::Invalid(format!(
+                "{node} runs a version of multiraft without sessions and imports: upgrade or forget it"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Builds the reply from the outcomes of a batch's entries.
+fn reply(outcomes: Vec<Result<Bytes, Failure>>) -> Attempt {
+    let (mut list, mut included) = (Vec::new(), 0);
+    let room = BODY_BYTES_MAX - 2 * LENGTH_BYTES - IN_DOUBT.len();
+    for response in outcomes.iter().map_while(|outcome| outcome.as_ref().ok()) {
+        if list.len() + response.len() <= room {
+            framing::push(&mut list, response);
+        } else if included == 0 {
+            framing::push(
+                &mut list,
+                &super::codec::encode_plain(&Err::<(), _>(Error::Unknown)),
+            );
+        } else {
+            break;
+        }
+        included += 1;
+    }
+    let rest = &outcomes[included..];
+    // An entry that follows a refused one has no effect, because it is out of order. The exception is a
+    // repeated entry, of which the sender is already in doubt.
+    match rest.first() {
+        Some(Err(failure)) if included == 0 => return Err((*failure).into()),
+        Some(Ok(_) | Err(Failure::Unknown)) => framing::push(&mut list, &IN_DOUBT),
+        Some(Err(Failure::Refused(_))) | None => {}
+    }
+    Ok(list.into())
+}

@@ -1,0 +1,298 @@
+//! Defines [`Session`], whose writes apply in order and exactly once.
+//!
+//! A task on the node's background thread numbers the session's commands, and sends all that are waiting as
+//! one batch. It repeats the batch until it has the responses. The group's table of sessions
+//! (`adapter/sessions.rs`) recognises the commands that it has already applied.
+
+use super::adapter::Adapter;
+use super::adapter::sessions::{NO_SESSION, OUT_OF_ORDER};
+use super::batches::IN_DOUBT;
+use super::calls::Request;
+use super::codec::decode;
+use super::entry::{OPEN_ENTRY, SEQUENCE_BYTES, Sequence, SessionId, close_entry};
+use super::framing::{self, LENGTH_BYTES};
+use super::routing::Route;
+use super::{Error, Machine};
+use crate::types::GroupId;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::marker::PhantomData;
+use tokio::sync::{mpsc, oneshot};
+
+/// The most commands and bytes in one batch. A larger command is sent alone.
+const BATCH_COMMANDS_MAX: usize = 4096;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// A sequence of writes to one group that apply in the order in which they were sent, each exactly once.
+///
+/// The session resends its writes after a leader change or a lost message. It gives up when the group has
+/// made no progress for the [timeout](super::Raft::with_timeout) of the handle that created it.
+///
+/// The writes that take effect are always the first ones that were sent, without gaps. So once the session
+/// has given up on a write, or the write was rejected, all later writes fail too. Create a new session to
+/// continue.
+///
+/// Dropping the session or a write's future does not cancel any write.
+pub struct Session<M> {
+    group: GroupId,
+    queue: mpsc::UnboundedSender<Job>,
+    machine: PhantomData<fn() -> M>,
+}
+
+type Responses = Vec<Result<Bytes, Error>>;
+
+/// The commands of one call, with the responses that have arrived so far.
+struct Job {
+    /// The payload of each command, or the reason why it cannot be encoded.
+    payloads: Vec<Result<Bytes, Error>>,
+    responses: Responses,
+    done: oneshot::Sender<Responses>,
+}
+
+impl<M: Machine> Session<M> {
+    pub(super) fn start(route: Route) -> Session<M> {
+        let (queue, jobs) = mpsc::unbounded_channel();
+        let (group, runtime) = (route.group, route.shared.background.runtime.clone());
+        runtime.spawn(Sender::new(route).run(jobs));
+        Session {
+            group,
+            queue,
+            machine: PhantomData,
+        }
+    }
+
+    /// Queues `command`, and returns a future for the state machine's answer.
+    ///
+    /// The command takes its place in the order during this call, whether or not the future is awaited. The
+    /// queue has no limit, so the program should limit the number of its writes in flight.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unknown`] if the session gave up on a command that may have taken effect, or if the
+    /// command took effect and its answer was lost. Any other error means that the command had no effect. It
+    /// is [`Error::SessionFailed`] if the reason is an earlier write, and otherwise one of the errors of
+    /// [`Raft::write`](super::Raft::write).
+    pub fn write(
+        &self,
+        command: M::Command,
+    ) -> impl Future<Output = Result<M::Answer, Error>> + Send + use<M> {
+        let answers = self.write_batch([command]);
+        async { answers.await.pop().expect("there is one answer for each command") }
+    }
+
+    /// Queues `commands` like consecutive calls of [`write`](Self::write), and returns a future for one result
+    /// per command.
+    ///
+    /// The commands share a message and an fsync as far as their size allows. The batch is not atomic: a read
+    /// may see only its first commands, and an error leaves the earlier ones in effect.
+    pub fn write_batch<I: IntoIterator<Item = M::Command>>(&self, commands: I) -> BatchFuture<M> {
+        let encode = |command| Adapter::<M>::command(&command);
+        let payloads: Vec<_> = commands.into_iter().map(encode).collect();
+        let (count, (done, responses)) = (payloads.len(), oneshot::channel());
+        let job = Job {
+            payloads,
+            responses: Vec::with_capacity(count),
+            done,
+        };
+        // Sending fails only if the session's task has panicked. The future then reports `Unknown`.
+        let _ = self.queue.send(job);
+        BatchFuture {
+            group: self.group,
+            count,
+            responses,
+            machine: PhantomData,
+        }
+    }
+}
+
+impl<M> std::fmt::Debug for Session<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Session({})", self.group)
+    }
+}
+
+/// The future that [`Session::write_batch`] returns.
+pub struct BatchFuture<M> {
+    group: GroupId,
+    count: usize,
+    responses: oneshot::Receiver<Responses>,
+    machine: PhantomData<fn() -> M>,
+}
+
+impl<M: Machine> Future for BatchFuture<M> {
+    type Output = Vec<Result<M::Answer, Error>>;
+
+    fn poll(
+        mut self: std::pin::Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Self::Output> {
+        std::pin::Pin::new(&mut self.responses)
+            .poll(context)
+            .map(|responses| {
+                let responses = responses.unwrap_or_else(|_| vec![Err(Error::Unknown); self.count]);
+                let answer =
+                    |response: Result<Bytes, Error>| Adapter::<M>::command_answer(self.group, &response?);
+                responses.into_iter().map(answer).collect()
+            })
+    }
+}
+
+impl<M> std::fmt::Debug for BatchFuture<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "BatchFuture({} commands to {})", self.count, self.group)
+    }
+}
+
+/// The task that sends a session's commands.
+struct Sender {
+    route: Route,
+    /// The session's ID in the group. It is `None` before the first write, and after the group has closed it.
+    id: Option<SessionId>,
+    /// The jobs that are not complete. Only the first may have responses.
+    jobs: VecDeque<Job>,
+    /// The number of the first command without a response.
+    next: u64,
+    /// The commands below this number may have taken effect, even if they have no response.
+    in_doubt: u64,
+    /// The error after which the session sends nothing more.
+    failure: Option<Error>,
+}
+
+impl Sender {
+    fn new(route: Route) -> Sender {
+        Sender {
+            route,
+            id: None,
+            jobs: VecDeque::new(),
+            next: 0,
+            in_doubt: 0,
+            failure: None,
+        }
+    }
+
+    /// Sends commands until the session is dropped and all of them have a result.
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Job>) {
+        while let Some(job) = queue.recv().await {
+            self.add(job);
+            while !self.jobs.is_empty() {
+                while let Ok(job) = queue.try_recv() {
+                    self.add(job);
+                }
+                match self.failure.clone() {
+                    None => self.send_batch().await.unwrap_or_else(|error| self.fail(error)),
+                    Some(_) if self.next < self.in_doubt => self.respond(Err(Error::Unknown)),
+                    Some(error) => self.respond(Err(Error::SessionFailed(error.to_string()))),
+                }
+            }
+        }
+        if let Some(id) = self.id {
+            // If this fails, the group closes the session when it needs the room.
+            let _ = self.route.write_repeatable(close_entry(id)).await;
+        }
+    }
+
+    fn add(&mut self, job: Job) {
+        match job.payloads.is_empty() {
+            true => drop(job.done.send(Vec::new())),
+            false => self.jobs.push_back(job),
+        }
+    }
+
+    /// Gives the first command without a response its result.
+    fn respond(&mut self, response: Result<Bytes, Error>) {
+        self.next += 1;
+        let job = self.jobs.front_mut().expect("a command is waiting");
+        job.responses.push(response);
+        if job.responses.len() == job.payloads.len() {
+            let job = self.jobs.pop_front().expect("it was just used");
+            // Sending fails only if the caller has dropped the future.
+            let _ = job.done.send(job.responses);
+        }
+    }
+
+    fn fail(&mut self, error: Error) {
+        let is_in_doubt = self.next < self.in_doubt;
+        self.respond(Err(if is_in_doubt {
+            Error::Unknown
+        } else {
+            error.clone()
+        }));
+        self.failure = Some(error);
+    }
+
+    async fn open(&mut self) -> Result<SessionId, Error> {
+        self.route.shared.check_versions()?;
+        let id = decode::<Result<_, Error>>(&self.route.write_repeatable(OPEN_ENTRY).await?)??;
+        (self.id, self.next, self.in_doubt) = (Some(id), 0, 0);
+        Ok(id)
+    }
+
+    /// Returns the body of the next batch and the number of its commands. The batch ends before a command
+    /// that cannot be sent, and fails if that command is the first.
+    fn batch(&self, session: SessionId) -> Result<(Bytes, u64), Error> {
+        let waiting = self
+            .jobs
+            .iter()
+            .flat_map(|job| &job.payloads[job.responses.len()..]);
+        let (mut body, mut number, oldest) = (Vec::new(), self.next, self.next);
+        for payload in waiting.take(BATCH_COMMANDS_MAX) {
+            let fits = |payload: &&Bytes| body.is_empty() || body.len() + payload.len() <= BATCH_BYTES_MAX;
+            let payload = match payload.as_ref().ok().filter(fits) {
+                Some(payload) => payload,
+                None if body.is_empty() => return Err(payload.clone().expect_err("the first always fits")),
+                None => break,
+            };
+            if body.is_empty() {
+                self.route
+                    .shared
+                    .check_size(LENGTH_BYTES + SEQUENCE_BYTES + payload.len())?;
+            }
+            framing::push_length(&mut body, SEQUENCE_BYTES + payload.len());
+            Sequence {
+                session,
+                number,
+                oldest,
+            }
+            .write(&mut body);
+            body.extend_from_slice(payload);
+            number += 1;
+        }
+        Ok((body.into(), number - oldest))
+    }
+
+    /// Sends one batch, and passes on the responses that it gets.
+    async fn send_batch(&mut self) -> Result<(), Error> {
+        let session = match self.id {
+            Some(id) => id,
+            None => self.open().await?,
+        };
+        let (body, count) = self.batch(session)?;
+        let (first, end) = (self.next, self.next + count);
+        let (reply, was_unknown) = self
+            .route
+            .send_reporting(Request::Batch(self.route.group), body)
+            .await;
+        let responses = reply.and_then(|reply| framing::split(&reply).ok_or(Error::Unknown));
+        let is_in_doubt = match &responses {
+            Ok(responses) => responses.last() == Some(&IN_DOUBT),
+            Err(error) => *error == Error::Unknown,
+        };
+        if was_unknown || is_in_doubt {
+            self.in_doubt = self.in_doubt.max(end);
+        }
+        for response in responses?.into_iter().take(count as usize) {
+            if response == NO_SESSION {
+                // The group has closed the session. A new one can take over unless a command is in doubt.
+                self.id = None;
+                return (self.in_doubt <= self.next).then_some(()).ok_or(Error::Unknown);
+            } else if response == OUT_OF_ORDER && self.next == first {
+                let why = "the group has lost acknowledged writes of this session in a forced removal";
+                return Err(Error::Invalid(why.to_owned()));
+            } else if response == OUT_OF_ORDER || response == IN_DOUBT {
+                break;
+            }
+            self.respond(Ok(response));
+        }
+        Ok(())
+    }
+}

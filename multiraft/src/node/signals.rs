@@ -1,0 +1,100 @@
+//! Records that a node has stopped and why, and wakes the tasks that wait for that or for news of the roster.
+
+use super::Error;
+use super::deadlines::{Deadlines, now};
+use crate::host::Intake;
+use crate::parts::FatalError;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// How long a supervised step may continue after a fatal error. Its thread may hang in the disk forever.
+const GRACE: Duration = Duration::from_secs(5);
+/// How often the caller of a supervised step looks for a fatal error.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Notifications that the storage and the network can raise, even before the rest of the node exists.
+pub(super) struct Signals {
+    intake: Intake,
+    /// Notified when the roster should be sent to the peers, because it changed or a link came up.
+    pub(super) news: Notify,
+    pub(super) deadlines: Deadlines,
+    /// The reason why the node has stopped.
+    reason: OnceLock<String>,
+    is_stopped: watch::Sender<bool>,
+    fatal: OnceLock<FatalError>,
+}
+
+impl Signals {
+    pub(super) fn new(intake: Intake) -> Signals {
+        Signals {
+            intake,
+            news: Notify::new(),
+            deadlines: Deadlines::default(),
+            reason: OnceLock::new(),
+            is_stopped: watch::Sender::new(false),
+            fatal: OnceLock::new(),
+        }
+    }
+
+    /// Stops the workers and fails all calls. Records `why` as the reason, unless there is an earlier one.
+    pub(super) fn end(&self, why: String) {
+        self.reason.get_or_init(|| why);
+        self.intake.stop();
+        self.deadlines.stop();
+        self.is_stopped.send_replace(true);
+    }
+
+    /// Stops the node because of `error`. Only the first error is kept, because later ones follow from it.
+    pub(super) fn fail(&self, error: FatalError) {
+        let first = self.fatal.get_or_init(|| {
+            tracing::error!(kind = ?error.kind, why = %error, "this node is stopping after a fatal error");
+            error
+        });
+        self.end(first.to_string());
+    }
+
+    pub(super) fn fatal_error(&self) -> Option<&FatalError> {
+        self.fatal.get()
+    }
+
+    /// Returns `Error::Stopped` if the node has stopped, and `Ok` while it runs.
+    pub(super) fn runs(&self) -> Result<(), Error> {
+        self.reason
+            .get()
+            .map_or(Ok(()), |why| Err(Error::Stopped(why.clone())))
+    }
+
+    pub(super) async fn ended(&self) -> Error {
+        // The wait cannot fail, because `self` holds the sender.
+        let _ = self.is_stopped.subscribe().wait_for(|is| *is).await;
+        self.runs().expect_err("the reason is recorded first")
+    }
+
+    /// Runs a step of starting or stopping the node on its own thread, and returns its result.
+    ///
+    /// The caller's thread belongs to the program, so it must neither unwind nor block forever after a fatal
+    /// error. This returns that error instead if the step panics, or does not finish soon after the error.
+    pub(super) fn supervise<T: Send + 'static>(
+        self: &Arc<Self>,
+        step: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, FatalError> {
+        let (done, result) = mpsc::channel();
+        std::thread::spawn(move || drop(done.send(catch_unwind(AssertUnwindSafe(step)))));
+        let mut failed_at = None;
+        loop {
+            match result.recv_timeout(LOOK) {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(panic)) => self.fail(FatalError::from_panic(&*panic)),
+                Err(RecvTimeoutError::Timeout) if self.fatal.get().is_none() => continue,
+                Err(RecvTimeoutError::Timeout) if failed_at.get_or_insert_with(now).elapsed() < GRACE => {
+                    continue;
+                }
+                Err(_) => {}
+            }
+            return Err(self.fatal.get().expect("the step has failed").clone());
+        }
+    }
+}
