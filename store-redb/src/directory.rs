@@ -6,14 +6,15 @@
 use crate::error::OpenError;
 use crate::options::{ClusterId, Identity, Options};
 use crate::recovery::files::{Files, sync_name};
-use crate::store::Store;
+use crate::store::{self, Store};
 use crate::worker::raft_storage::WorkerStorage;
 use crate::worker::state::WorkerState;
 use bytes::Bytes;
-use multiraft::parts::{Cause, OpenStorage, Opened, Owner, Rows, Storage, Visit};
+use multiraft::parts::{Cause, FatalError, FatalHandler, OpenStorage, Opened, Owner, Rows, Storage, Visit};
 use multiraft::{CompletionSink, CutId, EntryId, GroupId, RaftStorage, ReplicaId, SnapshotStaging};
 use std::fs::File;
 use std::io::Write;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -22,10 +23,14 @@ use std::{fs, io};
 const ROSTER: &str = "roster";
 
 /// A node's data directory. Opening it creates the directory if it does not exist.
+///
+/// After a fatal error, the store calls [`Options::fatal`], which exits the process. If it has received a
+/// handler through [`Storage::on_fatal`], it reports the error there instead, and writes nothing more.
 #[derive(Clone, Debug)]
 pub struct Directory {
     path: PathBuf,
     options: Options,
+    handler: Option<FatalHandler>,
 }
 
 impl Directory {
@@ -35,6 +40,7 @@ impl Directory {
         Directory {
             path: path.into(),
             options: Options::small(1),
+            handler: None,
         }
     }
 
@@ -43,20 +49,17 @@ impl Directory {
     pub fn options(self, options: Options) -> Directory {
         Directory { options, ..self }
     }
-}
 
-impl Storage for Directory {
-    type Log = WorkerStorage;
-
-    fn open(self, owner: Owner) -> Result<Opened<WorkerStorage>, Cause> {
-        let Directory { path, mut options } = self;
-        options.workers = owner.workers;
+    /// Opens the directory as [`Storage::open`] does.
+    pub(crate) fn open_as(self, identity: Identity, workers: usize) -> Result<Opened<WorkerStorage>, Cause> {
+        let Directory {
+            path,
+            mut options,
+            handler,
+        } = self;
+        options.workers = workers;
         make(&path).map_err(|why| format!("cannot create the directory {}: {why}", path.display()))?;
-        let identity = Identity {
-            cluster: ClusterId(owner.cluster),
-            node: owner.node,
-        };
-        let opened = Store::open_files(&Files::in_directory(&path), identity, options);
+        let opened = open_store(&Files::in_directory(&path), identity, options, handler)?;
         // Replace the messages that mention options of the Flotilla server, which a user of the library does
         // not have.
         let opened = opened.map_err(|error| match error {
@@ -78,8 +81,8 @@ impl Storage for Directory {
         // Each worker gets an equal share of the ring's free space, and two checkpoints are only guaranteed
         // to free half of the ring. A worker's share of that half must hold the largest entry.
         let (ring, largest) = (store.stats().ring_bytes, store.payload_bytes_max() as u64);
-        if ring / 2 / (owner.workers as u64) < largest {
-            let (workers, mib) = (owner.workers, 32 * owner.workers);
+        if ring / 2 / (workers as u64) < largest {
+            let mib = 32 * workers;
             let message = format!(
                 "a log of {ring} bytes is too small for {workers} workers: increase it to {mib} MiB with \
                  `Options::with_ring`"
@@ -94,7 +97,7 @@ impl Storage for Directory {
         };
         let kept = read_roster(&roster, opened.groups.is_empty());
         Ok(Opened {
-            workers: (0..owner.workers).map(of_worker).collect(),
+            workers: (0..workers).map(of_worker).collect(),
             groups: opened.groups,
             disk: opened.file_uuid,
             incarnation: opened.incarnation,
@@ -102,6 +105,38 @@ impl Storage for Directory {
             storage: Box::new(Open { store, roster }),
         })
     }
+}
+
+impl Storage for Directory {
+    type Log = WorkerStorage;
+
+    fn open(self, owner: Owner) -> Result<Opened<WorkerStorage>, Cause> {
+        let identity = Identity {
+            cluster: ClusterId(owner.cluster),
+            node: owner.node,
+        };
+        self.open_as(identity, owner.workers)
+    }
+
+    fn on_fatal(&mut self, handler: FatalHandler) {
+        self.handler = Some(handler);
+    }
+}
+
+/// Opens the store, and makes it report to `handler`. With a handler, a panic during recovery becomes the
+/// outer error, because redb panics on some damaged pages.
+fn open_store(
+    files: &Files,
+    identity: Identity,
+    options: Options,
+    handler: Option<FatalHandler>,
+) -> Result<Result<store::Opened, OpenError>, FatalError> {
+    let open = || Store::open_files(files, identity, options);
+    let Some(handler) = handler else {
+        return Ok(open());
+    };
+    let opened = catch_unwind(AssertUnwindSafe(open)).map_err(|panic| FatalError::from_panic(&*panic))?;
+    Ok(opened.inspect(|opened| opened.store.engine.report_to(handler)))
 }
 
 /// Creates the directory at `path` and any missing parents. Syncs the name of each new directory, because the
@@ -140,7 +175,7 @@ struct Open {
 
 impl OpenStorage for Open {
     fn start(&self, sinks: Vec<Arc<dyn CompletionSink>>) {
-        self.store.start(sinks);
+        self.store.engine.contain(|| self.store.start(sinks));
     }
 
     fn staging(&self) -> Arc<dyn SnapshotStaging> {
@@ -152,6 +187,9 @@ impl OpenStorage for Open {
     }
 
     fn keep_roster(&self, roster: &[u8]) -> io::Result<()> {
+        if let Some(error) = self.store.engine.halted_by() {
+            return Err(io::Error::other(error.clone()));
+        }
         let next = self.roster.with_extension("next");
         let mut file = File::create(&next)?;
         file.write_all(&[roster, &crc32fast::hash(roster).to_le_bytes()].concat())?;
@@ -160,8 +198,16 @@ impl OpenStorage for Open {
         sync_name(&self.roster)
     }
 
+    fn last_record(&self) -> u64 {
+        self.store.last_record()
+    }
+
     fn close(self: Box<Self>) {
-        self.store.close_soon();
+        if self.store.engine.has_handler() {
+            self.store.shut_down();
+        } else {
+            self.store.close_soon();
+        }
     }
 }
 

@@ -22,7 +22,8 @@
 //! 5. `scrub` verifies stored bytes against their checksums.
 //! 6. `engine` owns all of these parts and runs the background work.
 //! 7. `snapshot` and `worker` have the handles that callers use.
-//! 8. `recovery` opens the files, and `store` starts and stops the threads.
+//! 8. `recovery` opens the files, and `store` starts and stops the threads. `shutdown` closes a store that
+//!    must not exit the process.
 //! 9. `directory` adapts the store to multiraft's builder, and `inspect` works on a stopped store.
 
 mod database;
@@ -42,6 +43,7 @@ mod recovery;
 mod runs;
 mod scrub;
 mod seeded;
+mod shutdown;
 mod snapshot;
 mod state;
 mod store;

@@ -22,6 +22,13 @@ pub(crate) const BRIEF_BYTES: u64 = 4 << 20;
 pub(crate) const GRACE: Duration = Duration::from_millis(250);
 pub(crate) const GRACE_LOOK: Duration = Duration::from_millis(2);
 
+/// The time for which closing a store with a fatal handler waits for a worker's memtables to be released.
+pub(crate) const MEMTABLE_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time for which closing a halted store waits for the writes in flight, before it leaves the files
+/// locked.
+pub(crate) const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The maximum size of the log's ring.
 pub(crate) const RING_BYTES_MAX: u64 = 1 << 38;
 

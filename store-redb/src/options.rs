@@ -125,7 +125,8 @@ pub struct Options {
     pub hang_time: Duration,
     /// The source of the 24 random bytes from which a new store takes its UUID and the salt of its checksums.
     pub entropy: Entropy,
-    /// The function that exits the process after a failed write or a checksum mismatch.
+    /// The function that exits the process after a failed write or a checksum mismatch. A
+    /// [`Directory`](crate::Directory) that has received a fatal handler never calls it.
     pub fatal: Fatal,
     /// Called after every group commit.
     pub on_commit: Option<CommitTap>,

@@ -418,7 +418,9 @@ impl Store {
         let engine = Arc::clone(&self.engine);
         std::thread::Builder::new()
             .name(name.to_string())
-            .spawn(move || run(&engine))
+            .spawn(move || {
+                engine.contain(|| run(&engine));
+            })
             .expect("the system starts a handful of threads")
     }
 
@@ -449,6 +451,11 @@ impl Drop for Store {
     /// Stops the threads without a clean stop. Queued batches are discarded, and the next open replays the
     /// log.
     fn drop(&mut self) {
+        // The threads of a halted store are already stopping. They are not joined, because one of them may
+        // hang in a disk call or be parked.
+        if self.engine.halted_by().is_some() {
+            return;
+        }
         self.stop_threads();
         self.engine.guard.end_watch();
         if let Some(guard) = lock(&self.guard).take() {

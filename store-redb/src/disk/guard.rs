@@ -4,13 +4,14 @@
 //! * The guard records the first failed write, whatever the caller does with the error. This is necessary
 //!   because redb also writes from threads that only read, and discards the errors of those writes.
 //! * A separate watchdog thread detects a call that does not return, because the calling thread is blocked.
+//! * After any other fatal error, [`Guard::halt`] rejects all calls as a failed write does.
 
 use super::{Disk, DiskSpace};
 use crate::limits::{HANG_STEPS, LONG_CALL_FACTOR};
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 /// A file whose calls are monitored by a [`Guard`].
@@ -23,8 +24,11 @@ pub(crate) struct GuardedDisk {
 /// Records failed writes and detects hung calls for both files of a store.
 #[derive(Debug)]
 pub(crate) struct Guard {
-    /// The error message of the first failed write. Once it is set, all reads and writes fail.
+    /// The error message of the first failed write, or the reason for a halt. Once it is set, all reads and
+    /// writes fail.
     failure: OnceLock<String>,
+    /// Held in shared mode by every call that changes a file, from before it checks `failure`.
+    changing: RwLock<()>,
     /// The calls in flight that should return quickly: reads, and writes of log records and headers.
     short: Calls,
     /// The calls in flight that may take long, such as a sync that has to write a whole checkpoint.
@@ -86,6 +90,7 @@ impl Guard {
     pub(crate) fn new() -> Arc<Guard> {
         Arc::new(Guard {
             failure: OnceLock::new(),
+            changing: RwLock::default(),
             // Add one step, because a call starts in the middle of a step.
             short: Calls::new(HANG_STEPS + 1),
             long: Calls::new(LONG_CALL_FACTOR * HANG_STEPS + 1),
@@ -109,6 +114,20 @@ impl Guard {
         }
     }
 
+    /// Makes all further reads and writes fail with `reason`, and wakes the watchdog.
+    pub(crate) fn halt(&self, reason: &str) {
+        // Keep only the first reason, because later ones add no information.
+        let _ = self.failure.set(reason.to_owned());
+        drop(self.is_over.lock().unwrap_or_else(PoisonError::into_inner));
+        self.news.notify_all();
+    }
+
+    /// Returns `true` if no call that changes a file is in flight. After [`Guard::halt`], the files then
+    /// never change again.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.changing.try_write().is_ok()
+    }
+
     /// Waits for one `step`, or until a write fails. Returns an error if a write has failed or a call has
     /// hung, and `None` if the watchdog was stopped.
     pub(crate) fn watch(&self, step: Duration) -> Option<io::Result<()>> {
@@ -125,7 +144,14 @@ impl Guard {
         Some(self.check().and_then(|()| self.check_calls(step)))
     }
 
-    fn check_calls(&self, step: Duration) -> io::Result<()> {
+    /// Counts one `step` in place of the stopped watchdog. Returns an error if a call has hung.
+    pub(crate) fn count_step(&self, step: Duration) -> io::Result<()> {
+        self.now.fetch_add(1, Ordering::Relaxed);
+        self.check_calls(step)
+    }
+
+    /// Returns an error if a call has hung, as of the last step that was counted.
+    pub(crate) fn check_calls(&self, step: Duration) -> io::Result<()> {
         let now = self.now.load(Ordering::Relaxed);
         let stands_still = now - self.moved.load(Ordering::Relaxed) >= HANG_STEPS;
         for (calls, what) in [(&self.short, "read or write"), (&self.long, "sync")] {
@@ -145,13 +171,11 @@ impl Guard {
     }
 
     fn change(&self, calls: &Calls, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let _changing = self.changing.read().unwrap_or_else(PoisonError::into_inner);
         self.check()?;
         let changed = calls.watch(self.now.load(Ordering::Relaxed), change);
         if let Err(error) = &changed {
-            // Keep only the first error, because later ones add no information.
-            let _ = self.failure.set(error.to_string());
-            drop(self.is_over.lock().unwrap_or_else(PoisonError::into_inner));
-            self.news.notify_all();
+            self.halt(&error.to_string());
         }
         // Check for a recorded failure again. Another thread's write may have failed during this call, and
         // the caller would otherwise assume that this call made that write durable.
@@ -244,11 +268,20 @@ impl Disk for GuardedDisk {
 
     /// Preallocates `range`. An error is not recorded as a disk failure, because no data is lost.
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
-        self.disk.allocate(range)
+        let mut allocated = Ok(());
+        self.long(|disk| {
+            allocated = disk.allocate(range);
+            Ok(())
+        })?;
+        allocated
     }
 
     fn forget(&self, range: Range<u64>) {
         self.disk.forget(range);
+    }
+
+    fn unlock(&self) {
+        self.disk.unlock();
     }
 }
 

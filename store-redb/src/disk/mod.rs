@@ -161,6 +161,9 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Hints that the range may be dropped from the cache, because it will not be read soon or must be read
     /// from the medium. Writes that are not synced yet must be kept.
     fn forget(&self, _range: Range<u64>) {}
+    /// Releases the lock that keeps other stores from opening the file, without waiting for the disk to be
+    /// dropped. The store changes nothing after this call. The default does nothing.
+    fn unlock(&self) {}
 }
 
 /// The free space of a medium, and the space that one file uses on it.
@@ -321,5 +324,10 @@ impl Disk for FileDisk {
 
     fn forget(&self, range: Range<u64>) {
         system::drop_from_cache(&self.file, range);
+    }
+
+    fn unlock(&self) {
+        // Ignore an error, because closing the file also releases the lock.
+        let _ = self.file.unlock();
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`Engine`] owns the two files and the data structures of `log/`, `state/` and `runs/`, which do not depend
 //! on it. The files in this folder add the methods that need several of those parts. This file constructs the
-//! engine, stops its threads, and exits the process after a fatal disk error.
+//! engine and stops its threads.
 //!
 //! * `committer.rs` writes the log, and `fetcher.rs` reads old entries back.
 //! * `lifecycle.rs` prepares the log events that create replicas and install snapshots.
@@ -14,6 +14,7 @@
 //! * `readers.rs` aborts outgoing snapshots.
 //! * `backpressure.rs` slows or rejects writes, and `disk_space.rs` keeps the disk from filling up.
 //! * `scrubber.rs` verifies checksums in the background.
+//! * `failure.rs` exits the process or halts the store after a fatal error.
 //! * `counters.rs` and `statistics.rs` provide the figures for metrics.
 
 mod backpressure;
@@ -21,6 +22,7 @@ mod checkpoint;
 pub(crate) mod committer;
 mod counters;
 mod disk_space;
+mod failure;
 mod fetcher;
 mod flush;
 mod lifecycle;
@@ -36,12 +38,9 @@ pub(crate) mod transaction;
 
 use crate::database::file::StateFile;
 use crate::database::reading::ReadHolds;
-use crate::database::tables::StorageFailure;
 use crate::disk::guard::Guard;
-use crate::error::ExitReason;
 use crate::format::header::IdentityRow;
 use crate::format::slot::Slot;
-use crate::limits::HANG_STEPS;
 use crate::locks::lock;
 use crate::log::Log;
 use crate::log::file::LogFile;
@@ -58,6 +57,7 @@ use crate::state::memtable::{Size, WorkerMemtables};
 use crate::state::merge_work::MergeWork;
 use crate::state::space_ledger::SpaceLedger;
 use counters::Counters;
+use multiraft::parts::{FatalError, FatalHandler};
 use multiraft::{Completion, CompletionSink};
 use redb::Database;
 use std::fmt;
@@ -72,8 +72,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
 /// 2. the locks in `log`, in the order of its fields
 /// 3. the memtables of one worker, and never those of two workers at once
 /// 4. `database`
-/// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, and the locks in `runs` and
-///    `read_holds`
+/// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, `scrub_sleep`, and the locks
+///    in `runs` and `read_holds`
 ///
 /// The log thread holds `log.writing` while it delivers completions. No other lock is held during a delivery.
 pub(crate) struct Engine {
@@ -84,6 +84,9 @@ pub(crate) struct Engine {
     pub(crate) incarnation: u64,
     /// The scrubber's progress. The lock is held while a slice is scrubbed.
     pub(crate) scrub: Mutex<Scrub>,
+    /// The lock with which the scrubber sleeps. It is separate from `scrub`, which is held during disk calls,
+    /// so that stopping the store never waits for the disk.
+    pub(crate) scrub_sleep: Mutex<()>,
     /// Wakes the scrubber when the store stops.
     pub(crate) scrub_wake: Condvar,
     /// Held during a transaction that writes to the state file.
@@ -110,6 +113,10 @@ pub(crate) struct Engine {
     /// itself.
     pub(crate) has_threads: AtomicBool,
     pub(crate) sinks: OnceLock<Vec<Arc<dyn CompletionSink>>>,
+    /// The receiver of fatal errors. If it is not set, they go to `Options::fatal`.
+    handler: OnceLock<FatalHandler>,
+    /// The error that halted the store. Only a store with a `handler` can halt.
+    halted_by: OnceLock<FatalError>,
     slots: AtomicU32,
     pub(crate) counters: Counters,
     pub(crate) space: SpaceLedger,
@@ -144,6 +151,7 @@ impl Engine {
             remembered: Mutex::new(parts.remembered),
             incarnation: header.incarnation,
             scrub: Mutex::default(),
+            scrub_sleep: Mutex::default(),
             scrub_wake: Condvar::new(),
             state_writer: Mutex::default(),
             runs: parts.runs,
@@ -160,6 +168,8 @@ impl Engine {
             is_hurried: AtomicBool::new(false),
             has_threads: AtomicBool::new(false),
             sinks: OnceLock::new(),
+            handler: OnceLock::new(),
+            halted_by: OnceLock::new(),
             slots: AtomicU32::new(0),
             counters: Counters::default(),
             space: SpaceLedger::default(),
@@ -172,13 +182,18 @@ impl Engine {
         lock(&self.memtables.workers[worker])
     }
 
+    /// Returns `true` if no thread holds the memtables of `worker`, and none has unwound while it held them.
+    pub(crate) fn is_memory_released(&self, worker: usize) -> bool {
+        self.memtables.workers[worker].try_lock().is_ok()
+    }
+
     /// Delivers a completion to a worker. The sinks must have been set.
     ///
-    /// Exits the process instead if any earlier write to the disk failed, because the code that made that
-    /// write may not have seen the error (see `disk/guard.rs`).
+    /// Reports a fatal error instead if any earlier write to the disk failed, because the code that made that
+    /// write may not have seen the error (see `disk/guard.rs`). A halted store delivers nothing.
     pub(crate) fn complete(&self, worker: usize, completion: Completion) {
         if let Err(error) = self.guard.check() {
-            self.write_failed("write to the store", &error);
+            return self.report_failure("write to the store", &error);
         }
         let sinks = self
             .sinks
@@ -235,10 +250,10 @@ impl Engine {
     }
 
     /// Signals all background threads to exit. Each condition's lock is taken before it is notified, so no
-    /// thread can miss the signal.
+    /// thread can miss the signal. None of those locks is held during a disk call or a fatal error.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
-        drop(lock(&self.scrub));
+        drop(lock(&self.scrub_sleep));
         self.scrub_wake.notify_all();
         drop(lock(&self.checkpoints.cuts));
         self.checkpoints.cut_ready.notify_all();
@@ -248,49 +263,6 @@ impl Engine {
         self.wake_upkeep();
         drop(lock(&self.loads));
         self.load_work.notify_all();
-    }
-
-    /// Runs the watchdog thread. It exits the process if a disk call hangs, or if a write failed and no other
-    /// thread has reported the failure.
-    pub(crate) fn guard_until_closed(&self) {
-        let step = self.options.hang_time / u32::try_from(HANG_STEPS).expect("a handful");
-        while let Some(found) = self.guard.watch(step) {
-            if let Err(error) = found {
-                self.write_failed("use the store", &error);
-            }
-        }
-    }
-
-    /// Exits the process after a write, an fsync or a commit failed. The contents of the disk are unknown
-    /// then.
-    pub(crate) fn write_failed(&self, action: &str, error: &dyn fmt::Display) -> ! {
-        let message = format!(
-            "cannot {action}: {error}; this node is shutting down because it cannot know which \
-             writes reached the disk"
-        );
-        (self.options.fatal)(ExitReason::WriteFailed, message)
-    }
-
-    /// Exits the process because stored data is corrupt. `what` describes the damage.
-    pub(crate) fn corrupt(&self, action: &str, what: &str) -> ! {
-        // After a failed write, the guard rejects all reads. Such a read error does not mean that the stored
-        // data is corrupt, so report the failed write.
-        if let Err(error) = self.guard.check() {
-            self.write_failed(action, &error);
-        }
-        let message = format!(
-            "cannot {action}: the store is damaged ({what}); do not restart this node: move its data directory \
-             away and let the cluster replace it"
-        );
-        (self.options.fatal)(ExitReason::Corrupt, message)
-    }
-
-    /// Exits the process with the reason that matches `broken`: corruption or an I/O failure.
-    pub(crate) fn broken(&self, action: &str, broken: StorageFailure) -> ! {
-        match broken {
-            StorageFailure::Corrupt(what) => self.corrupt(action, &what),
-            StorageFailure::Failed(error) => self.write_failed(action, &error),
-        }
     }
 }
 

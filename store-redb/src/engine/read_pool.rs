@@ -116,20 +116,24 @@ impl Engine {
         std::thread::scope(|scope| {
             for _ in 1..LOAD_THREADS {
                 let thread = std::thread::Builder::new().name("read".to_owned());
-                let started = thread.spawn_scoped(scope, || {
-                    while self.wait_for_load() {
-                        self.work_off_loads();
-                    }
-                });
+                let started = thread.spawn_scoped(scope, || self.contain(|| self.serve_loads()));
                 // Ignore a failure to start a thread. With fewer threads, reads from a slow disk only take
                 // longer.
                 drop(started);
             }
-            self.work_off_loads();
-            while self.wait_for_load() {
+            // Each thread contains its own panic, because the scope would pass it on only after all the other
+            // threads have exited.
+            self.contain(|| {
                 self.work_off_loads();
-            }
+                self.serve_loads();
+            });
         });
+    }
+
+    fn serve_loads(&self) {
+        while self.wait_for_load() {
+            self.work_off_loads();
+        }
     }
 
     /// Sleeps until the pool needs this thread. Returns `false` if the store is stopping.

@@ -261,7 +261,7 @@ impl Engine {
     fn rest_from_scrubbing(&self, time: Duration) {
         let waited = self
             .scrub_wake
-            .wait_timeout_while(lock(&self.scrub), time, |_| !self.is_stopping());
+            .wait_timeout_while(lock(&self.scrub_sleep), time, |_| !self.is_stopping());
         drop(waited.unwrap_or_else(PoisonError::into_inner));
     }
 }

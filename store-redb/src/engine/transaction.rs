@@ -98,8 +98,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the result of a step of background work, or `None` if the step was abandoned. Exits the
-    /// process if the disk failed or is corrupt.
+    /// Returns the result of a step of background work, or `None` if the step was abandoned. Does not
+    /// return if the disk failed or is corrupt.
     pub(crate) fn outcome<T>(&self, action: &str, result: Result<T, impl Into<WriteError>>) -> Option<T> {
         match result.map_err(Into::into) {
             _ if self.state.is_cut_off() => None,

@@ -97,6 +97,11 @@ impl LogFile {
         Ok(())
     }
 
+    /// Releases the file's lock. The log must not be written afterwards.
+    pub(crate) fn unlock(&self) {
+        self.disk.unlock();
+    }
+
     /// Returns the header as it was last made durable.
     pub(crate) fn header(&self) -> Header {
         lock(&self.header).clone()

@@ -57,7 +57,10 @@ impl Snapshot {
             let found = match read_row(engine, group) {
                 Ok(found) => found,
                 Err(_) if engine.is_stopping() => return Err(NoSnapshot::NotYet),
-                Err(broken) => engine.broken("begin a snapshot", broken),
+                Err(broken) => {
+                    engine.report_broken("begin a snapshot", broken);
+                    return Err(NoSnapshot::NotYet);
+                }
             };
             found.inspect(|(reader, _)| readers.open.push(Arc::downgrade(reader)))
         };
@@ -118,7 +121,10 @@ impl Snapshot {
                 Ok(None) => return Ok(rows),
                 // A shutdown closes redb without waiting for snapshot senders, so this error is expected.
                 Err(_) if self.engine.is_stopping() => return Err(Aborted),
-                Err(broken) => self.engine.broken("read a snapshot", broken),
+                Err(broken) => {
+                    self.engine.report_broken("read a snapshot", broken);
+                    return Err(Aborted);
+                }
             };
             bytes += row.0.len() + row.1.len();
             if bytes > bytes_max && !rows.is_empty() {

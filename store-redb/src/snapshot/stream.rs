@@ -29,6 +29,9 @@ use std::sync::{Arc, Weak};
 const PIECE_BYTES: usize = BULK_PIECE_BYTES_MAX;
 const ROW_HEADER_BYTES: usize = 8;
 
+/// The error of a reader whose store halted because the read panicked.
+const HALTED: &str = "the store has stopped after a fatal error";
+
 /// Encodes one group's snapshot as a byte stream. A worker only constructs the reader, and the sender opens
 /// it on its own thread.
 pub(crate) struct Reader {
@@ -68,7 +71,8 @@ impl Reader {
 
 impl SnapshotReader for Reader {
     fn open(&mut self) -> Result<SnapshotHead, String> {
-        let snapshot = Snapshot::begin(&self.engine, self.group).map_err(|error| error.to_string())?;
+        let begun = self.engine.contain(|| Snapshot::begin(&self.engine, self.group));
+        let snapshot = begun.ok_or(HALTED)?.map_err(|error| error.to_string())?;
         let head = SnapshotHead {
             snapshot: snapshot.applied(),
             membership: snapshot.membership().clone(),
@@ -79,7 +83,7 @@ impl SnapshotReader for Reader {
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, String> {
-        self.fill()?;
+        Arc::clone(&self.engine).contain(|| self.fill()).ok_or(HALTED)??;
         let bytes = self.buffer.len().min(PIECE_BYTES);
         let piece = self.buffer.split_to(bytes).freeze();
         Ok(Some(piece).filter(|piece| !piece.is_empty()))

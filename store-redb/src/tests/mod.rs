@@ -8,6 +8,7 @@ mod faults;
 mod files;
 mod flips;
 mod format;
+mod halts;
 mod hangs;
 mod lifecycle;
 mod lone;

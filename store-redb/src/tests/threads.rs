@@ -108,7 +108,7 @@ impl Worker {
 
 /// Returns batch `number` of a group whose batches have `entries` entries each. The first batch also creates
 /// the group.
-fn batch(group: GroupId, number: u64, entries: u64) -> LogBatch {
+pub(super) fn batch(group: GroupId, number: u64, entries: u64) -> LogBatch {
     let first = (number - 1) * entries + 1;
     let commands = (first..first + entries).map(|index| command(1, index, index % 40, 5000));
     LogBatch {
