@@ -85,6 +85,9 @@ pub(crate) const BULK_BURST: Duration = Duration::from_millis(4);
 /// The number of pieces buffered between a bulk source and its connection, and between the connection and the
 /// receiver.
 pub(crate) const BULK_PIECES_AHEAD: usize = 4;
+/// The time for which closing the network waits for the threads that read and write bulk streams.
+pub(crate) const BULK_THREADS_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The time after which a bulk stream that makes no progress is aborted.
 pub(crate) const BULK_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time, in addition to two round trips, for which the sender of a bulk stream pauses after the first

@@ -3,7 +3,7 @@
 
 use crate::calls::{CallError, NotSent, Reply};
 use crate::identity::{CertifiedName, Credentials};
-use crate::limits::{CALLING_TIME, INTRODUCTION_BYTES_MAX, REJECTION_POLL_INTERVAL};
+use crate::limits::{BULK_THREADS_TIMEOUT, CALLING_TIME, INTRODUCTION_BYTES_MAX, REJECTION_POLL_INTERVAL};
 use crate::refusal::{MUST_END, PeerRejection};
 use crate::status::LinkState;
 use crate::transport::{CallSink, Client, ClientSink, Config, FrameSink, Gate, Options, Sinks, Transport};
@@ -177,6 +177,10 @@ fn run(
         }
         transport.shutdown().await;
     });
+    drop(transport);
+    // Dropping the runtime would wait without a limit for the threads of bulk streams, and one of them may
+    // hang in a read of the node's disk.
+    runtime.shutdown_timeout(BULK_THREADS_TIMEOUT);
     Ok(())
 }
 
