@@ -169,6 +169,6 @@ impl Shared {
     }
 }
 
-fn list(nodes: &BTreeSet<NodeId>) -> String {
+pub(super) fn list(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -6,7 +6,9 @@
 use super::Error;
 use super::calls::{Attempt, Goal, Miss, Request};
 use super::codec::{decode, encode_plain};
+use super::deadlines::now;
 use super::entry::MARK_ENTRY;
+use super::founding::list;
 use super::locks::lock;
 use super::roster::Known;
 use super::routing::Pauses;
@@ -124,23 +126,7 @@ impl Shared {
         let _only_change = self.begin_change(group)?;
         let (status, index) = self.settled(group).await?;
         let before = &status.membership;
-        // A joint membership needs a majority of the new voters for every entry, including the one that would
-        // undo it. So the change starts only if that majority is responding.
-        let timeout = self.options.raft.election_timeout_max;
-        let responding = status.peers.iter().filter(|peer| peer.silent < timeout);
-        let responding = responding
-            .filter_map(|peer| before.nodes.get(&peer.id))
-            .chain([&self.id]);
-        let silent: Vec<String> = (voters - &responding.copied().collect())
-            .iter()
-            .map(NodeId::to_string)
-            .collect();
-        if 2 * silent.len() >= voters.len() {
-            let silent = silent.join(", ");
-            return Err(Miss::Later(format!(
-                "the new voters would have no majority without {silent}"
-            )));
-        }
+        self.confirm_majority(group, voters, index).await?;
         let old = before.voters.iter().map(|replica| before.nodes[replica]);
         let leaving = old
             .filter(|node| !voters.contains(node))
@@ -151,6 +137,30 @@ impl Shared {
             .chain(leaving)
             .collect();
         self.reach(group, before, index, &goals).await
+    }
+
+    /// Waits briefly until a majority of `voters` has acknowledged the entry at `index`. A joint membership
+    /// needs that majority for every entry, so a change that starts without it would stop the group.
+    async fn confirm_majority(
+        &self,
+        group: GroupId,
+        voters: &BTreeSet<NodeId>,
+        index: u64,
+    ) -> Result<(), Miss> {
+        let (began, mut pauses) = (now(), Pauses::new());
+        loop {
+            let status = self.leading(group).await?;
+            let current = status.peers.iter().filter(|peer| peer.matched.0 >= index);
+            let current = current.filter_map(|peer| status.membership.nodes.get(&peer.id));
+            let lacking = voters - &current.chain([&self.id]).copied().collect();
+            if 2 * lacking.len() < voters.len() {
+                return Ok(());
+            } else if began.elapsed() > self.options.raft.election_timeout_max {
+                let why = format!("the new voters would have no majority without {}", list(&lacking));
+                return Err(Miss::Later(why));
+            }
+            pauses.wait(self).await?;
+        }
     }
 
     /// Changes the membership `before` so that it meets `goals`. A new replica's ID is derived from `index`.

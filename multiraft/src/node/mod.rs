@@ -62,6 +62,8 @@ mod export_format;
 mod force;
 mod founding;
 mod framing;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod heartbeats;
 mod inspect;
 mod links;

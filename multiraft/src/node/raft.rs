@@ -33,12 +33,7 @@ pub struct Raft<M> {
 
 impl<M: Machine> Raft<M> {
     pub(super) fn new(shared: Arc<Shared>, group: GroupId) -> Raft<M> {
-        let route = Route {
-            timeout: shared.options.timeout,
-            shared,
-            group,
-            guide: Arc::default(),
-        };
+        let route = Route::new(shared, group);
         Raft {
             route,
             machine: PhantomData,

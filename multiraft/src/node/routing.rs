@@ -53,6 +53,15 @@ pub(super) struct Route {
 }
 
 impl Route {
+    pub(super) fn new(shared: Arc<Shared>, group: GroupId) -> Route {
+        Route {
+            timeout: shared.options.timeout,
+            shared,
+            group,
+            guide: Arc::default(),
+        }
+    }
+
     pub(super) async fn send(&self, request: Request, body: Bytes) -> Result<Bytes, Error> {
         self.send_reporting(request, body).await.0
     }

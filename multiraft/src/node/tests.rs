@@ -1,8 +1,13 @@
 //! Fixtures for testing the `node` API with real threads, in-memory disks and an in-memory network.
 
 mod calls;
+mod database;
 mod disks;
+mod exports;
+mod fatal;
 mod members;
+mod recovery;
+mod sessions;
 
 use super::{Builder, Context, Error, Machine, Node, Options, Raft, StartError};
 use crate::testing::{MemDisk, MemNetwork};
@@ -28,6 +33,8 @@ struct Diary {
 enum Command {
     Note(String),
     Erase(String),
+    /// A command that writes a row and then panics.
+    Panic,
     /// A command that is serialized without its field, and therefore cannot be decoded.
     Broken {
         #[serde(skip_serializing)]
@@ -53,6 +60,10 @@ impl Machine for Diary {
         match command {
             Command::Note(word) => context.put(word, ""),
             Command::Erase(word) => context.delete(word),
+            Command::Panic => {
+                context.put("half done", "");
+                panic!("the diary is torn");
+            }
             Command::Broken { .. } => unreachable!("it is never proposed"),
         }
         self.count += 1;
@@ -116,8 +127,13 @@ impl Cluster {
         self.stop(id);
         let disk = self.disks.entry(id).or_default().clone();
         let builder = Builder::new(NodeId(id), disk, self.network.clone(), |_| Diary::default());
-        self.nodes
-            .insert(id, builder.options(self.options.clone()).start()?);
+        self.nodes.insert(
+            id,
+            builder
+                .options(self.options.clone())
+                .stop_on_fatal_error()
+                .start()?,
+        );
         Ok(())
     }
 
@@ -154,6 +170,14 @@ impl Cluster {
         let waited =
             tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|status| holds(status.as_ref()))).await;
         waited.expect("in time").expect("the node runs");
+    }
+
+    /// Cuts or restores all paths between node `id` and the other nodes.
+    fn isolate(&self, id: u64, is_cut: bool) {
+        for other in self.disks.keys().filter(|other| **other != id) {
+            self.network.set_cut(NodeId(id), NodeId(*other), is_cut);
+            self.network.set_cut(NodeId(*other), NodeId(id), is_cut);
+        }
     }
 
     /// Returns the node IDs of the voters and of the learners, queried through node `id`.

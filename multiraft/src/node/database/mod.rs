@@ -9,7 +9,7 @@
 //!   holds only committed commands, so the receiver can import it before it installs the snapshot. A crash
 //!   between the two steps only leaves the database further ahead.
 
-mod snapshots;
+pub(super) mod snapshots;
 
 pub(super) use snapshots::{DatabaseLog, DatabaseStaging};
 

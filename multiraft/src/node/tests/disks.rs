@@ -135,3 +135,28 @@ async fn starts_that_nobody_sees_do_not_hide_an_older_copy() {
     cluster.start(1);
     assert!(cluster.stopped(3).await.contains("older copy"));
 }
+
+#[tokio::test]
+async fn a_copy_from_the_last_start_is_rejected_once_a_peer_has_heard_of_later_writes() {
+    let mut cluster = Cluster::founded(3).await;
+    cluster.words(3).await;
+    let old = cluster.disks[&3].copy();
+    cluster.note(1, "after the copy").await;
+    cluster.words(3).await;
+    let written = cluster.nodes[&3].shared.roster.last_record();
+    let one = &cluster.nodes[&1].shared;
+    while one.roster.known().heard.get(&NodeId(3)) < Some(&written) {
+        one.send_heartbeat(NodeId(3));
+        cluster.members(3).await;
+        one.roster.keep_heard();
+    }
+    // Node 1 remembers the position across its own restart.
+    cluster.nodes.clear();
+    cluster.start(1);
+    let newest = cluster.disks.insert(3, old).unwrap();
+    cluster.start(3);
+    assert!(cluster.stopped(3).await.contains("had already reported record"));
+    cluster.disks.insert(3, newest);
+    cluster.start(3);
+    assert_eq!(cluster.words(3).await, ["after the copy", "first"]);
+}

@@ -130,3 +130,44 @@ async fn a_replica_that_was_removed_while_all_members_changed_ends_and_hides_not
     };
     tokio::join!(check(false), check(true));
 }
+
+#[tokio::test]
+async fn any_set_of_voters_is_reached_in_one_joint_change() {
+    use crate::node::Removed;
+    let mut cluster = Cluster::founded(6).await;
+    let raft = cluster.raft(1);
+    says(raft.set_voters([], Removed::Leave).await, "at least one voter");
+    // Node 1 stays a member, so it sees every membership. None may have a mixture of the two sets.
+    let mut watch = raft.watch();
+    let watching = async {
+        while watch.changed().await.is_ok() {
+            let Some(status) = watch.borrow().clone() else {
+                continue;
+            };
+            let voters = status.membership.voters.iter();
+            let voters: Vec<u64> = voters.map(|id| status.membership.nodes[id].0).collect();
+            assert!(voters == [1, 2, 3] || voters == [4, 5, 6], "{voters:?}");
+        }
+    };
+    tokio::select! {
+        set = raft.set_voters(ids([4, 5, 6]), Removed::BecomeLearners) => set.unwrap(),
+        () = watching => unreachable!("the node runs"),
+    }
+    assert_eq!(cluster.members(1).await, [vec![4, 5, 6], vec![1, 2, 3]]);
+    raft.set_voters(ids([2, 6]), Removed::Leave).await.unwrap();
+    assert_eq!(cluster.members(1).await, [vec![2, 6], vec![1, 3]]);
+    assert_eq!(cluster.words(2).await, ["first"]);
+
+    // A set without a running majority is refused, because the group could never leave the joint change.
+    raft.set_voters(ids([1, 2, 6]), Removed::Leave).await.unwrap();
+    cluster.stop(6);
+    cluster.note(1, "second").await;
+    says(
+        raft.with_timeout(BRIEFLY)
+            .set_voters(ids([1, 6]), Removed::Leave)
+            .await,
+        "unavailable",
+    );
+    cluster.note(1, "third").await;
+    assert_eq!(cluster.members(1).await, [vec![1, 2, 6], vec![3]]);
+}

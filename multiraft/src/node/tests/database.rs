@@ -1,0 +1,178 @@
+//! Tests a machine whose state is in the program's own database.
+
+use super::*;
+use crate::node::{Cause, Database, decode, encode};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+/// The index of the last applied command, and all commands so far.
+type State = (u64, Vec<u64>);
+
+/// A database with a current state and a synced state, of which a crash may keep either.
+#[derive(Clone, Default)]
+struct Numbers(Arc<Mutex<[State; 2]>>);
+
+impl Numbers {
+    fn with<T>(&self, change: impl FnOnce(&mut State, &mut State) -> T) -> Result<T, Cause> {
+        let [current, synced] = &mut *self.0.lock().unwrap();
+        Ok(change(current, synced))
+    }
+}
+
+impl Database for Numbers {
+    fn applied(&self, _: GroupId) -> Result<u64, Cause> {
+        self.with(|current, _| current.0)
+    }
+
+    fn sync(&self, _: GroupId) -> Result<(), Cause> {
+        self.with(|current, synced| synced.clone_from(current))
+    }
+
+    fn export(&self, _: GroupId, to: &Path) -> Result<(), Cause> {
+        Ok(std::fs::write(to, self.with(|current, _| encode(current))??)?)
+    }
+
+    fn import(&self, _: GroupId, from: &Path) -> Result<(), Cause> {
+        let copy = decode(&std::fs::read(from)?)?;
+        self.with(|current, _| *current = copy)
+    }
+
+    fn delete(&self, _: GroupId) -> Result<(), Cause> {
+        self.with(|current, synced| (*current, *synced) = Default::default())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Appender {
+    #[serde(skip)]
+    numbers: Numbers,
+}
+
+impl Machine for Appender {
+    type Command = u64;
+    type Answer = ();
+    type Query = ();
+    type Found = Vec<u64>;
+
+    fn apply(&mut self, number: u64, context: &mut Context<'_>) {
+        let append = |current: &mut State, _: &mut State| {
+            current.0 = context.index();
+            current.1.push(number);
+        };
+        self.numbers.with(append).unwrap();
+    }
+
+    fn query(&self, (): (), _: &Context<'_>) -> Vec<u64> {
+        self.numbers.with(|current, _| current.1.clone()).unwrap()
+    }
+}
+
+struct Site {
+    id: u64,
+    disk: MemDisk,
+    numbers: Numbers,
+    copies: tempfile::TempDir,
+}
+
+impl Site {
+    fn new(id: u64) -> Site {
+        Site {
+            id,
+            disk: MemDisk::default(),
+            numbers: Numbers::default(),
+            copies: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    fn start(&self, network: &MemNetwork) -> Result<Node<Appender>, StartError> {
+        let numbers = self.numbers.clone();
+        let make = move |_| Appender {
+            numbers: numbers.clone(),
+        };
+        let builder = Builder::new(NodeId(self.id), self.disk.clone(), network.clone(), make);
+        builder.database(self.numbers.clone(), self.copies.path()).start()
+    }
+}
+
+fn raft(node: &Node<Appender>) -> Raft<Appender> {
+    node.raft(GROUP).with_timeout(WAIT_TIMEOUT)
+}
+
+#[tokio::test]
+async fn each_command_applies_once_whatever_the_database_keeps_in_a_crash() {
+    let (site, network) = (Site::new(1), MemNetwork::new());
+    let mut node = site.start(&network).unwrap();
+    raft(&node).found(ids([1])).await.unwrap();
+    for round in 0..4 {
+        raft(&node).write(2 * round).await.unwrap();
+        raft(&node).compact().await.unwrap();
+        raft(&node).session().write(2 * round + 1).await.unwrap();
+        drop(node);
+        if round % 2 == 0 {
+            site.numbers
+                .with(|current, synced| current.clone_from(synced))
+                .unwrap();
+        }
+        node = site.start(&network).unwrap();
+        assert_eq!(
+            raft(&node).read(()).await.unwrap(),
+            Vec::from_iter(0..2 * round + 2)
+        );
+    }
+    says(raft(&node).export("unused").await, "in the program's database");
+    says(
+        node.raft(GroupId(2)).found(ids([1])).await,
+        "has already applied entry",
+    );
+    drop(node);
+    site.numbers.with(|current, _| current.0 = 1).unwrap();
+    says(site.start(&network), "the database ends at entry 1");
+}
+
+#[tokio::test]
+async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
+    let (sites, network) = ([1, 2].map(Site::new), MemNetwork::new());
+    // The new member's database has leftovers with a high index, which must not survive.
+    sites[1]
+        .numbers
+        .with(|current, _| *current = (1 << 40, vec![0]))
+        .unwrap();
+    let nodes = sites.each_ref().map(|site| site.start(&network).unwrap());
+    let [one, two] = nodes.each_ref().map(raft);
+    one.found(ids([1])).await.unwrap();
+    // The copy is larger than one piece of a snapshot.
+    let (session, first) = (one.session(), u64::MAX - 40_000);
+    sites[0]
+        .numbers
+        .with(|current, _| current.1.extend(first..first + 35_000))
+        .unwrap();
+    let mut next = first + 35_000;
+    let writing = async {
+        loop {
+            next += 1;
+            session.write(next - 1).await.unwrap();
+            if next == u64::MAX {
+                std::future::pending::<()>().await;
+            }
+        }
+    };
+    tokio::select! {
+        joined = two.join() => joined.unwrap(),
+        () = writing => unreachable!("it never ends"),
+    }
+    session.write(next).await.unwrap();
+    assert!(
+        two.read_as((), ReadPolicy::Here)
+            .await
+            .unwrap()
+            .into_iter()
+            .eq(first..=next)
+    );
+    assert_eq!(std::fs::read_dir(sites[1].copies.path()).unwrap().count(), 0);
+
+    one.remove(NodeId(2)).await.unwrap();
+    while !nodes[1].groups().is_empty() {
+        one.members().await.unwrap();
+    }
+    assert_eq!(sites[1].numbers.applied(GROUP).unwrap(), 0);
+}
