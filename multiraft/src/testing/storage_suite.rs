@@ -40,6 +40,12 @@ pub trait StorageHarness {
     /// Performs the state machine's part of the checkpoint for `cut`. It is called before
     /// `RaftStorage::freeze`. The suite's groups have no rows.
     fn freeze_state(&mut self, cut: CutId);
+
+    /// Returns `false` to skip the check of splits, for a store that does not support them. `node::Builder`
+    /// never splits a group.
+    fn supports_splits(&self) -> bool {
+        true
+    }
 }
 
 /// Runs all storage conformance checks, each with a new harness from `make`.
@@ -370,6 +376,9 @@ fn a_removed_replica_is_gone_and_a_higher_one_may_be_born<H: StorageHarness>(har
 
 fn a_child_needs_its_parent_until_a_checkpoint_holds_it<H: StorageHarness>(harness: &mut H) {
     const CHILD: GroupId = GroupId(9);
+    if !harness.supports_splits() {
+        return;
+    }
     let mut run = Run::open(harness);
     run.submit(vec![birth(GROUP)], vec![write(GROUP, 1, commands(1, 1..=4))]);
     run.await_durable();
