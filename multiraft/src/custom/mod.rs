@@ -12,4 +12,9 @@ mod network;
 mod storage;
 
 pub use network::*;
-pub use storage::*;
+#[cfg(feature = "fuzzing")]
+pub use storage::fuzzing as storage_fuzzing;
+pub use storage::{Change, CustomLog, CustomStorage, Pair, StorageOptions, Store};
+
+#[cfg(any(test, feature = "testing"))]
+pub(crate) use storage::Backend;

@@ -12,11 +12,15 @@ mod mem_disk;
 mod mem_links;
 mod mem_network;
 mod mem_rows;
+#[cfg(feature = "node")]
+mod mem_store;
 mod network_suite;
 #[cfg(feature = "node")]
 mod simulation;
 mod snapshot_suite;
 mod storage_suite;
+#[cfg(feature = "node")]
+mod store_suite;
 #[cfg(feature = "node")]
 mod survival_suite;
 mod tally;
@@ -28,11 +32,15 @@ pub use machine_suite::{MachineHarness, machine_suite};
 pub use mem_disk::{MemDisk, MemStorage, SyncMode};
 pub use mem_network::{BulkFault, MemLink, MemNetwork, Receive};
 pub use mem_rows::MemRows;
+#[cfg(feature = "node")]
+pub use mem_store::{Crash, MemStore};
 pub use network_suite::{NetworkHarness, network_suite};
 #[cfg(feature = "node")]
 pub use simulation::{Counts, Simulation};
 pub use snapshot_suite::{SnapshotHarness, snapshot_suite};
 pub use storage_suite::{StorageHarness, storage_suite};
+#[cfg(feature = "node")]
+pub use store_suite::store_suite;
 #[cfg(feature = "node")]
 pub use survival_suite::{rows_suite, survival_suite};
 pub use tally::Tally;
