@@ -1,0 +1,227 @@
+//! The load generator and the measurements, which both systems share.
+//!
+//! [`run`] measures one system once, and prints the result as one line of JSON. Before it prints, it verifies
+//! that every replica has applied exactly the writes that were acknowledged. `tests/peers/raft.sh` runs the
+//! systems in alternation and compares them, and `tests/peers/README.md` describes the method.
+
+mod usage;
+mod workload;
+
+pub use workload::{Put, Totals};
+
+use serde_json::{Value, json};
+use std::num::{NonZeroUsize, ParseFloatError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use usage::{Mark, resident_bytes};
+
+/// The number of members of each group.
+pub const MEMBERS: usize = 3;
+/// The number of entries per group after which a node takes a checkpoint and truncates its log.
+pub const ENTRIES_PER_CHECKPOINT: u64 = 5_000;
+/// The time within which the followers must catch up after the last write.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The parameters of a measurement.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Plan {
+    /// Number of groups, each with three members.
+    #[arg(long, default_value_t = 1)]
+    pub groups: usize,
+    /// Number of writers, spread over the groups. Each has one request outstanding.
+    #[arg(long, default_value_t = 1)]
+    writers: usize,
+    /// Seconds to measure, after a warm-up of a fifth of that time.
+    #[arg(long, default_value = "1", value_parser = seconds)]
+    seconds: Duration,
+    /// Seconds to measure the idle cost before the writes start.
+    #[arg(long, default_value = "0", value_parser = seconds)]
+    idle: Duration,
+    /// Heartbeat interval in milliseconds. Election timeouts are 20 to 40 times as long.
+    #[arg(long, default_value_t = 50)]
+    heartbeat: u64,
+    /// Number of runtime threads. The default is the number of CPUs that the process may use.
+    #[arg(long)]
+    threads: Option<NonZeroUsize>,
+}
+
+fn seconds(text: &str) -> Result<Duration, ParseFloatError> {
+    text.parse().map(Duration::from_secs_f64)
+}
+
+impl Plan {
+    /// Returns the heartbeat interval.
+    pub fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.heartbeat)
+    }
+
+    /// Returns the shortest and the longest election timeout.
+    pub fn election_timeouts(&self) -> (Duration, Duration) {
+        (self.heartbeat() * 20, self.heartbeat() * 40)
+    }
+}
+
+/// A Raft implementation under test. Groups and members are numbered from 0.
+pub trait Cluster: Send + Sync + 'static {
+    /// Replicates `command` through the leader of `group`, and returns the state machine's answer.
+    fn write(&self, group: usize, command: Put) -> impl Future<Output = u64> + Send;
+    /// Returns the current state of one replica.
+    fn totals(&self, group: usize, member: usize) -> impl Future<Output = Totals> + Send;
+}
+
+/// Measures the cluster that `start` creates, prints the result and exits the process.
+///
+/// # Panics
+///
+/// Panics if a write fails, an answer is wrong, or a replica's state differs from the acknowledged writes.
+pub fn run<C: Cluster>(plan: Plan, start: impl Future<Output = C> + Send + 'static) -> ! {
+    let cpus = || std::thread::available_parallelism().expect("the number of CPUs is known");
+    let threads = plan.threads.unwrap_or_else(cpus).get();
+    let mut builder = match threads {
+        1 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    let runtime = builder.worker_threads(threads).enable_all().build();
+    let runtime = runtime.expect("the runtime starts");
+    // Spawn the measurement, so that it runs on one of the runtime's worker threads if there are any.
+    let measured = runtime.block_on(runtime.spawn(measure(plan, start)));
+    let (mut line, _cluster) = measured.expect("the measurement succeeds");
+    line["threads"] = json!(threads);
+    println!("{line}");
+    // Exit without dropping the cluster, to avoid waiting for a thousand groups to shut down.
+    std::process::exit(0)
+}
+
+async fn measure<C: Cluster>(plan: Plan, start: impl Future<Output = C>) -> (Value, Arc<C>) {
+    let before = resident_bytes();
+    let cluster = Arc::new(start.await);
+    let mut acknowledged = vec![Totals::default(); plan.groups];
+    for (group, totals) in acknowledged.iter_mut().enumerate() {
+        let answer = cluster.write(group, Put::new(0)).await;
+        assert_eq!(
+            answer,
+            totals.apply(&Put::new(0)),
+            "wrong first answer in group {group}"
+        );
+    }
+    let bytes_per_replica = resident_bytes().saturating_sub(before) / (plan.groups * MEMBERS) as u64;
+    let idle_cores = idle_cores(plan.idle).await;
+    let mut line = load(&cluster, &plan, &mut acknowledged).await;
+    line["resident_bytes"] = json!(resident_bytes());
+    verify(&*cluster, &acknowledged).await;
+    line["verified_writes"] = json!(acknowledged.iter().map(|totals| totals.commands).sum::<u64>());
+    line["bytes_per_replica"] = json!(bytes_per_replica);
+    line["idle_cores"] = json!(idle_cores);
+    (line, cluster)
+}
+
+/// Returns the number of cores that the idle groups use during `time`, or `None` if `time` is zero.
+async fn idle_cores(time: Duration) -> Option<f64> {
+    if time.is_zero() {
+        return None;
+    }
+    // pace: Let the CPU use settle after the groups were formed, before the idle CPU use is measured.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let mark = Mark::now();
+    // pace: The CPU use of the idle groups is measured during this sleep.
+    tokio::time::sleep(time).await;
+    let (cpu, wall) = mark.elapsed();
+    Some(cpu / wall)
+}
+
+/// A counter on its own cache line.
+#[repr(align(128))]
+#[derive(Default)]
+struct Counter(AtomicU64);
+
+/// The state that the writers share with the measurement.
+struct Progress {
+    /// The number of acknowledged writes of each writer.
+    writes: Vec<Counter>,
+    is_over: AtomicBool,
+}
+
+impl Progress {
+    fn total(&self) -> u64 {
+        let counts = self
+            .writes
+            .iter()
+            .map(|counter| counter.0.load(Ordering::Relaxed));
+        counts.sum()
+    }
+}
+
+/// Runs the writers, adds their writes to `acknowledged`, and returns the measured rates.
+async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan, acknowledged: &mut [Totals]) -> Value {
+    let progress = Arc::new(Progress {
+        writes: (0..plan.writers).map(|_| Counter::default()).collect(),
+        is_over: AtomicBool::new(false),
+    });
+    let spawn = |writer| {
+        let group = writer % plan.groups;
+        let writes = write_until_over(Arc::clone(cluster), group, writer, Arc::clone(&progress));
+        (group, tokio::spawn(writes))
+    };
+    let writers: Vec<_> = (0..plan.writers).map(spawn).collect();
+    // pace: The writers warm up during this sleep, which is not measured.
+    tokio::time::sleep(plan.seconds / 5).await;
+    let (mark, before) = (Mark::now(), progress.total());
+    // pace: The write rate is measured during this sleep.
+    tokio::time::sleep(plan.seconds).await;
+    let (writes, (cpu, wall)) = (progress.total() - before, mark.elapsed());
+    progress.is_over.store(true, Ordering::Relaxed);
+    for (group, writer) in writers {
+        let written = writer.await.expect("every write succeeds");
+        acknowledged[group].add(written.commands, written.checksum);
+    }
+    assert!(writes > 0, "no write completed in {wall} s: raise --seconds");
+    json!({
+        "ops_per_second": writes as f64 / wall,
+        "cpu_us_per_op": cpu * 1e6 / writes as f64,
+        "writes": writes,
+    })
+}
+
+/// Writes one command at a time until the measurement is over, and returns the totals of those commands.
+async fn write_until_over<C: Cluster>(
+    cluster: Arc<C>,
+    group: usize,
+    writer: usize,
+    progress: Arc<Progress>,
+) -> Totals {
+    let (mut written, mut previous) = (Totals::default(), 0);
+    while !progress.is_over.load(Ordering::Relaxed) {
+        let command = Put::new(((writer as u64) << 32) + written.commands);
+        written.apply(&command);
+        let answer = cluster.write(group, command).await;
+        assert!(
+            answer > previous,
+            "group {group} answered {answer} after {previous}"
+        );
+        previous = answer;
+        progress.writes[writer]
+            .0
+            .store(written.commands, Ordering::Relaxed);
+    }
+    written
+}
+
+/// Checks that every replica reaches exactly the state that the acknowledged writes produce.
+async fn verify(cluster: &impl Cluster, acknowledged: &[Totals]) {
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    for (group, expected) in acknowledged.iter().enumerate() {
+        for member in 0..MEMBERS {
+            let mut applied = cluster.totals(group, member).await;
+            while applied.commands < expected.commands && Instant::now() < deadline {
+                // pace: A follower applies the last writes only after the leader's next message.
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                applied = cluster.totals(group, member).await;
+            }
+            assert_eq!(
+                applied, *expected,
+                "member {member} of group {group} did not apply exactly the acknowledged writes"
+            );
+        }
+    }
+}

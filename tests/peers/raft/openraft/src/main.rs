@@ -1,0 +1,131 @@
+//! Measures openraft with a log, a state machine and a network that are as lean as those for multiraft.
+//! Commands go through [`Raft::client_write`] on the leader.
+
+mod log;
+mod machine;
+mod network;
+
+use bench_driver::{Cluster, ENTRIES_PER_CHECKPOINT, MEMBERS, Plan, Put, Totals};
+use clap::Parser;
+use log::Log;
+use machine::Machine;
+use network::{Network, Peers};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+openraft::declare_raft_types!(pub Types: D = Put, R = u64, Node = EmptyNode);
+
+type Member = Raft<Types, Machine>;
+
+/// The pause before a rejected write is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// The number of rejections of one write after which the run fails.
+const ATTEMPTS_MAX: usize = 3_000;
+
+/// Measure three openraft nodes in this process, and print the result as JSON.
+#[derive(Parser)]
+struct Arguments {
+    #[command(flatten)]
+    plan: Plan,
+    /// Enable `broadcast_submitted_on_append`, which starts replication sooner but forms smaller batches.
+    #[arg(long)]
+    eager: bool,
+}
+
+fn main() {
+    let Arguments { plan, eager } = Arguments::parse();
+    let (groups, config) = (plan.groups, config(&plan, eager));
+    bench_driver::run(plan, Nodes::start(groups, config))
+}
+
+fn config(plan: &Plan, eager: bool) -> Arc<Config> {
+    let (election_min, election_max) = plan.election_timeouts();
+    let millis = |duration: Duration| duration.as_millis() as u64;
+    let config = Config {
+        heartbeat_interval: millis(plan.heartbeat()),
+        election_timeout_min: millis(election_min),
+        election_timeout_max: millis(election_max),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(ENTRIES_PER_CHECKPOINT),
+        // Keep enough of the log that a follower that lags by a few appends needs no snapshot.
+        max_in_snapshot_log_to_keep: ENTRIES_PER_CHECKPOINT,
+        // These two settings are those of openraft's own benchmark.
+        purge_batch_size: 1024,
+        max_payload_entries: 1024,
+        broadcast_submitted_on_append: eager.then_some(true),
+        ..Config::default()
+    };
+    Arc::new(config.validate().expect("the settings are valid"))
+}
+
+/// All groups of the benchmark.
+struct Nodes(Vec<Group>);
+
+struct Group {
+    members: Vec<Member>,
+    machines: [Machine; MEMBERS],
+    /// The presumed leader's index in `members`.
+    leader: AtomicUsize,
+}
+
+impl Nodes {
+    /// Starts the groups, with their leaders spread evenly over the members.
+    async fn start(count: usize, config: Arc<Config>) -> Nodes {
+        let mut groups = Vec::with_capacity(count);
+        for group in 0..count {
+            groups.push(Group::start(group % MEMBERS, &config).await);
+        }
+        Nodes(groups)
+    }
+}
+
+impl Group {
+    async fn start(leader: usize, config: &Arc<Config>) -> Group {
+        let (peers, machines) = (Peers::default(), <[Machine; MEMBERS]>::default());
+        let mut members = Vec::with_capacity(MEMBERS);
+        for (id, machine) in (0..).zip(machines.clone()) {
+            let network = Network(Arc::clone(&peers));
+            let member = Raft::new(id, Arc::clone(config), network, Log::default(), machine);
+            members.push(member.await.expect("the member starts"));
+        }
+        let members = peers.get_or_init(|| members).clone();
+        let voters: BTreeMap<u64, EmptyNode> = (0..MEMBERS as u64).map(|id| (id, EmptyNode {})).collect();
+        let initialized = members[leader].initialize(voters).await;
+        initialized.expect("the group is initialized");
+        Group {
+            members,
+            machines,
+            leader: AtomicUsize::new(leader),
+        }
+    }
+}
+
+impl Cluster for Nodes {
+    /// Writes through the leader, and retries if the member rejects the write because it does not lead.
+    async fn write(&self, group: usize, mut command: Put) -> u64 {
+        let (group, key) = (&self.0[group], command.key());
+        for _ in 0..ATTEMPTS_MAX {
+            let member = &group.members[group.leader.load(Ordering::Relaxed)];
+            match member.client_write(command).await {
+                Ok(response) => return response.data,
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {}
+                Err(error) => panic!("a write failed: {error}"),
+            }
+            // pace: Leaders change rarely, so a pause before the retry does not distort the measurement.
+            tokio::time::sleep(RETRY_PAUSE).await;
+            if let Some(leader) = member.current_leader().await {
+                group.leader.store(leader as usize, Ordering::Relaxed);
+            }
+            // Create the command again, so that the first attempt does not pay for a clone.
+            command = Put::new(key);
+        }
+        panic!("no leader accepted a write in {ATTEMPTS_MAX} attempts: raise --heartbeat")
+    }
+
+    async fn totals(&self, group: usize, member: usize) -> Totals {
+        self.0[group].machines[member].totals()
+    }
+}
