@@ -2,8 +2,8 @@
 //!
 //! | you have | implement | pass to the builder |
 //! |---|---|---|
-//! | an ordered key-value store with atomic, durable writes | `Store` | `CustomStorage` |
-//! | a way to send a request to another node and get its response | `Transport` | `CustomNetwork` |
+//! | an ordered key-value store with atomic, durable writes | [`Store`] | [`CustomStorage`] |
+//! | a way to send a request to another node and get its response | [`Transport`] | [`CustomNetwork`] |
 //!
 //! The two adapters implement the traits of [`parts`](crate::parts). They do the batching, queueing and
 //! admission, and transfer snapshots. Either one can be combined with the built-in version of the other.
@@ -11,7 +11,9 @@
 mod network;
 mod storage;
 
-pub use network::*;
+#[cfg(feature = "fuzzing")]
+pub use network::fuzzing as network_fuzzing;
+pub use network::{CustomNetwork, Endpoint, REQUEST_BYTES_MAX, Transport};
 #[cfg(feature = "fuzzing")]
 pub use storage::fuzzing as storage_fuzzing;
 pub use storage::{Change, CustomLog, CustomStorage, Pair, StorageOptions, Store};

@@ -7,6 +7,8 @@
 mod bulk_suite;
 #[cfg(feature = "node")]
 mod ledger;
+#[cfg(feature = "node")]
+mod links_suite;
 mod machine_suite;
 mod mem_disk;
 mod mem_links;
@@ -14,7 +16,11 @@ mod mem_network;
 mod mem_rows;
 #[cfg(feature = "node")]
 mod mem_store;
+#[cfg(feature = "node")]
+mod mem_transport;
 mod network_suite;
+#[cfg(feature = "node")]
+pub(crate) mod probe;
 #[cfg(feature = "node")]
 mod simulation;
 mod snapshot_suite;
@@ -26,14 +32,20 @@ mod survival_suite;
 mod tally;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "node")]
+mod transport_suite;
 
 pub use bulk_suite::{BulkRecorder, BulkRun, BulkSeen, BulkWatch, bulk_suite};
+#[cfg(feature = "node")]
+pub use links_suite::links_suite;
 pub use machine_suite::{MachineHarness, machine_suite};
 pub use mem_disk::{MemDisk, MemStorage, SyncMode};
 pub use mem_network::{BulkFault, MemLink, MemNetwork, Receive};
 pub use mem_rows::MemRows;
 #[cfg(feature = "node")]
 pub use mem_store::{Crash, MemStore};
+#[cfg(feature = "node")]
+pub use mem_transport::{MemTransport, TransportFaults};
 pub use network_suite::{NetworkHarness, network_suite};
 #[cfg(feature = "node")]
 pub use simulation::{Counts, Simulation};
@@ -44,3 +56,5 @@ pub use store_suite::store_suite;
 #[cfg(feature = "node")]
 pub use survival_suite::{rows_suite, survival_suite};
 pub use tally::Tally;
+#[cfg(feature = "node")]
+pub use transport_suite::transport_suite;

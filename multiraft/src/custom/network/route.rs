@@ -1,0 +1,138 @@
+//! Sends a request to one address until it gets a response.
+//!
+//! A request that hangs cannot be distinguished from one that is slow. So the route does not abort a request
+//! that is overdue, but sends another copy beside it, and uses the first response. The delay between copies
+//! doubles, so that they add little load to a slow link.
+
+use super::limits::{
+    BACKOFF_MIN, BATCH_BYTES, COPIES_MAX, FAILURES_MAX, HOLD_TIME, LINK_TIMEOUT, PROBE_DELAY,
+    RESEND_DELAY_MIN,
+};
+use super::transport::AnyTransport;
+use super::wire::{Body, Request, Response};
+use super::{lock, random};
+use crate::types::NodeId;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+/// The path from this node to the address of one peer.
+pub(super) struct Route {
+    transport: AnyTransport,
+    from: NodeId,
+    pub(super) to: NodeId,
+    pub(super) address: Arc<str>,
+    /// The time of the latest response.
+    heard: Mutex<Instant>,
+    /// The duration of the latest successful ping.
+    round_trip: Mutex<Duration>,
+}
+
+impl Route {
+    pub(super) fn new(transport: AnyTransport, from: NodeId, to: NodeId, address: &str) -> Route {
+        Route {
+            transport,
+            from,
+            to,
+            address: address.into(),
+            heard: Mutex::new(Instant::now()),
+            round_trip: Mutex::default(),
+        }
+    }
+
+    /// Sends `body` until a response arrives, and returns it. Returns the last error after [`FAILURES_MAX`]
+    /// errors. There is no timeout.
+    pub(super) async fn exchange(&self, session: u64, body: Body) -> Result<Response, String> {
+        let request = Request {
+            id: random(),
+            from: self.from,
+            session,
+            body,
+        };
+        let encoded = request.encode();
+        let (mut copies, mut oldest_first) = (JoinSet::new(), VecDeque::new());
+        let (mut sent, mut failures, mut next_copy) = (0, 0, Instant::now());
+        loop {
+            if next_copy <= Instant::now() {
+                oldest_first.push_back(copies.spawn(self.send_copy(request.id, encoded.clone())));
+                if oldest_first.len() > COPIES_MAX
+                    && let Some(oldest) = oldest_first.pop_front()
+                {
+                    oldest.abort();
+                }
+                next_copy = Instant::now() + self.resend_delay(&request.body, encoded.len(), sent - failures);
+                sent += 1;
+            }
+            let why = tokio::select! {
+                biased;
+                Some(done) = copies.join_next() => match done {
+                    Ok(Ok((response, took))) => {
+                        self.record_response(&request.body, took);
+                        return Ok(response);
+                    }
+                    Ok(Err(why)) => why,
+                    Err(aborted) if aborted.is_cancelled() => continue,
+                    Err(panicked) => panicked.to_string(),
+                },
+                () = sleep_until(next_copy) => continue,
+            };
+            next_copy = next_copy.min(Instant::now() + BACKOFF_MIN * (1 << failures));
+            failures += 1;
+            if failures == FAILURES_MAX {
+                return Err(why);
+            }
+        }
+    }
+
+    /// Returns a future that sends `request` once, and yields the response and the time that it took.
+    fn send_copy(
+        &self,
+        id: u64,
+        request: Bytes,
+    ) -> impl Future<Output = Result<(Response, Duration), String>> + use<> {
+        let (began, sending) = (
+            Instant::now(),
+            (self.transport)(self.to, Arc::clone(&self.address), request),
+        );
+        async move {
+            match Response::decode(sending.await.map_err(|why| why.to_string())?)? {
+                (answered, response) if answered == id => Ok((response, began.elapsed())),
+                // The peer could not decode the request, so it does not know the ID.
+                (0, Response::Refused(rejection)) => Err(rejection.words),
+                _ => Err("the transport returned the response to another request".to_owned()),
+            }
+        }
+    }
+
+    /// Returns how long to wait for the response to a request of `bytes` bytes, of which `overdue` earlier
+    /// copies are unanswered. It allows a microsecond for each byte.
+    fn resend_delay(&self, body: &Body, bytes: usize, overdue: u32) -> Duration {
+        let (held, bytes) = match body {
+            Body::Hello(_) | Body::Ping => return PROBE_DELAY,
+            Body::Reject(_) | Body::Batch(..) => (Duration::ZERO, bytes),
+            Body::Poll(_) => (HOLD_TIME, BATCH_BYTES),
+            Body::Bulk(..) => (HOLD_TIME, bytes),
+        };
+        let travel = RESEND_DELAY_MIN.max(*lock(&self.round_trip) * 3);
+        (held + travel + Duration::from_micros(bytes as u64)) * (1 << overdue.min(6))
+    }
+
+    fn record_response(&self, body: &Body, took: Duration) {
+        *lock(&self.heard) = Instant::now();
+        if matches!(body, Body::Ping) {
+            *lock(&self.round_trip) = took;
+        }
+    }
+
+    /// Waits until no response has arrived for [`LINK_TIMEOUT`], counted from this call at the earliest.
+    pub(super) async fn silent(&self) {
+        let mut deadline = Instant::now() + LINK_TIMEOUT;
+        while deadline > Instant::now() {
+            sleep_until(deadline).await;
+            deadline = *lock(&self.heard) + LINK_TIMEOUT;
+        }
+    }
+}
