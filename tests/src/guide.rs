@@ -24,6 +24,7 @@ pages! {
     lost_disks: "docs/library/lost-disks.md",
     many_groups: "docs/library/many-groups.md",
     membership: "docs/library/membership.md",
+    own_network: "docs/library/own-network.md",
     own_storage: "docs/library/own-storage.md",
     reads: "docs/library/reads.md",
     snapshots: "docs/library/snapshots.md",
