@@ -63,12 +63,17 @@ impl Rafts {
         Raft::new(group, self.intake.clone(), Arc::clone(&self.watches))
     }
 
-    /// Replicates `command` like [`Raft::write`], without the cost of creating a handle.
+    /// Replicates `command` like [`Raft::write`], without the cost of creating a handle. The command is
+    /// submitted during this call.
     #[cfg(feature = "node")]
-    pub(crate) async fn write(&self, group: GroupId, command: Bytes) -> Result<Bytes, Failure> {
-        let pending = Lone::new();
+    pub(crate) fn write(
+        &self,
+        group: GroupId,
+        command: Bytes,
+    ) -> impl Future<Output = Result<Bytes, Failure>> + Unpin {
+        let mut pending = Lone::new();
         self.intake.propose(group, command, pending.ticket());
-        result(pending.await)
+        std::future::poll_fn(move |context| std::pin::Pin::new(&mut pending).poll(context).map(result))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::locks::lock;
 use slab::Slab;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -48,18 +48,29 @@ pub(super) fn now() -> Instant {
     Instant::now()
 }
 
+/// Returns the time at which a `timeout` that started at `began` expires.
+pub(super) fn deadline(began: Instant, timeout: Duration) -> Instant {
+    began + timeout.min(TIMEOUT_MAX)
+}
+
 impl Deadlines {
-    /// Runs `work` for up to `time`. Returns `None` if that time passes or the node stops first.
-    pub(super) async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let (mut work, mut slot) = (pin!(work), None);
-        std::future::poll_fn(|context| {
-            if let Poll::Ready(done) = work.as_mut().poll(context) {
+    /// Runs `work` until `deadline`. Returns `None` if that time passes or the node stops first.
+    ///
+    /// This is not an `async fn`, which would store `work` twice and make every write copy it.
+    pub(super) fn until<W: Future + Unpin>(
+        &self,
+        deadline: Instant,
+        mut work: W,
+    ) -> impl Future<Output = Option<W::Output>> {
+        let mut slot = None;
+        std::future::poll_fn(move |context| {
+            if let Poll::Ready(done) = Pin::new(&mut work).poll(context) {
                 return Poll::Ready(Some(done));
             }
             let is_waiting = match &slot {
                 Some(slot) => self.renew(slot, context.waker()),
                 None => {
-                    slot = self.add(now() + time.min(TIMEOUT_MAX), context.waker());
+                    slot = self.add(deadline, context.waker());
                     slot.is_some()
                 }
             };
@@ -69,7 +80,11 @@ impl Deadlines {
                 Poll::Ready(None)
             }
         })
-        .await
+    }
+
+    /// Runs `work` for up to `time`, like [`until`](Self::until).
+    pub(super) async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
+        self.until(deadline(now(), time), pin!(work)).await
     }
 
     /// Adds a request to the table. Returns `None` if the node has stopped.

@@ -63,8 +63,7 @@ impl<M: Machine> Raft<M> {
     /// or [`Error::NoSpace`].
     pub async fn write(&self, command: M::Command) -> Result<M::Answer, Error> {
         let payload = Adapter::<M>::command(&command)?;
-        self.route.shared.check_size(payload.len())?;
-        let response = self.route.send(Request::Write(self.route.group), payload).await?;
+        let response = self.route.write(payload).await?;
         Adapter::<M>::command_answer(self.route.group, &response)
     }
 

@@ -5,16 +5,17 @@
 
 use super::Error;
 use super::calls::{Attempt, Miss, Request};
-use super::deadlines::now;
+use super::deadlines::{deadline, now};
 use super::framing;
 use super::shared::Shared;
 use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use raft_core::Status;
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -62,6 +63,30 @@ impl Route {
         }
     }
 
+    /// Replicates a command, which takes effect at most once.
+    ///
+    /// The first attempt goes straight to the local worker. On the leader, a write thus needs none of the
+    /// state for routing and retrying.
+    pub(super) async fn write(&self, payload: Bytes) -> Result<Bytes, Error> {
+        let (shared, began) = (&*self.shared, now());
+        shared.runs()?;
+        shared.check_entry(&payload)?;
+        let written = shared.rafts.write(self.group, payload.clone());
+        let miss = match shared
+            .signals
+            .deadlines
+            .until(deadline(began, self.timeout), written)
+            .await
+        {
+            Some(Ok(response)) => return Ok(response),
+            Some(Err(failure)) => Miss::from(failure),
+            None => return Err(Error::Unknown),
+        };
+        Box::pin(self.travel(Request::Write(self.group), payload, began, Some(miss)))
+            .await
+            .0
+    }
+
     pub(super) async fn send(&self, request: Request, body: Bytes) -> Result<Bytes, Error> {
         self.send_reporting(request, body).await.0
     }
@@ -69,6 +94,17 @@ impl Route {
     /// Sends a request until it succeeds, fails for good or times out. Also returns whether the outcome of
     /// any attempt was unknown.
     pub(super) async fn send_reporting(&self, request: Request, body: Bytes) -> (Result<Bytes, Error>, bool) {
+        self.travel(request, body, now(), None).await
+    }
+
+    /// Continues a request that started at `began`. `miss` is the local replica's response, if it was asked.
+    async fn travel(
+        &self,
+        request: Request,
+        body: Bytes,
+        began: Instant,
+        miss: Option<Miss>,
+    ) -> (Result<Bytes, Error>, bool) {
         let journey = Journey {
             shared: &self.shared,
             group: self.group,
@@ -81,8 +117,15 @@ impl Route {
             is_open: false,
             was_unknown: false,
         };
-        let attempts = journey.attempts(self.timeout, &mut standing);
-        let outcome = match self.shared.signals.deadlines.within(self.timeout, attempts).await {
+        let outcome = {
+            let attempts = pin!(journey.attempts(began, self.timeout, miss, &mut standing));
+            self.shared
+                .signals
+                .deadlines
+                .until(deadline(began, self.timeout), attempts)
+                .await
+        };
+        let outcome = match outcome {
             Some(outcome) => outcome,
             None if standing.is_open => Err(Error::Unknown),
             None => Err(self.shared.timed_out(standing.obstacle.into_owned())),
@@ -122,14 +165,22 @@ struct Standing {
 }
 
 impl Journey<'_> {
-    async fn attempts(&self, timeout: Duration, standing: &mut Standing) -> Result<Bytes, Error> {
-        self.shared.runs()?;
+    async fn attempts(
+        &self,
+        began: Instant,
+        timeout: Duration,
+        mut miss: Option<Miss>,
+        standing: &mut Standing,
+    ) -> Result<Bytes, Error> {
+        if miss.is_none() {
+            self.shared.runs()?;
+        }
         let is_repeatable = !matches!(self.request, Request::Write(_));
         let is_write = matches!(self.request, Request::Write(_) | Request::Batch(_));
-        let (began, mut pauses, mut waited) = (now(), Pauses::new(), Duration::ZERO);
+        let (mut pauses, mut waited) = (Pauses::new(), Duration::ZERO);
         loop {
             standing.is_open = is_write;
-            let attempt = self.attempt(waited).await;
+            let attempt = self.attempt(miss.take(), waited).await;
             standing.is_open = false;
             standing.obstacle = match attempt {
                 Ok(answer) => return Ok(answer),
@@ -156,8 +207,12 @@ impl Journey<'_> {
 
     /// Makes one attempt to serve the request. Tries the local replica first, because it knows the current
     /// leader better than any cache.
-    async fn attempt(&self, waited: Duration) -> Attempt {
-        match self.shared.answer(&self.request, &self.body).await {
+    async fn attempt(&self, miss: Option<Miss>, waited: Duration) -> Attempt {
+        let local = match miss {
+            Some(miss) => Err(miss),
+            None => self.shared.answer(&self.request, &self.body).await,
+        };
+        match local {
             Ok(answer) => Ok(answer),
             // The rare paths are boxed, because they would make the future of every request large.
             Err(miss) => Box::pin(self.ask_others(miss, waited)).await,

@@ -110,7 +110,7 @@ impl Shared {
                 Ok(self.rafts.write(*group, body.clone()).await?)
             }
             Request::Read(group, policy) => Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?),
-            // The other requests are boxed, because they would make the future of every write large.
+            // The other requests are boxed, because they would make the future of every read large.
             _ => Box::pin(self.answer_other(request, body)).await,
         }
     }
