@@ -82,7 +82,7 @@ fn reply(outcomes: Vec<Result<Bytes, Failure>>) -> Attempt {
     }
     let rest = &outcomes[included..];
     // An entry that follows a refused one has no effect, because it is out of order. The exception is a
-    // repeated entry, of which the sender is already in doubt.
+    // batch that is repeated, and the sender is already in doubt about all of its entries.
     match rest.first() {
         Some(Err(failure)) if included == 0 => return Err((*failure).into()),
         Some(Ok(_) | Err(Failure::Unknown)) => framing::push(&mut list, &IN_DOUBT),

@@ -9,7 +9,7 @@ use super::links::{ArrivalHandler, Call};
 use super::metrics::Tallies;
 use super::options::Options;
 use super::roster::{Introduction, Roster};
-use super::shared::Shared;
+use super::shared::{CheckState, Shared};
 use super::signals::Signals;
 use super::{Machine, Node, StartError};
 use crate::host::{Host, Intake, WorkerParts, worker_of};
@@ -99,6 +99,10 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     ///
     /// Returns an error if the options are invalid, the storage or the network cannot be opened, a saved
     /// state cannot be loaded, or the background thread cannot be started.
+    ///
+    /// # Panics
+    ///
+    /// Panics if [`Machine::load`] panics, unless [`stop_on_fatal_error`](Self::stop_on_fatal_error) is set.
     pub fn start(self) -> Result<Node<M>, StartError> {
         let (id, mut storage, network, options) = (self.id, self.storage, self.network, self.options);
         options.check(id)?;
@@ -112,7 +116,10 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         fatal.iter().for_each(|fatal| storage.on_fatal(fatal.clone()));
         let mut disk = Disk::open(id, options.workers, storage, &network)?;
         let common = common(fatal.clone().unwrap_or_default(), self.database)?;
-        let parts = disk.load(&self.make, &common, &signals)?;
+        let parts = match disk.load(&self.make, &common, &signals) {
+            Err(StartError::Fatal(error)) if fatal.is_none() => panic!("{error}"),
+            loaded => loaded?,
+        };
 
         let called_by = Instant::now() + network.calling_time();
         let (network, calls) = disk.connect(id, network, &intake, &signals)?;
@@ -143,7 +150,9 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             rafts: host.rafts(),
             network,
             roster: disk.roster,
-            common,
+            living: common.living,
+            peers: common.peers,
+            databases: common.databases.as_ref().map(Arc::downgrade),
             export_requests,
             changing: Default::default(),
             promises: Default::default(),
@@ -151,7 +160,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             background,
             signals,
             check: Adapter::<M>::check,
-            check_state: Box::new(move |group, saved| (self.make)(group).load(saved)),
+            check_state: check_state(&self.make),
         });
         shared.background.runtime.spawn(Arc::clone(&shared).attend(calls));
         Ok(Node {
@@ -167,6 +176,13 @@ impl<S, N, M> std::fmt::Debug for Builder<S, N, M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Builder({}, {:?})", self.id, self.options)
     }
+}
+
+/// Returns the check of a saved machine. It does not keep `make` alive, because that closure may own resources
+/// of the program, and handles may outlive the node.
+fn check_state<M: Machine>(make: &Make<M>) -> CheckState {
+    let make = Arc::downgrade(make);
+    Box::new(move |group, saved| make.upgrade().ok_or("the node has stopped")?(group).load(saved))
 }
 
 /// Creates the state that the adapters share.
@@ -228,7 +244,7 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
         common: &Common,
         signals: &Arc<Signals>,
     ) -> Result<Parts<L, M>, StartError> {
-        if let Some(databases) = common.databases.clone() {
+        if let Some(databases) = common.databases.as_ref().map(Arc::downgrade) {
             let staging = Arc::clone(&self.staging);
             self.staging = Arc::new(DatabaseStaging { staging, databases });
         }

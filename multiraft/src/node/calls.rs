@@ -7,9 +7,9 @@ use super::Error;
 use super::codec::{decode, encode_plain};
 use super::roster::Known;
 use crate::limits::PAYLOAD_BYTES_MAX;
-use crate::types::{EntryId, GroupId, Membership, NodeId, ReplicaId, Term};
+use crate::types::{EntryId, GroupId, Membership, NodeId, Term};
 use bytes::Bytes;
-use raft_core::ReadPolicy;
+use raft_core::{ReadPolicy, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -49,12 +49,21 @@ pub(super) enum Request {
     Batch(GroupId),
     /// Makes exactly these members the voters. Other voters get the given role.
     SetVoters(GroupId, BTreeSet<NodeId>, Goal),
-    /// Asks for the status of the receiver's replica.
-    Status(GroupId),
+    /// Asks for a [`ReplicaReport`].
+    Report(GroupId),
     /// Makes the receiver append the membership of a forced removal.
     Force(GroupId, ForcedEntry),
     /// Asks for the newest durable record of the receiver's log.
     LastRecord,
+}
+
+/// A node's part of a group, as it reports it for a forced removal.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ReplicaReport {
+    /// The status of the replica, or `None` if the node has no state of the group.
+    pub(super) status: Option<Status>,
+    /// The index up to which the program's database reflects the log, or 0 without a database.
+    pub(super) database: u64,
 }
 
 /// The membership entry that a replica appends in a forced removal (`force.rs`).
@@ -63,8 +72,8 @@ pub(super) struct ForcedEntry {
     /// The last entry of the replica's log when it was chosen.
     pub(super) previous: EntryId,
     pub(super) term: Term,
-    /// The lost member in whose name the entry is appended.
-    pub(super) sender: (ReplicaId, NodeId),
+    /// The lost node in whose name the entry is appended.
+    pub(super) sender: NodeId,
     pub(super) membership: Membership,
 }
 

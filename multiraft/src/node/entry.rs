@@ -44,6 +44,11 @@ pub(super) fn session_id(opened: EntryId) -> SessionId {
     u128::from(opened.term.0) << 64 | u128::from(opened.index.0)
 }
 
+/// Returns the term in which a session was opened.
+pub(super) fn session_term(session: SessionId) -> u64 {
+    (session >> 64) as u64
+}
+
 /// The position of a command in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sequence {

@@ -73,7 +73,8 @@ pub enum StartError {
     /// The node's background thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// A fatal error occurred while the groups were loaded, for example because `load` panicked.
+    /// A fatal error occurred while the groups were loaded, for example because `load` panicked. This
+    /// is returned only with [`Builder::stop_on_fatal_error`](super::Builder::stop_on_fatal_error).
     #[error("{0}")]
     Fatal(FatalError),
 }

@@ -125,7 +125,8 @@ impl<W: Write> Encoder<W> {
     }
 
     pub(super) fn put(&mut self, key: &[u8], mut value: &[u8]) -> io::Result<()> {
-        if key.len() > BLOCK_BYTES {
+        // The first byte of the key is the adapter's prefix.
+        if key.len() > 1 + BLOCK_BYTES {
             let why = format!("a key of {} bytes is too long for an export", key.len());
             return Err(io::Error::new(ErrorKind::InvalidInput, why));
         }

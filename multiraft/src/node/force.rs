@@ -1,10 +1,10 @@
 //! Forces a group that has lost its majority to continue with the surviving members.
 //!
-//! 1. Every surviving member reports the status of its replica. The one with the newest log is chosen, so
+//! 1. Every surviving node reports the status of its replica. The one with the newest log is chosen, so
 //!    the group keeps every entry that was committed on any survivor.
 //! 2. All survivors forget the lost nodes. A lost node that returns is rejected and stops.
 //! 3. The chosen replica appends a membership without the lost nodes. It receives that entry like an append
-//!    from a lost member that leads a new term, so raft-core needs no special rule.
+//!    from a lost node that leads a new term, so raft-core needs no special rule.
 //! 4. Raft uses the last membership in a log, committed or not. The chosen replica therefore campaigns among
 //!    the survivors, and wins because its log is the newest.
 //!
@@ -12,8 +12,9 @@
 //! with it. If a node crashes between two steps, a second call chooses the same replica and continues.
 
 use super::Error;
-use super::calls::{ForcedEntry, Miss, Request};
-use super::codec::decode;
+use super::calls::{Attempt, ForcedEntry, Miss, ReplicaReport, Request};
+use super::codec::{decode, encode_plain};
+use super::locks::lock;
 use super::roster::Known;
 use super::routing::Pauses;
 use super::shared::Shared;
@@ -21,16 +22,18 @@ use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, 
 use crate::wire::{Contents, GroupMessage};
 use bytes::Bytes;
 use raft_core::{Envelope, Message, Status};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The distance of the new term from the highest known one. It keeps the new entries distinct from any that
 /// the lost members wrote in terms that no survivor has seen.
-const TERM_GAP: u64 = 1_000_000;
+pub(super) const TERM_GAP: u64 = 1_000_000;
 /// How long a node has to report its status.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
 
-/// The outcome of a [forced removal](super::Raft::force_remove).
+/// The outcome of a [forced removal](super::Raft::force_remove). Its indexes are those of the log, as in
+/// [`Status`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Forced {
@@ -43,49 +46,49 @@ pub struct Forced {
     pub committed: u64,
 }
 
-/// The status of each node that responded. It is `None` if the node has no state of the group.
-type Survey = BTreeMap<NodeId, Option<Status>>;
+/// The report of each node that responded.
+type Survey = BTreeMap<NodeId, ReplicaReport>;
+
+/// Returns `true` if the voters of `membership` that are not `lost` can elect a leader.
+fn has_majority(membership: &Membership, lost: &BTreeSet<NodeId>) -> bool {
+    let survives = |id: &&ReplicaId| membership.nodes.get(id).is_some_and(|node| !lost.contains(node));
+    let halves = [&membership.voters, &membership.outgoing];
+    halves
+        .iter()
+        .all(|half| half.is_empty() || 2 * half.iter().filter(survives).count() > half.len())
+}
+
+/// Returns the replicas of the survey, ordered from the newest log to the oldest.
+fn replicas(survey: &Survey) -> Vec<(NodeId, &Status)> {
+    let found = survey
+        .iter()
+        .filter_map(|(node, report)| Some((*node, report.status.as_ref()?)));
+    let mut replicas: Vec<_> = found.collect();
+    replicas.sort_by_key(|(_, it)| Reverse((it.last.term, it.last.index, it.membership.is_voter(it.id))));
+    replicas
+}
 
 /// Decides how the group continues. Returns `None` if it has a majority without the `lost` nodes.
 fn plan(survey: &Survey, lost: &BTreeSet<NodeId>) -> Result<Option<(Forced, ForcedEntry)>, Miss> {
-    let replicas = || {
-        survey
-            .iter()
-            .filter_map(|(node, status)| Some((*node, status.as_ref()?)))
-    };
-    let members = replicas().filter(|(_, status)| status.membership.nodes.contains_key(&status.id));
-    let newest = members.max_by_key(|(_, status)| {
-        (
-            status.last.term,
-            status.last.index,
-            status.membership.is_voter(status.id),
-        )
-    });
-    let (node, chosen) =
-        newest.ok_or_else(|| Miss::Later("no node that responds has the group".to_owned()))?;
-    let old = &chosen.membership;
-    let mut nodes = old.nodes.clone();
-    nodes.retain(|_, node| !lost.contains(node));
-    let has_majority = |voters: &BTreeSet<ReplicaId>| {
-        voters.is_empty() || 2 * voters.iter().filter(|id| nodes.contains_key(id)).count() > voters.len()
-    };
-    if has_majority(&old.voters) && has_majority(&old.outgoing) {
+    let replicas = replicas(survey);
+    let newest_voter = replicas
+        .iter()
+        .find(|(_, status)| status.membership.is_voter(status.id));
+    if newest_voter.is_some_and(|(_, status)| has_majority(&status.membership, lost)) {
         return Ok(None);
     }
-    if let Some(silent) = nodes.values().find(|node| !survey.contains_key(node)) {
-        return Err(Miss::Later(format!(
-            "{silent} does not respond: start it, or name it as lost"
-        )));
-    }
-    let has_state = |id: &ReplicaId| survey[&nodes[id]].as_ref().is_some_and(|status| status.id == *id);
-    let votes = |id: &ReplicaId| *id == chosen.id || old.is_voter(*id) && has_state(id);
+    let none = || Miss::Later("no node that responds has the group".to_owned());
+    let &(node, chosen) = replicas.first().ok_or_else(none)?;
+    let mut nodes = chosen.membership.nodes.clone();
+    nodes.retain(|_, node| !lost.contains(node));
+    let has_state = |id: &ReplicaId| replicas.iter().any(|(_, status)| status.id == *id);
+    let votes = |id: &ReplicaId| *id == chosen.id || chosen.membership.is_voter(*id) && has_state(id);
     let (voters, learners) = nodes.keys().copied().partition(votes);
-    let highest = |of: fn(&Status) -> u64| replicas().map(|(_, status)| of(status)).max().unwrap_or(0);
-    let sender = old.nodes.iter().find(|(_, node)| lost.contains(node));
+    let highest = |of: fn(&Status) -> u64| replicas.iter().map(|(_, status)| of(status)).max().unwrap_or(0);
     let entry = ForcedEntry {
         previous: chosen.last,
         term: Term(highest(|status| status.hard_state.term.0) + TERM_GAP),
-        sender: sender.map(|(id, node)| (*id, *node)).expect("a voter is lost"),
+        sender: *lost.first().expect("a node is lost"),
         membership: Membership {
             voters,
             learners,
@@ -99,6 +102,28 @@ fn plan(survey: &Survey, lost: &BTreeSet<NodeId>) -> Result<Option<(Forced, Forc
         committed: highest(|status| status.commit.0),
     };
     Ok(Some((forced, entry)))
+}
+
+/// Fails in the two rare cases in which the group cannot continue with the newest surviving log.
+fn check_plan(survey: &Survey, forced: &Forced, entry: &ForcedEntry) -> Result<(), Error> {
+    let Forced { node, last, .. } = forced;
+    // The replica would delete itself when it applies its own removal.
+    if !entry.membership.nodes.values().any(|member| member == node) {
+        return Err(Error::Invalid(format!(
+            "{node} has the newest log, but that log removes it: call `export_local` on it, and found a new group"
+        )));
+    }
+    // The database would skip the new commands that reuse those indexes.
+    match survey
+        .iter()
+        .filter(|(_, report)| report.database > *last)
+        .max_by_key(|(_, report)| report.database)
+    {
+        Some((ahead, _)) => Err(Error::Invalid(format!(
+            "the database of {ahead} is ahead of every surviving log: found a new group from that database"
+        ))),
+        None => Ok(()),
+    }
 }
 
 impl Shared {
@@ -116,12 +141,12 @@ impl Shared {
                 "name at least one lost node, and call a surviving node".to_owned(),
             ));
         }
-        let mut obstacle = "not all nodes responded".to_owned();
+        let (mut obstacle, mut forced) = ("not all nodes responded".to_owned(), None);
         let attempts = async {
             let mut pauses = Pauses::new();
             loop {
-                match self.try_to_force(group, lost).await {
-                    Ok(forced) => return Ok(forced),
+                match self.try_to_force(group, lost, &mut forced).await {
+                    Ok(()) => return Ok(forced),
                     Err(Miss::Later(why) | Miss::Unreachable(why)) => obstacle = why,
                     Err(Miss::Failed(error)) if error != Error::Unknown => return Err(error),
                     Err(_) => {}
@@ -133,7 +158,14 @@ impl Shared {
         outcome.unwrap_or_else(|| Err(self.timed_out(obstacle)))
     }
 
-    async fn try_to_force(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> Result<Option<Forced>, Miss> {
+    /// Makes one attempt. Sets `outcome` before it forces the group, because that step may take effect even
+    /// if it fails, and the next attempt then finds a majority.
+    async fn try_to_force(
+        &self,
+        group: GroupId,
+        lost: &BTreeSet<NodeId>,
+        outcome: &mut Option<Forced>,
+    ) -> Result<(), Miss> {
         if self.is_starting() {
             return Err(Miss::Later(
                 "this node has just started, and waits for its peers to connect".to_owned(),
@@ -141,8 +173,20 @@ impl Shared {
         }
         let survey = self.survey(group, lost).await?;
         let Some((forced, entry)) = plan(&survey, lost)? else {
-            return Ok(None);
+            return Ok(());
         };
+        // Any silent node may have a newer membership in which the group is still running.
+        let mut needed = self
+            .roster
+            .peers()
+            .into_keys()
+            .chain(entry.membership.nodes.values().copied());
+        if let Some(silent) = needed.find(|node| !lost.contains(node) && !survey.contains_key(node)) {
+            return Err(Miss::Later(format!(
+                "{silent} does not respond: start it, or name it as lost"
+            )));
+        }
+        check_plan(&survey, &forced, &entry)?;
         let news = Request::Learn(Known {
             forgotten: lost.clone(),
             ..Known::default()
@@ -150,36 +194,47 @@ impl Shared {
         for node in survey.keys() {
             self.ask(*node, &news, &Bytes::new()).await?;
         }
-        self.ask(forced.node, &Request::Force(group, entry), &Bytes::new())
-            .await?;
         tracing::warn!(
             group = group.0,
             ?lost,
             ?forced,
-            "the group was forced to continue without the lost nodes"
+            "forcing the group to continue without the lost nodes"
         );
-        Ok(Some(forced))
+        *outcome = Some(forced);
+        self.ask(forced.node, &Request::Force(group, entry), &Bytes::new())
+            .await
+            .map(drop)
     }
 
-    /// Asks all nodes for their status. Fails if one of the `lost` nodes responds.
+    /// Asks all nodes for their reports. Fails if one of the `lost` nodes responds.
     async fn survey(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> Result<Survey, Miss> {
-        let (mut survey, request) = (Survey::new(), Request::Status(group));
+        let (mut survey, request) = (Survey::new(), Request::Report(group));
         for node in self.roster.peers().into_keys().chain([self.id]) {
-            match self
+            let why = match self
                 .within(SURVEY_TIME, self.ask(node, &request, &Bytes::new()))
                 .await
             {
-                None | Some(Err(Miss::Unreachable(_) | Miss::Failed(Error::Unknown))) => {}
-                Some(_) if lost.contains(&node) => {
-                    return Err(Error::Invalid(format!(
-                        "{node} is running: stop it, or do not name it as lost"
-                    ))
-                    .into());
+                None | Some(Err(Miss::Unreachable(_) | Miss::Failed(Error::Unknown))) => continue,
+                Some(_) if lost.contains(&node) => "is running: stop it, or do not name it as lost",
+                Some(Err(Miss::Failed(Error::Encoding(_)))) => {
+                    "runs a version without forced removals: upgrade it"
                 }
-                Some(reply) => drop(survey.insert(node, decode(&reply?)?)),
-            }
+                Some(reply) => {
+                    survey.insert(node, decode(&reply?)?);
+                    continue;
+                }
+            };
+            return Err(Error::Invalid(format!("{node} {why}")).into());
         }
         Ok(survey)
+    }
+
+    pub(super) async fn report(&self, group: GroupId) -> Attempt {
+        let (status, databases) = (self.status(group).await, self.databases());
+        // Reading the position waits for an import that is in progress.
+        let position = move || databases.and_then(|databases| *lock(&databases.position(group)));
+        let database = self.background.blocking(position).await.unwrap_or(0);
+        Ok(encode_plain(&ReplicaReport { status, database }).into())
     }
 
     /// Appends a forced membership to the local replica's log, and waits until it is durable.
@@ -190,7 +245,7 @@ impl Shared {
             .status(group)
             .await
             .filter(|status| status.last == entry.previous);
-        let (status, term, node) = (status.ok_or_else(changed)?, entry.term, entry.sender.1);
+        let (status, term, node) = (status.ok_or_else(changed)?, entry.term, entry.sender);
         let index = entry.previous.index.next();
         let messages = vec![entry.into_append(group, &status)];
         self.intake.hand_over(
@@ -222,7 +277,8 @@ impl ForcedEntry {
             payload: Payload::Membership(self.membership.into()),
         };
         let envelope = Envelope {
-            from: self.sender.0,
+            // No replica has this ID, so no real leader can be confused with the sender.
+            from: ReplicaId(u64::MAX),
             to: receiver.id,
             term,
             message: Message::Append {

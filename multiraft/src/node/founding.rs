@@ -52,7 +52,7 @@ impl Shared {
         let mut obstacle = "not all founders responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
-            while !self.common.living.lock().contains_key(&group) {
+            while !self.living.lock().contains_key(&group) {
                 match self.try_to_found(group, founders).await {
                     Err(Miss::Later(why) | Miss::Unreachable(why)) => obstacle = why,
                     Err(Miss::Failed(error)) if error != Error::Unknown => return Err(error),
@@ -84,7 +84,7 @@ impl Shared {
 
     async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
         let began = Instant::now();
-        let needs_all = self.common.living.lock().is_empty() || self.is_starting();
+        let needs_all = self.living.lock().is_empty() || self.is_starting();
         let (promise, nothing) = (Request::Promise(group, founders.clone()), Bytes::new());
         let nodes = self.roster.peers().into_keys().chain(founders.iter().copied());
         for node in nodes.collect::<BTreeSet<_>>() {
@@ -111,7 +111,7 @@ impl Shared {
     }
 
     pub(super) fn promise(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        let descriptor = self.common.living.lock().get(&group).cloned();
+        let descriptor = self.living.lock().get(&group).cloned();
         if let Some(descriptor) = descriptor {
             let theirs: BTreeSet<NodeId> = decode(&descriptor)?;
             let fault = format!("{group} exists, founded by {}: join it instead", list(&theirs));
@@ -120,18 +120,13 @@ impl Shared {
                 .ok_or(Error::Invalid(fault).into());
         }
         let now = Instant::now();
-        if founders.contains(&self.id) && self.common.living.lock().is_empty() && self.is_starting() {
+        if founders.contains(&self.id) && self.living.lock().is_empty() && self.is_starting() {
             return Err(Miss::Later(format!(
                 "{} has just started and is waiting for known peers to connect",
                 self.id
             )));
         }
-        if let Some(databases) = self
-            .common
-            .databases
-            .as_ref()
-            .filter(|_| founders.contains(&self.id))
-        {
+        if let Some(databases) = self.databases().filter(|_| founders.contains(&self.id)) {
             let unused = databases.check_unused(group);
             unused.map_err(|why| Error::Invalid(format!("{} cannot found {group}: {why}", self.id)))?;
         }

@@ -120,7 +120,7 @@ impl Shared {
         }
         let call = pack(&Request::Learn(known), &[]);
         let peers = self.roster.peers();
-        *self.common.peers.lock() = peers.keys().copied().collect();
+        *self.peers.lock() = peers.keys().copied().collect();
         for (node, address) in peers {
             self.network.set_peer(node, &address);
             self.network.call(node, call.clone(), Box::new(drop));

@@ -107,7 +107,8 @@ impl Context<'_> {
     /// Returns the log index of the command being applied. In a query, returns the index of the last applied
     /// entry.
     ///
-    /// The index never decreases, so it can serve as a version number or a fencing token.
+    /// The index never decreases, so it can serve as a version number or a fencing token. Only a
+    /// [forced removal](super::Raft::force_remove) can make a group use an index again.
     pub fn index(&self) -> u64 {
         self.index
     }

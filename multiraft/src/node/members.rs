@@ -288,7 +288,7 @@ impl Shared {
 
     /// Returns an error if `node` is a member of any group that has a replica on this node.
     pub(super) async fn release(&self, node: NodeId) -> Result<(), Miss> {
-        let groups: Vec<GroupId> = self.common.living.lock().keys().copied().collect();
+        let groups: Vec<GroupId> = self.living.lock().keys().copied().collect();
         for group in groups {
             let Some(status) = self.status(group).await else {
                 continue;

@@ -130,7 +130,7 @@ impl<M: Machine> Node<M> {
 
     /// Returns the groups that have a replica on this node.
     pub fn groups(&self) -> Vec<GroupId> {
-        self.shared.common.living.lock().keys().copied().collect()
+        self.shared.living.lock().keys().copied().collect()
     }
 
     /// Returns the other nodes that this node knows, with their addresses.

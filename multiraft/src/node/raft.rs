@@ -254,8 +254,7 @@ impl<M: Machine> Raft<M> {
         if voters.is_empty() {
             return Err(Error::Invalid("a group needs at least one voter".to_owned()));
         }
-        let members = self.members().await?;
-        for node in &(&voters - &members.voters) - &members.learners {
+        for &node in &voters {
             self.add_learner(node).await?;
         }
         let others = match removed {
@@ -356,11 +355,10 @@ impl<M: Machine> Raft<M> {
     /// leader. Returns [`Error::Invalid`] if this node has no replica, or if the state is in a
     /// [`Database`](super::Database).
     pub async fn export(&self, path: impl AsRef<Path>) -> Result<u64, Error> {
-        if self.status().await.is_some() {
-            self.route
-                .send(Request::Read(self.route.group, ReadPolicy::Here), Bytes::new())
-                .await?;
-        }
+        self.route
+            .shared
+            .catch_up(self.route.group, self.route.timeout)
+            .await?;
         self.export_local(path).await
     }
 
@@ -408,13 +406,15 @@ impl<M: Machine> Raft<M> {
     /// lose acknowledged writes.**
     ///
     /// If the other voters are a majority, this is an ordinary removal, which loses nothing and returns
-    /// `None`. Otherwise all other members must be running. The group then continues with the newest of their
-    /// logs, and the cluster [forgets](super::Node::forget) the lost nodes, which must never be started again.
+    /// `None`. Otherwise all other nodes of the cluster must be running. The group then continues with the
+    /// newest of their logs, and the cluster [forgets](super::Node::forget) the lost nodes, which must never be
+    /// started again. If an earlier call has already forced the group, this one also returns `None`.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if `lost` is empty or includes a node that responds. Returns
-    /// [`Error::Unavailable`] if another member does not respond before the timeout. The call is safe to
+    /// Returns [`Error::Invalid`] if `lost` is empty or includes a node that responds, or if the newest log
+    /// cannot be used, in which case the error says what to do. Returns [`Error::Unavailable`] if another node
+    /// does not respond before the timeout. The call is safe to
     /// repeat.
     pub async fn force_remove(
         &self,

@@ -143,7 +143,9 @@ impl Known {
         };
         let continues = seen.starts.last().is_some_and(|last| told.starts.contains(last));
         let adds = told.starts.last() != seen.starts.last() || told.level > seen.level;
-        continues && adds && self.check(node, told).is_ok()
+        // A start without its log position would hide the position that the node reports itself later.
+        let is_checkable = !told.records.is_empty() || !self.heard.contains_key(&node);
+        continues && adds && is_checkable && self.check(node, told).is_ok()
     }
 
     fn payload_bytes_max(&self) -> usize {
@@ -262,7 +264,10 @@ impl Roster {
 
     /// Writes the log positions that the peers have reported to the disk, if they have changed.
     pub(super) fn keep_heard(&self) {
-        if let Err(why) = self.change(|_| ()) {
+        let _changing = lock(&self.changing);
+        let next = self.with_heard();
+        let is_new = next != *self.known();
+        if is_new && let Err(why) = self.keep(next) {
             tracing::debug!(%why, "cannot record the log positions of the other nodes");
         }
     }
@@ -336,25 +341,38 @@ impl Roster {
     /// visible only after it is durable.
     fn change(&self, change: impl FnOnce(&mut Known)) -> Result<bool, String> {
         let _changing = lock(&self.changing);
-        let storage = self.storage();
-        let storage = storage.as_ref().ok_or("the node has stopped")?;
-        let mut before = self.known().clone();
-        for (node, record) in lock(&self.heard).iter() {
-            let newest = before.heard.entry(*node).or_default();
-            *newest = *record.max(newest);
-        }
+        let before = self.with_heard();
         let mut next = before.clone();
         change(&mut next);
-        if next == *self.known() {
-            return Ok(false);
+        // New log positions alone are not written here, so that a node with a full disk still admits its peers.
+        match next == before {
+            true => Ok(false),
+            false => self.keep(next).map(|()| true),
         }
-        let is_changed = next != before;
-        let kept = storage.keep_roster(&encode_plain(&next));
+    }
+
+    /// Returns a copy of the roster that includes the latest log positions.
+    fn with_heard(&self) -> Known {
+        let mut known = self.known().clone();
+        for (node, record) in lock(&self.heard).iter() {
+            let newest = known.heard.entry(*node).or_default();
+            *newest = *record.max(newest);
+        }
+        known
+    }
+
+    /// Durably replaces the roster. The caller must hold the lock `changing`.
+    fn keep(&self, next: Known) -> Result<(), String> {
+        let storage = self.storage();
+        let kept = storage
+            .as_ref()
+            .ok_or("the node has stopped")?
+            .keep_roster(&encode_plain(&next));
         kept.map_err(|why| format!("{} cannot write its roster: {why}", self.node))?;
         self.payload_bytes_max
             .store(next.payload_bytes_max(), Ordering::Relaxed);
         *self.known() = next;
-        Ok(is_changed)
+        Ok(())
     }
 
     /// Returns `true` if this disk has a tombstone for `group`, which means that its replica here was

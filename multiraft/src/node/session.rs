@@ -9,7 +9,8 @@ use super::adapter::sessions::{NO_SESSION, OUT_OF_ORDER};
 use super::batches::IN_DOUBT;
 use super::calls::Request;
 use super::codec::decode;
-use super::entry::{OPEN_ENTRY, SEQUENCE_BYTES, Sequence, SessionId, close_entry};
+use super::entry::{OPEN_ENTRY, SEQUENCE_BYTES, Sequence, SessionId, close_entry, session_term};
+use super::force::TERM_GAP;
 use super::framing::{self, LENGTH_BYTES};
 use super::routing::Route;
 use super::{Error, Machine};
@@ -148,6 +149,8 @@ struct Sender {
     route: Route,
     /// The session's ID in the group. It is `None` before the first write, and after the group has closed it.
     id: Option<SessionId>,
+    /// The term in which the session was last opened.
+    term: u64,
     /// The jobs that are not complete. Only the first may have responses.
     jobs: VecDeque<Job>,
     /// The number of the first command without a response.
@@ -163,6 +166,7 @@ impl Sender {
         Sender {
             route,
             id: None,
+            term: 0,
             jobs: VecDeque::new(),
             next: 0,
             in_doubt: 0,
@@ -222,8 +226,11 @@ impl Sender {
 
     async fn open(&mut self) -> Result<SessionId, Error> {
         self.route.shared.check_versions()?;
-        let id = decode::<Result<_, Error>>(&self.route.write_repeatable(OPEN_ENTRY).await?)??;
-        (self.id, self.next, self.in_doubt) = (Some(id), 0, 0);
+        let id = decode::<Result<SessionId, Error>>(&self.route.write_repeatable(OPEN_ENTRY).await?)??;
+        if self.next > 0 && session_term(id) >= self.term + TERM_GAP {
+            return Err(lost_writes());
+        }
+        (self.id, self.term, self.next, self.in_doubt) = (Some(id), session_term(id), 0, 0);
         Ok(id)
     }
 
@@ -235,7 +242,13 @@ impl Sender {
             .iter()
             .flat_map(|job| &job.payloads[job.responses.len()..]);
         let (mut body, mut number, oldest) = (Vec::new(), self.next, self.next);
-        for payload in waiting.take(BATCH_COMMANDS_MAX) {
+        // Resend the commands in doubt without newer ones. If the leader refused an old command that it had
+        // already applied, a new one behind it would take effect, although the reply reports only the refusal.
+        let count = match self.in_doubt.saturating_sub(self.next) {
+            0 => BATCH_COMMANDS_MAX,
+            in_doubt => in_doubt as usize,
+        };
+        for payload in waiting.take(count) {
             let fits = |payload: &&Bytes| body.is_empty() || body.len() + payload.len() <= BATCH_BYTES_MAX;
             let payload = match payload.as_ref().ok().filter(fits) {
                 Some(payload) => payload,
@@ -286,8 +299,7 @@ impl Sender {
                 self.id = None;
                 return (self.in_doubt <= self.next).then_some(()).ok_or(Error::Unknown);
             } else if response == OUT_OF_ORDER && self.next == first {
-                let why = "the group has lost acknowledged writes of this session in a forced removal";
-                return Err(Error::Invalid(why.to_owned()));
+                return Err(lost_writes());
             } else if response == OUT_OF_ORDER || response == IN_DOUBT {
                 break;
             }
@@ -295,4 +307,8 @@ impl Sender {
         }
         Ok(())
     }
+}
+
+fn lost_writes() -> Error {
+    Error::Invalid("a forced removal may have lost acknowledged writes of this session".to_owned())
 }

@@ -1,11 +1,12 @@
 //! Holds the state that a node's handles share, and serves requests from this node and from its peers.
 
 use super::Error;
-use super::adapter::Common;
 use super::adapter::exports::ExportRequests;
+use super::adapter::{Living, PeerList};
 use super::background::Background;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
 use super::codec::encode_plain;
+use super::database::Databases;
 use super::options::Options;
 use super::roster::Roster;
 use super::signals::Signals;
@@ -15,7 +16,7 @@ use crate::types::{GroupId, NodeId, Refusal};
 use bytes::Bytes;
 use raft_core::Status;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -35,7 +36,10 @@ pub(super) struct Shared {
     pub(super) rafts: Rafts,
     pub(super) network: Arc<dyn OpenNetwork>,
     pub(super) roster: Arc<Roster>,
-    pub(super) common: Common,
+    pub(super) living: Living,
+    pub(super) peers: PeerList,
+    /// The program's database. The reference is weak, because handles may outlive the node.
+    pub(super) databases: Option<Weak<Databases>>,
     /// The queue of requested exports for each worker.
     pub(super) export_requests: Vec<Arc<ExportRequests>>,
     /// The groups whose membership this node is changing.
@@ -64,6 +68,11 @@ impl Shared {
     /// Returns the error for a call that [`within`](Self::within) has ended.
     pub(super) fn timed_out(&self, obstacle: String) -> Error {
         self.runs().err().unwrap_or(Error::Unavailable(obstacle))
+    }
+
+    /// Returns the program's database, unless there is none or the node has stopped.
+    pub(super) fn databases(&self) -> Option<Arc<Databases>> {
+        self.databases.as_ref()?.upgrade()
     }
 
     /// Returns `true` shortly after the start, while an unreachable node may be running but not connected
@@ -99,7 +108,9 @@ impl Shared {
                 (body, _) => Err(too_large(body.len(), BODY_BYTES_MAX).into()),
             }
         };
-        pack_attempt(&attempt.await)
+        // A worker that has failed never answers, so the call must also end when the node stops.
+        let attempt = self.within(Duration::MAX, attempt).await;
+        pack_attempt(&attempt.unwrap_or_else(|| Err(Error::Unknown.into())))
     }
 
     /// Serves a request with the local replica.
@@ -120,7 +131,7 @@ impl Shared {
             Request::Write(_) | Request::Read(..) => unreachable!("`answer` serves it"),
             Request::Batch(group) => return self.write_batch(*group, body).await,
             Request::Members(group) => return self.members(*group).await,
-            Request::Status(group) => return Ok(encode_plain(&self.status(*group).await).into()),
+            Request::Report(group) => return self.report(*group).await,
             Request::LastRecord => return Ok(encode_plain(&self.roster.last_record()).into()),
             Request::Change(group, goals) => self.change(*group, goals).await,
             Request::SetVoters(group, voters, others) => self.set_voters(*group, voters, *others).await,
@@ -153,14 +164,15 @@ impl Shared {
     /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,
     /// because a group is removed from `living` only after its tombstone is durable.
     pub(super) fn has_or_had(&self, group: GroupId) -> bool {
-        let is_living = self.common.living.lock().contains_key(&group);
+        let is_living = self.living.lock().contains_key(&group);
         is_living || self.roster.has_buried(group)
     }
 
     /// Returns the current status of the local replica. Returns `None` if there is no replica, or if it is
     /// still waiting for its first snapshot.
     pub(super) async fn status(&self, group: GroupId) -> Option<Status> {
-        let status = self.rafts.of(group).status().await;
+        let raft = self.rafts.of(group);
+        let status = self.within(Duration::MAX, raft.status()).await.flatten();
         status.filter(|status| !status.membership.nodes.is_empty())
     }
 }

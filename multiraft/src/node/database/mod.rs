@@ -16,7 +16,7 @@ pub(super) use snapshots::{DatabaseLog, DatabaseStaging};
 use super::locks::lock;
 use crate::parts::{Cause, FatalError, FatalHandler, FatalKind};
 use crate::types::GroupId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -82,7 +82,42 @@ pub(super) struct Databases {
     directory: PathBuf,
     copies: AtomicU64,
     positions: Mutex<BTreeMap<GroupId, Position>>,
+    /// The copies that are being made or received.
+    transfers: Mutex<BTreeSet<(GroupId, Direction)>>,
     fatal: FatalHandler,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Direction {
+    Out,
+    In,
+}
+
+/// The exclusive right to make, or to receive, a copy of one group's database.
+struct Transfer {
+    databases: Arc<Databases>,
+    group: GroupId,
+    direction: Direction,
+}
+
+impl Transfer {
+    /// Fails if such a transfer is running. A snapshot is retried after a timeout, and the attempts would
+    /// otherwise pile up behind a slow export or import.
+    fn begin(databases: Arc<Databases>, group: GroupId, direction: Direction) -> Result<Transfer, String> {
+        let is_first = lock(&databases.transfers).insert((group, direction));
+        let transfer = is_first.then(|| Transfer {
+            databases,
+            group,
+            direction,
+        });
+        transfer.ok_or_else(|| "another copy of the database is in progress".to_owned())
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        lock(&self.databases.transfers).remove(&(self.group, self.direction));
+    }
 }
 
 impl Databases {
@@ -99,6 +134,7 @@ impl Databases {
             directory,
             copies: AtomicU64::new(0),
             positions: Mutex::default(),
+            transfers: Mutex::default(),
             fatal,
         })
     }

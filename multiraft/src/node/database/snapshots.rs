@@ -1,8 +1,9 @@
 //! Adds a copy of the program's database to the snapshots of the storage.
 //!
-//! The stream has a [`Preamble`], then the bytes of the copy, and then the storage's own pieces.
+//! The stream has a [`Preamble`], then the bytes of the copy, and then the storage's own pieces. While the copy
+//! is being made, the sender sends [`WAITING`] pieces, because a network aborts a stream that stalls.
 
-use super::{Databases, TemporaryFile};
+use super::{Databases, Direction, TemporaryFile, Transfer};
 use crate::bulk::BULK_PIECE_BYTES_MAX;
 use crate::parts::Cause;
 use crate::room::Room;
@@ -12,11 +13,16 @@ use crate::types::{GroupId, Index, ReplicaId};
 use bytes::{Buf, Bytes};
 use std::fs::File;
 use std::io::{Read, Take, Write};
-use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 const MAGIC: &[u8] = b"multiraft database 1";
+/// A piece that only shows that the sender is alive.
+const WAITING: &[u8] = b"waiting";
+const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The first piece of a snapshot with a database: `MAGIC`, followed by two big-endian numbers of 8 bytes.
+/// The piece that precedes the copy of a database: `MAGIC`, followed by two big-endian numbers of 8 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) struct Preamble {
     /// An index up to which the copy reflects the log.
@@ -53,6 +59,7 @@ impl<L: RaftStorage> RaftStorage for DatabaseLog<L> {
             Some(databases) => Box::new(Reader {
                 databases,
                 group,
+                export: None,
                 copy: None,
                 stored,
             }),
@@ -108,23 +115,50 @@ impl<L: RaftStorage> RaftStorage for DatabaseLog<L> {
     }
 }
 
+/// The channel on which an export delivers the copy and its index.
+type Export = Receiver<Result<(TemporaryFile, u64), Cause>>;
+
 struct Reader {
     databases: Arc<Databases>,
     group: GroupId,
+    /// The result of the export, once it has started.
+    export: Option<Export>,
     /// The unsent part of the copy, once it has been made.
     copy: Option<(Take<File>, TemporaryFile)>,
     stored: Box<dyn SnapshotReader>,
 }
 
 impl Reader {
-    /// Returns the preamble or the next piece of the copy, or `None` once the whole copy was returned.
+    fn start_export(&self) -> Result<Export, Cause> {
+        let transfer = Transfer::begin(Arc::clone(&self.databases), self.group, Direction::Out)?;
+        let (done, export) = mpsc::channel();
+        let thread = std::thread::Builder::new().name("multiraft-export".to_owned());
+        // If the stream has ended by then, the copy is dropped with the message.
+        thread.spawn(move || drop(done.send(transfer.databases.export(transfer.group))))?;
+        Ok(export)
+    }
+
+    /// Returns the preamble if the copy is ready within `WAITING_INTERVAL`, and a `WAITING` piece otherwise.
+    fn await_copy(&mut self) -> Result<Bytes, Cause> {
+        let export = match self.export.take() {
+            Some(export) => export,
+            None => self.start_export()?,
+        };
+        let (path, index) = match self.export.insert(export).recv_timeout(WAITING_INTERVAL) {
+            Ok(exported) => exported?,
+            Err(RecvTimeoutError::Timeout) => return Ok(WAITING.into()),
+            Err(RecvTimeoutError::Disconnected) => return Err("the export panicked".into()),
+        };
+        let file = File::open(&path.0)?;
+        let bytes = file.metadata()?.len();
+        self.copy = Some((file.take(bytes), path));
+        Ok(Preamble { index, bytes }.encode())
+    }
+
+    /// Returns the next piece that precedes those of the storage, or `None` once the whole copy was returned.
     fn next_of_copy(&mut self) -> Result<Option<Bytes>, Cause> {
         let Some((file, _)) = &mut self.copy else {
-            let (path, index) = self.databases.export(self.group)?;
-            let file = File::open(&path.0)?;
-            let bytes = file.metadata()?.len();
-            self.copy = Some((file.take(bytes), path));
-            return Ok(Some(Preamble { index, bytes }.encode()));
+            return self.await_copy().map(Some);
         };
         let mut piece = vec![0; file.limit().min(BULK_PIECE_BYTES_MAX as u64) as usize];
         file.read_exact(&mut piece)?;
@@ -154,7 +188,8 @@ fn failure(action: &str, group: GroupId, why: &Cause) -> String {
 /// The storage's staging area, extended by the program's database.
 pub(in crate::node) struct DatabaseStaging {
     pub(in crate::node) staging: Arc<dyn SnapshotStaging>,
-    pub(in crate::node) databases: Arc<Databases>,
+    /// The reference is weak, because a closed network may still hold the staging area.
+    pub(in crate::node) databases: Weak<Databases>,
 }
 
 impl SnapshotStaging for DatabaseStaging {
@@ -163,9 +198,9 @@ impl SnapshotStaging for DatabaseStaging {
     }
 
     fn stage_for(&self, group: GroupId) -> Result<Box<dyn SnapshotWriter>, String> {
+        let databases = self.databases.upgrade().ok_or("the node has stopped")?;
         Ok(Box::new(Writer {
-            databases: Arc::clone(&self.databases),
-            group,
+            transfer: Transfer::begin(databases, group, Direction::In)?,
             copy: None,
             stored: self.staging.stage_for(group)?,
         }))
@@ -173,8 +208,7 @@ impl SnapshotStaging for DatabaseStaging {
 }
 
 struct Writer {
-    databases: Arc<Databases>,
-    group: GroupId,
+    transfer: Transfer,
     /// The copy, once its preamble has arrived.
     copy: Option<IncomingCopy>,
     stored: Box<dyn SnapshotWriter>,
@@ -192,7 +226,7 @@ impl Writer {
     fn write_copy(&mut self, piece: &[u8]) -> Result<(), Cause> {
         let Some(copy) = &mut self.copy else {
             let preamble = Preamble::decode(piece).ok_or("the sender was built without a database")?;
-            let path = self.databases.temporary_file();
+            let path = self.transfer.databases.temporary_file();
             self.copy = Some(IncomingCopy {
                 file: File::create(&path.0)?,
                 path,
@@ -209,10 +243,11 @@ impl Writer {
 impl SnapshotWriter for Writer {
     fn piece(&mut self, piece: Bytes) -> Result<(), String> {
         match &self.copy {
+            None if piece == WAITING => Ok(()),
             Some(copy) if copy.missing == 0 => self.stored.piece(piece),
             _ => self
                 .write_copy(&piece)
-                .map_err(|why| failure("receive", self.group, &why)),
+                .map_err(|why| failure("receive", self.transfer.group, &why)),
         }
     }
 
@@ -220,8 +255,11 @@ impl SnapshotWriter for Writer {
         let copy = self.copy.filter(|copy| copy.missing == 0);
         let copy = copy.ok_or("the copy of the database is incomplete")?;
         let staged = self.stored.finish()?;
-        let imported = self.databases.import(self.group, &copy.path, copy.index);
-        imported.map_err(|why| failure("import", self.group, &why))?;
+        let imported = self
+            .transfer
+            .databases
+            .import(self.transfer.group, &copy.path, copy.index);
+        imported.map_err(|why| failure("import", self.transfer.group, &why))?;
         Ok(staged)
     }
 }

@@ -13,9 +13,11 @@ use super::adapter::exports::Page;
 use super::codec::decode;
 use super::entry::import_entry;
 use super::export_format::{Block, Decoder, Head};
-use super::routing::Route;
+use super::routing::{Pauses, Route};
 use super::shared::Shared;
 use crate::types::GroupId;
+use bytes::Bytes;
+use raft_core::ReadPolicy;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -71,10 +73,30 @@ fn verify(path: PathBuf) -> io::Result<VerifiedExport> {
 impl Shared {
     fn check_no_database(&self) -> Result<(), Error> {
         let why = "the state is in the program's database: copy it with the tools of that database";
-        match self.common.databases {
+        match self.databases {
             Some(_) => Err(Error::Invalid(why.to_owned())),
             None => Ok(()),
         }
+    }
+
+    /// Waits until the local replica of `group` has applied every write that completed before this call. The
+    /// read is not routed, because another node's answer would say nothing about this replica.
+    pub(super) async fn catch_up(&self, group: GroupId, timeout: Duration) -> Result<(), Error> {
+        let attempts = async {
+            let (raft, mut pauses) = (self.rafts.of(group), Pauses::new());
+            while raft.read_as(Bytes::new(), ReadPolicy::Here).await.is_err() {
+                if self.status(group).await.is_none() {
+                    self.runs()?;
+                    return Err(Error::Invalid(format!("{} has no replica of {group}", self.id)));
+                }
+                pauses.wait(self).await?;
+            }
+            Ok(())
+        };
+        let why = "this node's replica cannot reach a leader, so it may lack recent writes";
+        self.within(timeout, attempts)
+            .await
+            .unwrap_or_else(|| Err(self.timed_out(why.to_owned())))
     }
 
     /// Writes the state that the local replica of `group` has applied to `path`, and returns its index.

@@ -1,7 +1,9 @@
 //! Tests a machine whose state is in the program's own database.
 
 use super::*;
+use crate::node::database::{DatabaseLog, DatabaseStaging, Databases};
 use crate::node::{Cause, Database, decode, encode};
+use crate::{RaftStorage, SnapshotStaging};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -124,7 +126,13 @@ async fn each_command_applies_once_whatever_the_database_keeps_in_a_crash() {
         node.raft(GroupId(2)).found(ids([1])).await,
         "has already applied entry",
     );
+    let handle = raft(&node);
     drop(node);
+    assert_eq!(
+        Arc::strong_count(&site.numbers.0),
+        1,
+        "{handle:?} keeps the database open"
+    );
     site.numbers.with(|current, _| current.0 = 1).unwrap();
     says(site.start(&network), "the database ends at entry 1");
 }
@@ -175,4 +183,46 @@ async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
         one.members().await.unwrap();
     }
     assert_eq!(sites[1].numbers.applied(GROUP).unwrap(), 0);
+}
+
+#[tokio::test]
+async fn a_group_is_not_forced_to_reuse_indexes_that_a_database_has_applied() {
+    let (sites, network) = ([1, 2].map(Site::new), MemNetwork::new());
+    let nodes = sites.each_ref().map(|site| site.start(&network).unwrap());
+    raft(&nodes[0]).found(ids([1, 2])).await.unwrap();
+    raft(&nodes[0]).read_as((), ReadPolicy::Here).await.unwrap();
+    drop(nodes);
+    sites[0].numbers.with(|current, _| current.0 = 100).unwrap();
+    let node = sites[0].start(&network).unwrap();
+    says(
+        raft(&node).force_remove(ids([2])).await,
+        "ahead of every surviving log",
+    );
+}
+
+#[test]
+fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
+    let (site, (stored, sink)) = (Site::new(1), (MemDisk::default(), Site::new(2)));
+    let open = |site: &Site| {
+        let directory = site.copies.path().to_owned();
+        Arc::new(Databases::open(Box::new(site.numbers.clone()), directory, Default::default()).unwrap())
+    };
+    let (databases, receiving) = (open(&site), open(&sink));
+    databases.opened(GROUP, 0);
+    let (log, databases) = (stored.storage(0), Some(databases));
+    let mut log = DatabaseLog { log, databases };
+    let staging = DatabaseStaging {
+        staging: Arc::new(stored),
+        databases: Arc::downgrade(&receiving),
+    };
+    let (mut reader, mut writer) = (log.snapshot(GROUP), staging.stage_for(GROUP).unwrap());
+    assert!(staging.stage_for(GROUP).is_err());
+
+    let blocked = site.numbers.0.lock().unwrap();
+    let waiting = reader.next().unwrap().unwrap();
+    says(log.snapshot(GROUP).next(), "in progress");
+    drop(blocked);
+    writer.piece(waiting.clone()).unwrap();
+    let preamble = std::iter::repeat_with(|| reader.next().unwrap().unwrap()).find(|piece| *piece != waiting);
+    writer.piece(preamble.unwrap()).unwrap();
 }

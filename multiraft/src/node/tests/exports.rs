@@ -107,3 +107,25 @@ async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
     assert!(fs::read(&path).unwrap().iter().filter(|byte| **byte == 7).count() >= large.len());
     says(raft.found_from(ids([1]), &path).await, "another export");
 }
+
+#[tokio::test]
+async fn a_replica_that_is_cut_off_exports_only_on_explicit_request() {
+    let (cluster, directory) = (Cluster::founded(4).await, tempfile::tempdir().unwrap());
+    let path = directory.path().join("export");
+    cluster.words(3).await;
+    cluster.isolate(3, true);
+    cluster.raft(1).add_learner(NodeId(4)).await.unwrap();
+    cluster.note(1, "missed").await;
+    // Node 4 could answer a read for node 3, but that would not make the replica of node 3 current.
+    cluster.network.set_cut(NodeId(3), NodeId(4), false);
+    cluster.network.set_cut(NodeId(4), NodeId(3), false);
+    let raft = cluster.raft(3);
+    says(
+        raft.with_timeout(2 * BRIEFLY).export(&path).await,
+        "may lack recent writes",
+    );
+    // The futures must be `Send`, so that a server can call them from its handlers.
+    let stale = tokio::spawn(async move { raft.export_local(path).await });
+    let current = cluster.raft(1).export(directory.path().join("current")).await;
+    assert!(stale.await.unwrap().unwrap() < current.unwrap());
+}

@@ -66,3 +66,27 @@ async fn a_learner_continues_alone() {
     cluster.note(4, "new").await;
     assert_eq!(cluster.words(4).await, ["first", "new"]);
 }
+
+#[tokio::test]
+async fn a_session_does_not_continue_after_its_writes_were_lost() {
+    let mut cluster = Cluster::founded(4).await;
+    cluster.words(3).await;
+    let [known, unknown] = [(); 2].map(|()| cluster.raft(4).session());
+    known.write(note("kept")).await.unwrap();
+    cluster.words(3).await;
+    cluster.stop(3);
+    for session in [&known, &unknown] {
+        session.write(note("lost")).await.unwrap();
+    }
+    (1..=2).for_each(|id| cluster.stop(id));
+    cluster.start(3);
+    let raft = cluster.raft(4);
+    tokio::spawn(async move { raft.force_remove(ids([1, 2])).await })
+        .await
+        .unwrap()
+        .unwrap();
+    for session in [&known, &unknown] {
+        says(session.write(note("after a gap")).await, "a forced removal");
+    }
+    assert_eq!(cluster.words(3).await, ["first", "kept"]);
+}
