@@ -14,7 +14,7 @@
 //! | calling the store | `store.rs`, `backend.rs`, `cursor.rs` |
 //! | the stored records, and opening them | `format.rs`, `recovery.rs` |
 //! | writing the log | `log.rs`, `jobs.rs`, `writer.rs`, `group.rs` |
-//! | rows and checkpoints | `rows.rs`, `shared.rs` |
+//! | rows and checkpoints | `rows.rs`, `shared.rs`, `garbage.rs` |
 //! | snapshots | `snapshots.rs`, `export.rs`, `stream.rs` |
 
 mod backend;
@@ -23,6 +23,7 @@ mod export;
 mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod garbage;
 mod group;
 mod jobs;
 mod log;

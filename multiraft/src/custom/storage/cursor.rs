@@ -14,6 +14,28 @@ const FIRST_PAGE_PAIRS: usize = 16;
 const PAGE_PAIRS_MAX: usize = 1024;
 const PAGE_BYTES: usize = 1 << 20;
 
+const SLICE_BYTES: usize = 1 << 20;
+pub(super) const SLICE_ROWS: usize = if cfg!(test) { 4 } else { 4096 };
+
+/// The size of one step of a long task. The writer ends the step when it is full, so that log writes can run.
+#[derive(Default)]
+pub(super) struct Slice {
+    rows: usize,
+    bytes: usize,
+}
+
+impl Slice {
+    /// Counts one row of `bytes` bytes.
+    pub(super) fn count(&mut self, bytes: usize) {
+        self.rows += 1;
+        self.bytes += bytes;
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.rows >= SLICE_ROWS || self.bytes >= SLICE_BYTES
+    }
+}
+
 /// A position in a range of keys. It returns values without their checksums.
 pub(super) struct Cursor<'a> {
     backend: &'a Backend,

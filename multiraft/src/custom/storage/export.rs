@@ -8,7 +8,7 @@
 //! Exports run on the writer's thread, so no write is in flight while they read.
 
 use super::backend::Backend;
-use super::cursor::Cursor;
+use super::cursor::{Cursor, Slice};
 use super::format;
 use super::jobs::{Frozen, Keyspace};
 use super::store::{Change, Pair};
@@ -16,9 +16,8 @@ use crate::parts::FatalError;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The bytes and the number of rows after which one read ends, so that waiting batches get their turn.
-const READ_BYTES: usize = 1 << 20;
-const READ_ROWS: usize = if cfg!(test) { 4 } else { 4096 };
+/// The most changed rows for which one step finds pre-images. Each of them may need two scans.
+const PRESERVE_ROWS: usize = if cfg!(test) { 4 } else { 64 };
 
 pub(super) struct Export {
     /// The group's rows. Holding the keyspace keeps them if the replica is replaced or removed.
@@ -37,21 +36,29 @@ impl Export {
         }
     }
 
-    /// Adds the pre-images that the export needs to `changes`, which are about to store `frozen`.
+    /// Returns `true` if storing `frozen` changes the rows that this export reads.
+    pub(super) fn is_affected_by(&self, frozen: &Frozen) -> bool {
+        self.rows
+            .as_ref()
+            .is_some_and(|rows| rows.id == frozen.keyspace.id)
+    }
+
+    /// Adds pre-images to `changes` for some of the rows of `frozen`, starting at the key `from`. Returns the
+    /// key at which to continue, or `None` if no rows are left.
     pub(super) fn preserve(
         &self,
         backend: &Backend,
         frozen: &Frozen,
+        from: &[u8],
         changes: &mut Vec<Change>,
-    ) -> Result<(), FatalError> {
-        let keyspace = frozen.keyspace.id;
-        if self.rows.as_ref().is_none_or(|rows| rows.id != keyspace) {
-            return Ok(());
-        }
-        let mut current = Cursor::rows(backend, keyspace, &self.position);
-        let mut preserved = Cursor::rows(backend, self.pre_images.id, &self.position);
-        let unread = (Bound::Included(&self.position[..]), Bound::Unbounded);
-        for (key, _) in frozen.changes.range::<[u8], _>(unread) {
+    ) -> Result<Option<Vec<u8>>, FatalError> {
+        let (keyspace, from) = (frozen.keyspace.id, from.max(&self.position[..]));
+        let mut current = Cursor::rows(backend, keyspace, from);
+        let mut preserved = Cursor::rows(backend, self.pre_images.id, from);
+        let mut unread = frozen
+            .changes
+            .range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+        for (key, _) in unread.by_ref().take(PRESERVE_ROWS) {
             let copy = format::row_key(self.pre_images.id, key);
             if preserved.seek(&copy)?.is_none() {
                 let old = current.seek(&format::row_key(keyspace, key))?;
@@ -59,33 +66,30 @@ impl Export {
                 changes.push(format::put(copy, &pre_image));
             }
         }
-        Ok(())
+        Ok(unread.next().map(|(key, _)| key.clone()))
     }
 
-    /// Returns the next rows with the program's keys, or none at the end.
-    pub(super) fn read(&mut self, backend: &Backend) -> Result<Vec<Pair>, FatalError> {
+    /// Returns the next rows with the program's keys, or `None` at the end. The list is empty if the whole
+    /// slice consists of rows that were created after the export began.
+    pub(super) fn read(&mut self, backend: &Backend) -> Result<Option<Vec<Pair>>, FatalError> {
         let Some(keyspace) = &self.rows else {
-            return Ok(Vec::new());
+            return Ok(None);
         };
         let mut current = Cursor::rows(backend, keyspace.id, &self.position);
         let mut preserved = Cursor::rows(backend, self.pre_images.id, &self.position);
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        while bytes < READ_BYTES && rows.len() < READ_ROWS {
+        let (mut rows, mut slice) = (Vec::new(), Slice::default());
+        while !slice.is_full() {
             let next = [current.peek()?, preserved.peek()?].into_iter().flatten().min();
             let Some(key) = next.map(<[u8]>::to_vec) else {
-                break;
+                return Ok((!rows.is_empty()).then_some(rows));
             };
-            let value = match (take(&mut current, &key)?, take(&mut preserved, &key)?) {
-                (_, Some(pre_image)) => pre_image.get(1..).map(<[u8]>::to_vec),
-                (value, None) => value,
-            };
+            let (value, pre_image) = (take(&mut current, &key)?, take(&mut preserved, &key)?);
+            slice.count(key.len() + value.iter().chain(&pre_image).map(Vec::len).sum::<usize>());
             self.position = [&key[..], &[0]].concat();
-            if let Some(value) = value {
-                bytes += key.len() + value.len();
-                rows.push((key, value));
-            }
+            let value = pre_image.map_or(value, |pre_image| pre_image.get(1..).map(<[u8]>::to_vec));
+            rows.extend(value.map(|value| (key, value)));
         }
-        Ok(rows)
+        Ok(Some(rows))
     }
 }
 

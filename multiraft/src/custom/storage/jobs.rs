@@ -27,16 +27,21 @@ pub(super) enum Job {
     Stop,
 }
 
-/// A job that reads the store, and therefore runs after the waiting batches are written.
+/// A job that reads the store. Such jobs run in order, after the waiting batches are written.
 pub(super) enum LaterJob {
     Fetch(usize, FetchRequest),
-    /// Writes a checkpoint, which has one part for each worker.
+    /// Starts a checkpoint, which has one part for each worker. The writer replaces this job with the
+    /// `Preserve` jobs that the open exports need, followed by `WriteCheckpoint`.
     Checkpoint(Vec<CutPart>),
+    /// Collects an export's pre-images for the frozen rows from the given key onwards.
+    Preserve(u64, Arc<Frozen>, Vec<u8>),
+    /// Writes a checkpoint together with the collected pre-images.
+    WriteCheckpoint(Vec<CutPart>),
     /// Starts an export that keeps its pre-images in the given keyspace, whose ID also identifies the export.
     /// The reply is `None` if the group has no checkpoint.
     OpenExport(GroupId, Arc<Keyspace>, Sender<Option<SnapshotHead>>),
-    /// Reads the next rows of an export. The reply is empty at the end.
-    ReadExport(u64, Sender<Vec<Pair>>),
+    /// Reads the next rows of an export. The reply is `None` at the end.
+    ReadExport(u64, Sender<Option<Vec<Pair>>>),
     CloseExport(u64),
 }
 

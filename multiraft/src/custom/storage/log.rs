@@ -52,7 +52,7 @@ impl CustomLog {
     }
 
     /// Starts a checkpoint if one is due and none is in progress. The end of a checkpoint wakes all workers,
-    /// so they then get here again.
+    /// so a checkpoint that became due in the meantime starts then.
     fn start_cut_if_due(&self, state: &mut State) {
         let is_due = state.is_cut_wanted
             || self.log_bytes >= self.options.checkpoint_log_bytes

@@ -30,7 +30,7 @@ pub(super) struct State {
     pub(super) tombstones: BTreeMap<GroupId, ReplicaId>,
     /// The keyspaces of installed snapshots that their workers have not switched to yet.
     pub(super) installed: BTreeMap<GroupId, Arc<Keyspace>>,
-    /// The latest checkpoint that was started.
+    /// The latest checkpoint that was started. A checkpoint is also called a cut.
     pub(super) cut: CutId,
     /// The latest checkpoint that is durable. A checkpoint is in progress while this is less than `cut`.
     pub(super) durable_cut: CutId,

@@ -58,16 +58,20 @@ impl SnapshotReader for Reader {
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, String> {
-        if self.unsent.is_empty() {
+        while self.unsent.is_empty() {
             let Some(id) = self.export else {
                 return Ok(None);
             };
-            let rows = self
+            match self
                 .shared
-                .ask(|reply| Job::Later(LaterJob::ReadExport(id, reply)))?;
-            self.unsent = self.encoder.encode(&rows);
-            if rows.is_empty() {
-                self.close();
+                .ask(|reply| Job::Later(LaterJob::ReadExport(id, reply)))?
+            {
+                Some(rows) if rows.is_empty() => {}
+                Some(rows) => self.unsent = self.encoder.encode(&rows),
+                None => {
+                    self.unsent = self.encoder.encode(&[]);
+                    self.close();
+                }
             }
         }
         Ok(Some(

@@ -3,6 +3,7 @@
 mod cluster;
 mod crashes;
 mod faults;
+mod slices;
 
 use super::*;
 use crate::parts::{FatalError, FatalKind};

@@ -4,11 +4,15 @@
 //! reports their completions. Jobs that read the store follow, so they see a store that matches the writer's
 //! memory. A checkpoint is one of them, and is therefore never durable before the entries that it reflects.
 //!
+//! The reading jobs get a limited time in each round, and long tasks are divided into slices. Otherwise,
+//! thousands of fetches or one large snapshot would delay the votes and entries of all groups.
+//!
 //! The writer updates its memory before the write. That is safe because it stops for good if a write fails.
 
 use super::cursor;
 use super::export::Export;
 use super::format::{self, Counts, Record};
+use super::garbage::Garbage;
 use super::group::Group;
 use super::jobs::{CutPart, Frozen, Job, Keyspace, LaterJob};
 use super::shared::Shared;
@@ -19,11 +23,16 @@ use crate::storage::{
     Birth, Completion, CompletionSink, FetchRequest, GroupRow, Install, LogBatch, Tombstone,
 };
 use crate::types::{GroupId, Index, ReplicaId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time after which a round starts no further reading job. Tests run one such job in each round.
+const READING_TIME: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 20 });
 
 pub(super) struct Writer {
     shared: Arc<Shared>,
@@ -34,6 +43,11 @@ pub(super) struct Writer {
     /// The snapshots that wait for their `Install`, by keyspace.
     staged: BTreeMap<u64, Arc<Keyspace>>,
     exports: BTreeMap<u64, Export>,
+    /// The reading jobs that wait for their turn.
+    later: VecDeque<LaterJob>,
+    /// The pre-images that the checkpoint in progress must write.
+    pre_images: Vec<Change>,
+    garbage: Garbage,
 }
 
 /// One write to the store, and the actions that must wait until it is durable.
@@ -58,6 +72,9 @@ impl Writer {
             tombstones,
             staged: BTreeMap::new(),
             exports: BTreeMap::new(),
+            later: VecDeque::new(),
+            pre_images: Vec::new(),
+            garbage: Garbage::default(),
         }
     }
 
@@ -70,9 +87,11 @@ impl Writer {
     }
 
     fn serve(&mut self, queue: &Receiver<Job>) -> Result<(), FatalError> {
-        while let Ok(first) = queue.recv() {
-            let jobs: Vec<Job> = std::iter::once(first).chain(queue.try_iter()).collect();
-            let (mut round, mut later) = (Round::default(), Vec::new());
+        loop {
+            let is_idle = self.later.is_empty() && self.garbage.is_empty();
+            let first = is_idle.then(|| queue.recv().unwrap_or(Job::Stop));
+            let jobs: Vec<Job> = first.into_iter().chain(queue.try_iter()).collect();
+            let mut round = Round::default();
             for job in jobs {
                 match job {
                     Job::Start(sinks) => self.sinks = sinks,
@@ -87,19 +106,26 @@ impl Writer {
                         round.replies.push(reply);
                     }
                     Job::HandOver(keyspace) => drop(self.staged.insert(keyspace.id, keyspace)),
-                    Job::Discard(id) => round.changes.push(format::delete_keyspaces(id, id + 1)),
+                    Job::Discard(id) => self.garbage.add(id),
                     Job::Wake => {
                         let wake = |worker| (worker, Completion::Checkpointed { rows: Vec::new() });
                         round.completions.extend((0..self.sinks.len()).map(wake));
                     }
-                    Job::Later(job) => later.push(job),
+                    Job::Later(job) => self.later.push_back(job),
                     Job::Stop => return self.commit(round),
                 }
             }
+            let slice = self.garbage.take_slice(&self.shared.backend);
+            round.changes.extend(self.report_error(slice)?);
             self.commit(round)?;
-            later.into_iter().try_for_each(|job| self.run_later(job))?;
+            let began = Instant::now();
+            while let Some(job) = self.later.pop_front() {
+                self.run_later(job)?;
+                if began.elapsed() >= READING_TIME {
+                    break;
+                }
+            }
         }
-        Ok(())
     }
 
     fn commit(&mut self, mut round: Round) -> Result<(), FatalError> {
@@ -127,13 +153,17 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes `changes`, if there are any. Records a failure at once, so that callers whose replies are then
-    /// dropped can learn the reason.
+    /// Writes `changes`, if there are any.
     fn write(&self, changes: Vec<Change>) -> Result<(), FatalError> {
-        let outcome = match changes.is_empty() {
+        self.report_error(match changes.is_empty() {
             true => self.shared.backend.check(),
             false => self.shared.backend.write(changes),
-        };
+        })
+    }
+
+    /// Returns `outcome`. Reports an error at once, so that callers whose replies are then dropped can learn
+    /// the reason.
+    fn report_error<T>(&self, outcome: Result<T, FatalError>) -> Result<T, FatalError> {
         outcome.inspect_err(|error| self.shared.report(error.clone()))
     }
 
@@ -235,14 +265,21 @@ impl Writer {
         self.shared.backend.check()?;
         match job {
             LaterJob::Fetch(worker, request) => self.sinks[worker].complete(self.fetch(&request)?),
-            LaterJob::Checkpoint(parts) => self.checkpoint(parts)?,
+            LaterJob::Checkpoint(parts) => self.start_checkpoint(parts),
+            LaterJob::Preserve(id, frozen, from) => {
+                let (export, backend) = (&self.exports[&id], &self.shared.backend);
+                if let Some(next) = export.preserve(backend, &frozen, &from, &mut self.pre_images)? {
+                    self.later.push_front(LaterJob::Preserve(id, frozen, next));
+                }
+            }
+            LaterJob::WriteCheckpoint(parts) => self.write_checkpoint(parts)?,
             LaterJob::OpenExport(group, pre_images, reply) => {
                 drop(reply.send(self.open_export(group, pre_images)))
             }
             LaterJob::ReadExport(id, reply) => {
                 let export = self.exports.get_mut(&id).expect("the export is open");
                 let rows = export.read(&self.shared.backend);
-                let _ = reply.send(rows.inspect_err(|error| self.shared.report(error.clone()))?);
+                let _ = reply.send(self.report_error(rows)?);
             }
             LaterJob::CloseExport(id) => drop(self.exports.remove(&id)),
         }
@@ -278,8 +315,23 @@ impl Writer {
         })
     }
 
-    fn checkpoint(&mut self, parts: Vec<CutPart>) -> Result<(), FatalError> {
-        let (mut changes, mut completions) = (Vec::new(), Vec::new());
+    /// Puts the steps of a checkpoint at the front of the queue, so that no export opens, advances or closes
+    /// between them.
+    fn start_checkpoint(&mut self, parts: Vec<CutPart>) {
+        let mut steps = Vec::new();
+        for frozen in parts.iter().flat_map(|part| part.frozen.values()) {
+            let affected = self
+                .exports
+                .iter()
+                .filter(|(_, export)| export.is_affected_by(frozen));
+            steps.extend(affected.map(|(id, _)| LaterJob::Preserve(*id, Arc::clone(frozen), Vec::new())));
+        }
+        self.later.push_front(LaterJob::WriteCheckpoint(parts));
+        steps.into_iter().for_each(|step| self.later.push_front(step));
+    }
+
+    fn write_checkpoint(&mut self, parts: Vec<CutPart>) -> Result<(), FatalError> {
+        let (mut changes, mut completions) = (std::mem::take(&mut self.pre_images), Vec::new());
         for part in parts {
             let mut rows = Vec::new();
             for row in part.rows.into_iter().flatten() {
@@ -289,7 +341,7 @@ impl Writer {
                 if self.groups.get(&row.group).is_some_and(is_current) {
                     rows.push((row.group, row.life, row.applied.index));
                     let frozen = part.frozen.get(&row.group);
-                    self.add_row(row, frozen.map(Arc::as_ref), &mut changes)?;
+                    self.add_row(row, frozen.map(Arc::as_ref), &mut changes);
                 }
             }
             completions.push(Completion::Checkpointed { rows });
@@ -305,20 +357,12 @@ impl Writer {
     }
 
     /// Adds one group's part of a checkpoint to `changes`.
-    fn add_row(
-        &mut self,
-        row: GroupRow,
-        frozen: Option<&Frozen>,
-        changes: &mut Vec<Change>,
-    ) -> Result<(), FatalError> {
+    fn add_row(&mut self, row: GroupRow, frozen: Option<&Frozen>, changes: &mut Vec<Change>) {
         if row.applied.index == Index(0) && row.membership.nodes.is_empty() {
             // An uninitialized replica has no state. Any frozen rows belong to its removed predecessor.
-            return Ok(());
+            return;
         }
         if let Some(frozen) = frozen {
-            for export in self.exports.values() {
-                export.preserve(&self.shared.backend, frozen, changes)?;
-            }
             for (key, value) in &frozen.changes {
                 let key = format::row_key(frozen.keyspace.id, key);
                 changes.push(match value {
@@ -331,6 +375,5 @@ impl Writer {
         }
         let group = self.groups.get_mut(&row.group).expect("the caller found it");
         changes.push(group.checkpoint(row, frozen.map(|frozen| &frozen.keyspace)));
-        Ok(())
     }
 }

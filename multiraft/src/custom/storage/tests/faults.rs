@@ -3,7 +3,7 @@
 use super::*;
 use tokio::sync::Semaphore;
 
-const GROUP: GroupId = GroupId(1);
+pub(super) const GROUP: GroupId = GroupId(1);
 
 /// Creates a group with two entries and a checkpointed row, and a tombstone for another group.
 fn fill(process: &mut Process) {
@@ -21,7 +21,7 @@ fn fill(process: &mut Process) {
     process.settle();
 }
 
-fn filled() -> MemStore {
+pub(super) fn filled() -> MemStore {
     let store = MemStore::new();
     fill(&mut Process::open(CustomStorage::new(store.clone())).unwrap());
     store
@@ -109,7 +109,7 @@ impl Store for Gated {
 }
 
 /// Opens `store` behind a gate, and returns once the write of a first batch waits at the gate.
-fn stalled(store: &MemStore) -> (Process, Arc<Semaphore>, mpsc::Receiver<()>) {
+pub(super) fn stalled(store: &MemStore) -> (Process, Arc<Semaphore>, mpsc::Receiver<()>) {
     let (gate, (announce, announced)) = (Arc::new(Semaphore::new(1)), mpsc::channel());
     let gated = Gated(store.clone(), Arc::clone(&gate), announce);
     let mut process = Process::open(CustomStorage::new(gated)).unwrap();
