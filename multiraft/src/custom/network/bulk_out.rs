@@ -1,7 +1,11 @@
 //! Sends bulk streams.
 //!
-//! A thread reads the source in batches, at most two ahead. A task sends the batches as numbered
-//! steps, and starts a step only when the receiver has consumed the previous one.
+//! A thread reads the source in batches, at most two ahead. A task sends the batches as numbered steps, and
+//! starts a step only when the receiver has consumed the previous one.
+//!
+//! The first piece travels alone, and the thread reads no further until the receiver has accepted it. That
+//! piece is the head of a snapshot, which the receiver often refuses. Reading the second piece may copy a
+//! whole database, which takes minutes and cannot be cancelled.
 
 use super::limits::{BATCH_BYTES, BULK_PIECES_MAX, BULK_STEP_TIMEOUT, BULK_STREAMS_MAX};
 use super::link::Link;
@@ -62,14 +66,17 @@ impl BulkSender {
             free: Arc::clone(&self.free),
         };
         let (to_task, batches) = mpsc::channel(1);
+        let (accept, accepted) = oneshot::channel();
         let (report, outcome) = oneshot::channel();
         let (source, header) = (Source(Some(bulk.source)), bulk.header);
         self.runtime
-            .spawn_blocking(move || source.run(to_task, outcome, slot));
+            .spawn_blocking(move || source.run(to_task, accepted, outcome, slot));
         let cancel = Arc::new(Notify::new());
         let cancelled = Arc::clone(&cancel);
         self.runtime.spawn(async move {
-            let outcome = Transfer { link, id }.run(header, batches, &cancelled).await;
+            let outcome = Transfer { link, id }
+                .run(header, batches, accept, &cancelled)
+                .await;
             let _ = report.send(outcome); // This fails only if the source has panicked.
         });
         BulkHandle::new(move || cancel.notify_one())
@@ -80,16 +87,23 @@ impl BulkSender {
 struct Source(Option<Box<dyn BulkSource>>);
 
 impl Source {
-    fn run(mut self, batches: mpsc::Sender<Batch>, outcome: oneshot::Receiver<BulkOutcome>, slot: Slot) {
-        // The first piece travels alone, because a receiver often refuses a stream when it sees that piece.
-        let mut most = 1;
-        while let Some(source) = &mut self.0 {
-            let batch = read_batch(source.as_mut(), most);
-            let has_more = matches!(batch, Ok((_, false)));
-            if batches.blocking_send(batch).is_err() || !has_more {
-                break;
+    fn run(
+        mut self,
+        batches: mpsc::Sender<Batch>,
+        accepted: oneshot::Receiver<()>,
+        outcome: oneshot::Receiver<BulkOutcome>,
+        slot: Slot,
+    ) {
+        if let Some(source) = &mut self.0 {
+            // Passes one batch to the task, and returns `true` if another one should follow.
+            let mut pass = |most| {
+                let batch = read_batch(source.as_mut(), most);
+                let has_more = matches!(batch, Ok((_, false)));
+                batches.blocking_send(batch).is_ok() && has_more
+            };
+            if pass(1) && accepted.blocking_recv().is_ok() {
+                while pass(BULK_PIECES_MAX) {}
             }
-            most = BULK_PIECES_MAX;
         }
         let outcome = outcome.blocking_recv();
         drop(slot); // The outcome may cause the next stream, which needs a free slot.
@@ -137,12 +151,18 @@ struct Transfer {
 }
 
 impl Transfer {
-    async fn run(&self, header: Bytes, batches: mpsc::Receiver<Batch>, cancel: &Notify) -> BulkOutcome {
+    async fn run(
+        &self,
+        header: Bytes,
+        batches: mpsc::Receiver<Batch>,
+        accept: oneshot::Sender<()>,
+        cancel: &Notify,
+    ) -> BulkOutcome {
         let sent = tokio::select! {
             biased;
             () = cancel.notified() => Err(BulkOutcome::Cancelled("the sender cancelled the stream".to_owned())),
             why = self.link.ended() => Err(BulkOutcome::Lost(why)),
-            sent = self.send_all(header, batches) => sent,
+            sent = self.send_all(header, batches, accept) => sent,
         };
         // Cancellation is ignored from here on, because the receiver may already have accepted the stream.
         let outcome = match sent {
@@ -157,10 +177,16 @@ impl Transfer {
         outcome
     }
 
-    /// Sends the header and all pieces, and returns the number of the next step.
-    async fn send_all(&self, header: Bytes, mut batches: mpsc::Receiver<Batch>) -> Result<u64, BulkOutcome> {
+    /// Sends the header and all pieces, and returns the number of the next step. Signals `accept` when the
+    /// receiver has consumed the first piece.
+    async fn send_all(
+        &self,
+        header: Bytes,
+        mut batches: mpsc::Receiver<Batch>,
+        accept: oneshot::Sender<()>,
+    ) -> Result<u64, BulkOutcome> {
         self.step(0, Step::Begin(header)).await?;
-        let mut number = 1;
+        let (mut number, mut accept) = (1, Some(accept));
         loop {
             let batch = batches
                 .recv()
@@ -173,6 +199,9 @@ impl Transfer {
             }
             if is_last {
                 return Ok(number);
+            }
+            if let Some(accept) = accept.take() {
+                let _ = accept.send(()); // The source's thread waits for this signal.
             }
         }
     }

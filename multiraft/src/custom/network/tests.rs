@@ -14,6 +14,7 @@ use crate::testing::{links_suite, transport_suite};
 use crate::types::NodeId;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const ONE: NodeId = NodeId(1);
@@ -151,6 +152,27 @@ fn bulk_streams_are_limited_and_dropped_when_their_sender_restarts() {
             .take(BULK_STREAMS_MAX)
             .all(|seen| matches!(seen, BulkSeen::Dropped(_)))
     );
+}
+
+#[test]
+fn a_source_is_not_read_further_until_its_first_piece_is_accepted() {
+    let transport = MemTransport::new();
+    let [one, two] = Probe::pair(&mut |node| transport.network(node));
+    let (recorder, seen) = BulkRecorder::new();
+    recorder.hold(true);
+    two.record().sink = Some(Arc::new(recorder.clone()));
+    let (source, watch) = BulkRun::new(vec![0; 100].into(), 10, false);
+    let handle = one.network.send_bulk(Bulk {
+        to: TWO,
+        header: Bytes::new(),
+        source,
+    });
+    assert!(matches!(seen.recv_timeout(WAIT_TIMEOUT), Ok(BulkSeen::Began(..))));
+    assert_eq!(one.call(TWO, "meanwhile").outcome(), Ok("meanwhile".into()));
+    handle.cancel();
+    assert!(matches!(watch.outcome(), BulkOutcome::Cancelled(_)));
+    recorder.hold(false);
+    assert_eq!(watch.pulled.load(Ordering::SeqCst), 10);
 }
 
 fn hello(cluster: &str, to: NodeId, process: u64, attempt: u64) -> Body {
