@@ -45,6 +45,8 @@ pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest time after which an unanswered request is repeated.
 pub(super) const RESEND_DELAY_MIN: Duration = Duration::from_millis(200);
+/// The least time that a request is allowed for each of its bytes before it is repeated.
+pub(super) const BYTE_TIME_MIN: Duration = Duration::from_micros(1);
 /// The interval at which an unanswered ping or handshake is repeated.
 pub(super) const PROBE_DELAY: Duration = Duration::from_secs(1);
 /// The most copies of one request in flight. A further copy replaces the oldest one.

@@ -2,10 +2,10 @@
 //!
 //! A request that hangs cannot be distinguished from one that is slow. So the route does not abort a request
 //! that is overdue, but sends another copy beside it, and uses the first response. The delay between copies
-//! doubles, so that they add little load to a slow link.
+//! doubles, and follows the measured speed of large requests, so that copies add little load to a slow link.
 
 use super::limits::{
-    BACKOFF_MIN, BATCH_BYTES, COPIES_MAX, FAILURES_MAX, HOLD_TIME, LINK_TIMEOUT, PROBE_DELAY,
+    BACKOFF_MIN, BATCH_BYTES, BYTE_TIME_MIN, COPIES_MAX, FAILURES_MAX, HOLD_TIME, LINK_TIMEOUT, PROBE_DELAY,
     RESEND_DELAY_MIN,
 };
 use super::transport::AnyTransport;
@@ -29,6 +29,8 @@ pub(super) struct Route {
     heard: Mutex<Instant>,
     /// The duration of the latest successful ping.
     round_trip: Mutex<Duration>,
+    /// The duration of the latest successful large request, divided by its size in bytes.
+    byte_time: Mutex<Duration>,
 }
 
 impl Route {
@@ -40,6 +42,7 @@ impl Route {
             address: address.into(),
             heard: Mutex::new(Instant::now()),
             round_trip: Mutex::default(),
+            byte_time: Mutex::default(),
         }
     }
 
@@ -70,7 +73,7 @@ impl Route {
                 biased;
                 Some(done) = copies.join_next() => match done {
                     Ok(Ok((response, took))) => {
-                        self.record_response(&request.body, took);
+                        self.record_response(&request.body, encoded.len(), took);
                         return Ok(response);
                     }
                     Ok(Err(why)) => why,
@@ -108,22 +111,26 @@ impl Route {
     }
 
     /// Returns how long to wait for the response to a request of `bytes` bytes, of which `overdue` earlier
-    /// copies are unanswered. It allows a microsecond for each byte.
+    /// copies are unanswered.
     fn resend_delay(&self, body: &Body, bytes: usize, overdue: u32) -> Duration {
-        let (held, bytes) = match body {
+        let byte_time = BYTE_TIME_MIN.max(*lock(&self.byte_time) * 2);
+        let transfer = LINK_TIMEOUT.min(byte_time * bytes as u32);
+        let expected = match body {
             Body::Hello(_) | Body::Ping => return PROBE_DELAY,
-            Body::Reject(_) | Body::Batch(..) => (Duration::ZERO, bytes),
-            Body::Poll(_) => (HOLD_TIME, BATCH_BYTES),
-            Body::Bulk(..) => (HOLD_TIME, bytes),
+            Body::Reject(_) | Body::Batch(..) => transfer,
+            Body::Poll(_) => HOLD_TIME + BYTE_TIME_MIN * BATCH_BYTES as u32,
+            Body::Bulk(..) => HOLD_TIME + transfer,
         };
         let travel = RESEND_DELAY_MIN.max(*lock(&self.round_trip) * 3);
-        (held + travel + Duration::from_micros(bytes as u64)) * (1 << overdue.min(6))
+        (expected + travel) * (1 << overdue.min(6))
     }
 
-    fn record_response(&self, body: &Body, took: Duration) {
+    fn record_response(&self, body: &Body, bytes: usize, took: Duration) {
         *lock(&self.heard) = Instant::now();
         if matches!(body, Body::Ping) {
             *lock(&self.round_trip) = took;
+        } else if bytes >= BATCH_BYTES / 2 {
+            *lock(&self.byte_time) = took / bytes as u32;
         }
     }
 
@@ -134,5 +141,36 @@ impl Route {
             sleep_until(deadline).await;
             deadline = *lock(&self.heard) + LINK_TIMEOUT;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::transport::erase;
+    use super::super::wire::Channel;
+    use super::*;
+    use crate::testing::MemTransport;
+
+    #[test]
+    fn a_slow_link_gets_no_copies_of_requests_that_take_their_usual_time() {
+        let route = Route::new(erase(MemTransport::new()), NodeId(1), NodeId(2), "n2");
+        let (batch, usual) = (
+            Body::Batch(Channel::Entries, 0, Bytes::new()),
+            Duration::from_secs(2),
+        );
+        let delay = |bytes| route.resend_delay(&batch, bytes, 0);
+        assert!(delay(BATCH_BYTES) < usual);
+        route.record_response(&batch, BATCH_BYTES, usual);
+        route.record_response(&batch, 100, Duration::ZERO);
+        assert!(delay(BATCH_BYTES) > usual);
+        assert!(
+            delay(100) < 2 * RESEND_DELAY_MIN,
+            "a small request is still repeated soon"
+        );
+        route.record_response(&batch, BATCH_BYTES, Duration::from_secs(3600));
+        assert!(
+            delay(BATCH_BYTES) < 2 * LINK_TIMEOUT,
+            "one stall has a limited effect"
+        );
     }
 }
