@@ -101,7 +101,7 @@ impl Route {
             (self.transport)(self.to, Arc::clone(&self.address), request),
         );
         async move {
-            match Response::decode(sending.await.map_err(|why| why.to_string())?)? {
+            match Response::decode(sending.await.map_err(|why| with_sources(&*why))?)? {
                 (answered, response) if answered == id => Ok((response, began.elapsed())),
                 // The peer could not decode the request, so it does not know the ID.
                 (0, Response::Refused(rejection)) => Err(rejection.words),
@@ -142,6 +142,12 @@ impl Route {
             deadline = *lock(&self.heard) + LINK_TIMEOUT;
         }
     }
+}
+
+/// Returns the text of `error` followed by that of its sources. HTTP clients name the actual cause only there.
+fn with_sources(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 #[cfg(test)]
