@@ -32,6 +32,9 @@ pub struct Plan {
     /// Number of writers, spread over the groups. Each has one request outstanding.
     #[arg(long, default_value_t = 1)]
     writers: usize,
+    /// Send this many commands per request through the batch API. The default is the API for single writes.
+    #[arg(long)]
+    batch: Option<NonZeroUsize>,
     /// Seconds to measure, after a warm-up of a fifth of that time.
     #[arg(long, default_value = "1", value_parser = seconds)]
     seconds: Duration,
@@ -44,6 +47,9 @@ pub struct Plan {
     /// Number of runtime threads. The default is the number of CPUs that the process may use.
     #[arg(long)]
     threads: Option<NonZeroUsize>,
+    /// Use Tokio's multi-thread runtime even with one thread, instead of the current-thread runtime.
+    #[arg(long)]
+    multi_thread: bool,
 }
 
 fn seconds(text: &str) -> Result<Duration, ParseFloatError> {
@@ -64,10 +70,21 @@ impl Plan {
 
 /// A Raft implementation under test. Groups and members are numbered from 0.
 pub trait Cluster: Send + Sync + 'static {
+    /// The handle through which one writer sends its batches.
+    type BatchWriter: BatchWriter;
+
+    /// Returns a new handle for batches to the leader of `group`, which has already acknowledged a write.
+    fn batch_writer(&self, group: usize) -> Self::BatchWriter;
     /// Replicates `command` through the leader of `group`, and returns the state machine's answer.
     fn write(&self, group: usize, command: Put) -> impl Future<Output = u64> + Send;
     /// Returns the current state of one replica.
     fn totals(&self, group: usize, member: usize) -> impl Future<Output = Totals> + Send;
+}
+
+/// One writer's handle to the batch API of a group.
+pub trait BatchWriter: Send + Sync {
+    /// Replicates `commands` with one call, and returns the state machine's answers in the same order.
+    fn write_batch(&self, commands: Vec<Put>) -> impl Future<Output = Vec<u64>> + Send;
 }
 
 /// Measures the cluster that `start` creates, prints the result and exits the process.
@@ -78,9 +95,11 @@ pub trait Cluster: Send + Sync + 'static {
 pub fn run<C: Cluster>(plan: Plan, start: impl Future<Output = C> + Send + 'static) -> ! {
     let cpus = || std::thread::available_parallelism().expect("the number of CPUs is known");
     let threads = plan.threads.unwrap_or_else(cpus).get();
-    let mut builder = match threads {
-        1 => tokio::runtime::Builder::new_current_thread(),
-        _ => tokio::runtime::Builder::new_multi_thread(),
+    let is_multi_thread = plan.multi_thread || threads > 1;
+    let mut builder = if is_multi_thread {
+        tokio::runtime::Builder::new_multi_thread()
+    } else {
+        tokio::runtime::Builder::new_current_thread()
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
     let runtime = runtime.expect("the runtime starts");
@@ -88,6 +107,7 @@ pub fn run<C: Cluster>(plan: Plan, start: impl Future<Output = C> + Send + 'stat
     let measured = runtime.block_on(runtime.spawn(measure(plan, start)));
     let (mut line, _cluster) = measured.expect("the measurement succeeds");
     line["threads"] = json!(threads);
+    line["multi_thread"] = json!(is_multi_thread);
     println!("{line}");
     // Exit without dropping the cluster, to avoid waiting for a thousand groups to shut down.
     std::process::exit(0)
@@ -143,6 +163,10 @@ struct Progress {
 }
 
 impl Progress {
+    fn record(&self, writer: usize, writes: u64) {
+        self.writes[writer].0.store(writes, Ordering::Relaxed);
+    }
+
     fn total(&self) -> u64 {
         let counts = self
             .writes
@@ -160,8 +184,12 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan, acknowledged: &mut [Tot
     });
     let spawn = |writer| {
         let group = writer % plan.groups;
-        let writes = write_until_over(Arc::clone(cluster), group, writer, Arc::clone(&progress));
-        (group, tokio::spawn(writes))
+        let (cluster, progress) = (Arc::clone(cluster), Arc::clone(&progress));
+        let task = match plan.batch {
+            None => tokio::spawn(write_until_over(cluster, group, writer, progress)),
+            Some(size) => tokio::spawn(write_batches_until_over(cluster, group, writer, size, progress)),
+        };
+        (group, task)
     };
     let writers: Vec<_> = (0..plan.writers).map(spawn).collect();
     // pace: The writers warm up during this sleep, which is not measured.
@@ -192,19 +220,49 @@ async fn write_until_over<C: Cluster>(
 ) -> Totals {
     let (mut written, mut previous) = (Totals::default(), 0);
     while !progress.is_over.load(Ordering::Relaxed) {
-        let command = Put::new(((writer as u64) << 32) + written.commands);
-        written.apply(&command);
-        let answer = cluster.write(group, command).await;
-        assert!(
-            answer > previous,
-            "group {group} answered {answer} after {previous}"
-        );
-        previous = answer;
-        progress.writes[writer]
-            .0
-            .store(written.commands, Ordering::Relaxed);
+        let answer = cluster.write(group, next_command(writer, &mut written)).await;
+        check_answer(group, answer, &mut previous);
+        progress.record(writer, written.commands);
     }
     written
+}
+
+/// Writes one batch of `size` commands at a time until the measurement is over, and returns their totals.
+async fn write_batches_until_over<C: Cluster>(
+    cluster: Arc<C>,
+    group: usize,
+    writer: usize,
+    size: NonZeroUsize,
+    progress: Arc<Progress>,
+) -> Totals {
+    let (batch_writer, size) = (cluster.batch_writer(group), size.get());
+    let (mut written, mut previous) = (Totals::default(), 0);
+    while !progress.is_over.load(Ordering::Relaxed) {
+        let commands = (0..size).map(|_| next_command(writer, &mut written)).collect();
+        let answers = batch_writer.write_batch(commands).await;
+        assert_eq!(answers.len(), size, "wrong number of answers in group {group}");
+        for answer in answers {
+            check_answer(group, answer, &mut previous);
+        }
+        progress.record(writer, written.commands);
+    }
+    written
+}
+
+/// Returns the next command of `writer`, and adds it to `written`.
+fn next_command(writer: usize, written: &mut Totals) -> Put {
+    let command = Put::new(((writer as u64) << 32) + written.commands);
+    written.apply(&command);
+    command
+}
+
+/// Checks that `answer` is greater than the writer's `previous` answer, and stores it there.
+fn check_answer(group: usize, answer: u64, previous: &mut u64) {
+    assert!(
+        answer > *previous,
+        "group {group} answered {answer} after {previous}"
+    );
+    *previous = answer;
 }
 
 /// Checks that every replica reaches exactly the state that the acknowledged writes produce.

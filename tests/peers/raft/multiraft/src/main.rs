@@ -1,12 +1,12 @@
 //! Measures multiraft as an application uses it: three nodes from [`Builder`], with a typed [`Machine`] and
-//! commands that go through [`Raft::write`] on the leader's node.
+//! commands that go through [`Raft::write`] or [`Session::write_batch`] on the leader's node.
 
 mod network;
 mod storage;
 
-use bench_driver::{Cluster, MEMBERS, Plan, Put, Totals};
+use bench_driver::{BatchWriter, Cluster, MEMBERS, Plan, Put, Totals};
 use clap::Parser;
-use multiraft::node::{Builder, Context, Machine, Node, Options, Raft};
+use multiraft::node::{Builder, Context, Machine, Node, Options, Raft, Session};
 use multiraft::{GroupId, NodeId, ReadPolicy};
 use network::Switch;
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,25 @@ impl Nodes {
     }
 }
 
+/// One writer's session on the leader's node.
+struct SessionWriter(Session<State>);
+
+impl BatchWriter for SessionWriter {
+    async fn write_batch(&self, commands: Vec<Put>) -> Vec<u64> {
+        let results = self.0.write_batch(commands).await.into_iter();
+        results
+            .map(|result| result.expect("the write succeeds"))
+            .collect()
+    }
+}
+
 impl Cluster for Nodes {
+    type BatchWriter = SessionWriter;
+
+    fn batch_writer(&self, group: usize) -> SessionWriter {
+        SessionWriter(self.leaders[group].session())
+    }
+
     async fn write(&self, group: usize, command: Put) -> u64 {
         self.leaders[group]
             .write(command)

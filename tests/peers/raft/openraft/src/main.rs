@@ -1,12 +1,13 @@
 //! Measures openraft with a log, a state machine and a network that are as lean as those for multiraft.
-//! Commands go through [`Raft::client_write`] on the leader.
+//! Commands go through [`Raft::client_write`] or [`Raft::client_write_many`] on the leader.
 
 mod log;
 mod machine;
 mod network;
 
-use bench_driver::{Cluster, ENTRIES_PER_CHECKPOINT, MEMBERS, Plan, Put, Totals};
+use bench_driver::{BatchWriter, Cluster, ENTRIES_PER_CHECKPOINT, MEMBERS, Plan, Put, Totals};
 use clap::Parser;
+use futures::StreamExt;
 use log::Log;
 use machine::Machine;
 use network::{Network, Peers};
@@ -34,12 +35,15 @@ struct Arguments {
     /// Enable `broadcast_submitted_on_append`, which starts replication sooner but forms smaller batches.
     #[arg(long)]
     eager: bool,
+    /// Encode and decode the commands of each append request with MessagePack.
+    #[arg(long)]
+    encode: bool,
 }
 
 fn main() {
-    let Arguments { plan, eager } = Arguments::parse();
+    let Arguments { plan, eager, encode } = Arguments::parse();
     let (groups, config) = (plan.groups, config(&plan, eager));
-    bench_driver::run(plan, Nodes::start(groups, config))
+    bench_driver::run(plan, Nodes::start(groups, config, encode))
 }
 
 fn config(plan: &Plan, eager: bool) -> Arc<Config> {
@@ -73,21 +77,24 @@ struct Group {
 
 impl Nodes {
     /// Starts the groups, with their leaders spread evenly over the members.
-    async fn start(count: usize, config: Arc<Config>) -> Nodes {
+    async fn start(count: usize, config: Arc<Config>, encode: bool) -> Nodes {
         let mut groups = Vec::with_capacity(count);
         for group in 0..count {
-            groups.push(Group::start(group % MEMBERS, &config).await);
+            groups.push(Group::start(group % MEMBERS, &config, encode).await);
         }
         Nodes(groups)
     }
 }
 
 impl Group {
-    async fn start(leader: usize, config: &Arc<Config>) -> Group {
+    async fn start(leader: usize, config: &Arc<Config>, encode: bool) -> Group {
         let (peers, machines) = (Peers::default(), <[Machine; MEMBERS]>::default());
         let mut members = Vec::with_capacity(MEMBERS);
         for (id, machine) in (0..).zip(machines.clone()) {
-            let network = Network(Arc::clone(&peers));
+            let network = Network {
+                peers: Arc::clone(&peers),
+                encode,
+            };
             let member = Raft::new(id, Arc::clone(config), network, Log::default(), machine);
             members.push(member.await.expect("the member starts"));
         }
@@ -103,7 +110,29 @@ impl Group {
     }
 }
 
+/// One writer's handle to the leader. A batch is not retried, because a part of it may have taken effect.
+struct LeaderWriter(Member);
+
+impl BatchWriter for LeaderWriter {
+    async fn write_batch(&self, commands: Vec<Put>) -> Vec<u64> {
+        let mut answers = Vec::with_capacity(commands.len());
+        let mut results = self.0.client_write_many(commands).await.expect("the leader runs");
+        while let Some(result) = results.next().await {
+            let written = result.expect("the leader runs").expect("the write succeeds");
+            answers.push(written.response);
+        }
+        answers
+    }
+}
+
 impl Cluster for Nodes {
+    type BatchWriter = LeaderWriter;
+
+    fn batch_writer(&self, group: usize) -> LeaderWriter {
+        let group = &self.0[group];
+        LeaderWriter(group.members[group.leader.load(Ordering::Relaxed)].clone())
+    }
+
     /// Writes through the leader, and retries if the member rejects the write because it does not lead.
     async fn write(&self, group: usize, mut command: Put) -> u64 {
         let (group, key) = (&self.0[group], command.key());

@@ -1,4 +1,7 @@
-//! An openraft network that calls the receiving member directly. Messages are not encoded.
+//! An openraft network that calls the receiving member directly.
+//!
+//! By default, nothing is encoded. With `--encode`, the follower receives commands that were encoded and
+//! decoded as in `multiraft::node`. Log IDs, votes and responses always remain Rust values.
 
 use crate::{Member, Types};
 use bench_driver::Totals;
@@ -8,19 +11,36 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{AnyError, EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{AnyError, EmptyNode, EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::sync::{Arc, OnceLock};
 
 /// The members of one group, set once all have started.
 pub type Peers = Arc<OnceLock<Vec<Member>>>;
 
 #[derive(Clone)]
-pub struct Network(pub Peers);
+pub struct Network {
+    pub peers: Peers,
+    /// Whether the commands of append requests are encoded and decoded.
+    pub encode: bool,
+}
 
 /// A connection to one member, implemented as a function call.
 pub struct Link {
     peers: Peers,
     target: usize,
+    /// The reused buffer for an encoded command, or `None` if commands are not encoded.
+    buffer: Option<Vec<u8>>,
+}
+
+/// Encodes each command of `request` into `buffer`, and replaces it with the command decoded from those bytes.
+fn encode_and_decode(request: &mut AppendEntriesRequest<Types>, buffer: &mut Vec<u8>) {
+    for entry in &mut request.entries {
+        if let EntryPayload::Normal(command) = &mut entry.payload {
+            buffer.clear();
+            rmp_serde::encode::write_named(buffer, command).expect("the command can be encoded");
+            *command = rmp_serde::from_slice(buffer).expect("the command can be decoded");
+        }
+    }
 }
 
 fn unreachable(error: &impl std::fmt::Display) -> Unreachable<Types> {
@@ -39,8 +59,9 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Link {
         Link {
-            peers: Arc::clone(&self.0),
+            peers: Arc::clone(&self.peers),
             target: target as usize,
+            buffer: self.encode.then(Vec::new),
         }
     }
 }
@@ -50,9 +71,12 @@ impl RaftNetworkV2<Types> for Link {
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        mut request: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        if let Some(buffer) = &mut self.buffer {
+            encode_and_decode(&mut request, buffer);
+        }
         let answer = self.peer()?.append_entries(request).await;
         answer.map_err(|error| RPCError::Unreachable(unreachable(&error)))
     }
