@@ -1,72 +1,88 @@
-//! The HTTP API of the key-value service. Every node accepts every request.
+//! The HTTP routes that read and write keys. Every node accepts every request.
 
 use crate::GROUP;
 use crate::machine::{Command, Kv, Query};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
-use axum::routing::{delete, get, put};
-use multiraft::NodeId;
-use multiraft::node::{Error, Node};
+use axum::routing::{get, post};
+use multiraft::node::{Error, Node, Raft, Session};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
+use tokio::sync::Mutex;
 
-type Here = State<Arc<Node<Kv>>>;
-type Response = (StatusCode, String);
+pub(crate) type Response = (StatusCode, String);
+type Here = State<Arc<Service>>;
 
-pub(crate) fn routes(node: Arc<Node<Kv>>) -> Router {
-    Router::new()
-        .route("/keys/{key}", get(read).put(write).delete(remove))
-        .route("/prefix/{prefix}", get(scan))
-        .route("/members", get(members))
-        .route("/members/{node}", put(add_member).delete(remove_member))
-        .route("/nodes/{node}", delete(forget))
-        .route("/status", get(status))
-        .layer(DefaultBodyLimit::max(16 << 20))
-        .with_state(node)
+struct Service {
+    raft: Raft<Kv>,
+    /// The session that all batches on this node share.
+    session: Mutex<Session<Kv>>,
 }
 
-async fn read(node: Here, Path(key): Path<String>) -> Response {
-    let found = node.raft(GROUP).read(Query::Get(key)).await;
+pub(crate) fn routes(node: &Node<Kv>) -> Router {
+    let raft = node.raft(GROUP);
+    let session = Mutex::new(raft.session());
+    Router::new()
+        .route("/keys/{key}", get(read).put(write).post(append).delete(remove))
+        .route("/prefix/{prefix}", get(scan))
+        .route("/batch", post(batch))
+        .layer(DefaultBodyLimit::max(16 << 20))
+        .with_state(Arc::new(Service { raft, session }))
+}
+
+async fn read(service: Here, Path(key): Path<String>) -> Response {
+    let found = service.raft.read(Query::Get(key)).await;
     match found.map(|found| found.into_values().next()) {
         Ok(None) => (StatusCode::NOT_FOUND, "no such key\n".to_owned()),
         found => json(found),
     }
 }
 
-async fn scan(node: Here, Path(prefix): Path<String>) -> Response {
-    json(node.raft(GROUP).read(Query::Prefix(prefix)).await)
+async fn scan(service: Here, Path(prefix): Path<String>) -> Response {
+    json(service.raft.read(Query::Prefix(prefix)).await)
 }
 
-async fn write(node: Here, Path(key): Path<String>, value: String) -> Response {
-    json(node.raft(GROUP).write(Command::Put(key, value)).await)
+async fn write(service: Here, Path(key): Path<String>, value: String) -> Response {
+    json(service.raft.write(Command::Put(key, value)).await)
 }
 
-async fn remove(node: Here, Path(key): Path<String>) -> Response {
-    json(node.raft(GROUP).write(Command::Delete(key)).await)
+async fn remove(service: Here, Path(key): Path<String>) -> Response {
+    json(service.raft.write(Command::Delete(key)).await)
 }
 
-async fn members(node: Here) -> Response {
-    json(node.raft(GROUP).members().await)
+async fn append(service: Here, Path(key): Path<String>, tail: String) -> Response {
+    json(service.raft.write(Command::Append(key, tail)).await)
 }
 
-async fn add_member(node: Here, Path(id): Path<NodeId>) -> Response {
-    json(node.raft(GROUP).add_voter(id).await)
+/// Applies a list of commands in order and exactly once, and responds with one result for each.
+async fn batch(service: Here, body: String) -> Result<Response, Response> {
+    let commands: Vec<Command> = parse(&body)?;
+    // Each call of `write` queues its command at once, so all of them are in flight together.
+    let session = service.session.lock().await;
+    let writes: Vec<_> = commands
+        .into_iter()
+        .map(|command| session.write(command))
+        .collect();
+    drop(session);
+
+    let mut results = Vec::new();
+    for write in writes {
+        results.push(write.await);
+    }
+    if results.iter().any(Result::is_err) {
+        // A session that has failed rejects all later writes, so the next batch needs a new one.
+        *service.session.lock().await = service.raft.session();
+    }
+    Ok(json(Ok(results)))
 }
 
-async fn remove_member(node: Here, Path(id): Path<NodeId>) -> Response {
-    json(node.raft(GROUP).remove(id).await)
+pub(crate) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, Response> {
+    serde_json::from_str(body).map_err(|why| (StatusCode::BAD_REQUEST, format!("invalid body: {why}\n")))
 }
 
-async fn forget(node: Here, Path(id): Path<NodeId>) -> Response {
-    json(node.forget(id).await)
-}
-
-async fn status(node: Here) -> Response {
-    json(Ok(node.raft(GROUP).status().await))
-}
-
-fn json(outcome: Result<impl Serialize, Error>) -> Response {
+pub(crate) fn json(outcome: Result<impl Serialize, Error>) -> Response {
     let error = match outcome {
         Ok(answer) => return (StatusCode::OK, format!("{}\n", serde_json::json!(answer))),
         Err(error) => error,

@@ -17,6 +17,7 @@ pub(crate) struct Kv {
 pub(crate) enum Command {
     Put(String, String),
     Delete(String),
+    Append(String, String),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +28,7 @@ pub(crate) enum Query {
 
 impl Machine for Kv {
     type Command = Command;
-    /// The number of keys after the command.
+    /// The length of the value after an `Append`, and the number of keys after any other command.
     type Answer = u64;
     type Query = Query;
     type Found = BTreeMap<String, String>;
@@ -41,6 +42,14 @@ impl Machine for Kv {
             Command::Delete(key) => {
                 self.keys -= u64::from(context.get(&key).is_some());
                 context.delete(key);
+            }
+            Command::Append(key, tail) => {
+                let old = context.get(&key);
+                self.keys += u64::from(old.is_none());
+                let value = [&old.unwrap_or_default(), tail.as_bytes()].concat();
+                let length = value.len() as u64;
+                context.put(key, value);
+                return length;
             }
         }
         self.keys

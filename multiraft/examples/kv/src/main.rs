@@ -1,16 +1,19 @@
 //! A replicated key-value service with one Raft group, on a real disk and a network with mutual TLS.
 //! `README.md` shows how to run three nodes.
 
+mod admin;
 mod http;
 mod machine;
 
 use clap::Parser;
 use machine::Kv;
-use multiraft::node::{Builder, Cause, Error};
+use multiraft::node::{Builder, Cause, Error, Options, Raft};
 use multiraft::{GroupId, NodeId};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use store_redb::Directory;
 use transport_quic::{Credentials, Quic};
 
@@ -30,6 +33,12 @@ struct Arguments {
     /// to be added.
     #[arg(long)]
     found: bool,
+    /// Bootstrap the group like --found, with the state in this export. Only one node needs the file.
+    #[arg(long, value_name = "FILE", conflicts_with = "found")]
+    found_from: Option<PathBuf>,
+    /// Fail a request after retrying it for this many milliseconds.
+    #[arg(long, default_value_t = 10_000)]
+    timeout_ms: u64,
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), Cause> {
@@ -37,26 +46,42 @@ fn peer(text: &str) -> Result<(NodeId, String), Cause> {
     Ok((NodeId(id.parse()?), address.to_owned()))
 }
 
+/// Bootstraps the group, and retries until all founders are running.
+async fn found(raft: Raft<Kv>, arguments: &Arguments) -> Result<(), Error> {
+    loop {
+        let peers = arguments.peers.iter().map(|(peer, _)| *peer);
+        let founders = peers.chain([NodeId(arguments.id)]);
+        let founded = match &arguments.found_from {
+            Some(export) => raft.found_from(founders, export).await,
+            None => raft.found(founders).await,
+        };
+        match founded {
+            Err(why @ (Error::Unavailable(_) | Error::Unknown)) => eprintln!("not founded yet: {why}"),
+            founded => return founded,
+        }
+    }
+}
+
 async fn run(arguments: Arguments) -> Result<(), Cause> {
     let id = NodeId(arguments.id);
     let storage = Directory::new(format!("data-{}", id.0));
     let network = Quic::new(Credentials::load("certs", id)?, arguments.listen).peers(arguments.peers.clone());
-    let node = Arc::new(Builder::new(id, storage, network, |_| Kv::default()).start()?);
+    let mut options = Options::default();
+    options.timeout = Duration::from_millis(arguments.timeout_ms);
+    let builder = Builder::new(id, storage, network, |_| Kv::default()).options(options);
+    // A fatal error, such as a failed disk, makes `stopped` return below. A panic does too, unless the
+    // program is built with `panic = "abort"`, as it is in this workspace's release profile.
+    let node = Arc::new(builder.stop_on_fatal_error().start()?);
 
-    if arguments.found {
-        let founders = || arguments.peers.iter().map(|(peer, _)| *peer).chain([id]);
-        loop {
-            match node.raft(GROUP).found(founders()).await {
-                Err(Error::Unavailable(why)) => eprintln!("not founded yet: {why}"),
-                founded => break founded?,
-            }
-        }
+    if arguments.found || arguments.found_from.is_some() {
+        found(node.raft(GROUP), &arguments).await?;
     }
 
+    let routes = http::routes(&node).merge(admin::routes(Arc::clone(&node)));
     let listener = tokio::net::TcpListener::bind(arguments.listen).await?;
     eprintln!("serving http://{}", arguments.listen);
     tokio::select! {
-        served = axum::serve(listener, http::routes(Arc::clone(&node))) => Ok(served?),
+        served = axum::serve(listener, routes) => Ok(served?),
         interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
         why = node.stopped() => Err(why.into()),
     }

@@ -228,6 +228,28 @@ fn a_lone_founder_that_lost_its_disk_hears_of_its_group_in_time() {
 }
 
 #[test]
+fn a_survivor_continues_by_force_and_its_export_founds_a_new_cluster() {
+    let _alone = ALONE.lock();
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[], &["--found"]);
+    cluster.start(2, &[1], &[]);
+    cluster.ok(1, "PUT", "/voters", "[1,2]");
+    let batch = r#"[{"Put":["log","a"]},{"Append":["log","bc"]}]"#;
+    assert_eq!(cluster.ok(1, "POST", "/batch", batch), r#"[{"Ok":1},{"Ok":3}]"#);
+    assert_eq!(cluster.ask(1, "POST", "/batch", "[1]").0, 400);
+
+    cluster.kill(2);
+    cluster.ok(1, "POST", "/force-remove", "[2]");
+    assert_eq!(cluster.ok(1, "POST", "/keys/log", "d"), "4");
+    cluster.ok(1, "POST", "/export", "");
+
+    let mut restored = Cluster::new();
+    let export = cluster.dir.path().join("export-1");
+    restored.start(3, &[], &["--found-from", export.to_str().unwrap()]);
+    assert_eq!(restored.ok(3, "GET", "/keys/log", ""), r#""abcd""#);
+}
+
+#[test]
 fn wrong_files_are_told_at_the_start() {
     let (mut cluster, other) = (Cluster::new(), Cluster::new());
     let file = |cluster: &Cluster, name: &str| cluster.dir.path().join(name);
