@@ -4,6 +4,8 @@
 
 use flotilla::fuzzing::RecoveryFiles;
 use flotilla_client::fuzzing as client;
+use multiraft::custom::{network_fuzzing, storage_fuzzing};
+use multiraft::node::fuzzing as node;
 use std::path::PathBuf;
 use store_redb::fuzzing as store;
 use transport_quic::fuzzing as transport;
@@ -40,6 +42,38 @@ pub const TARGETS: &[Target] = &[
         "raft_frame",
         multiraft::fuzzing::frame,
         multiraft::fuzzing::frame_seeds,
+    ),
+    // The next two decode a roster. Its samples contain a random number, so they exist only in the corpus. For
+    // a list in it, serde reserves the length that the input claims, up to 1 MiB.
+    Target {
+        bounded: false,
+        ..target("node_call", node::call, Vec::new)
+    },
+    Target {
+        bounded: false,
+        ..target("node_roster", node::roster, Vec::new)
+    },
+    target("node_stored", node::stored, node::stored_seeds),
+    target("node_entries", node::entries, node::entries_seeds),
+    target(
+        "custom_record",
+        storage_fuzzing::record,
+        storage_fuzzing::record_seeds,
+    ),
+    target(
+        "custom_snapshot",
+        storage_fuzzing::snapshot,
+        storage_fuzzing::snapshot_seeds,
+    ),
+    target(
+        "custom_message",
+        network_fuzzing::message,
+        network_fuzzing::message_seeds,
+    ),
+    target(
+        "custom_stream",
+        network_fuzzing::stream,
+        network_fuzzing::stream_seeds,
     ),
     target("client_call", client::call, client::call_seeds),
     target("client_response", client::response, client::response_seeds),

@@ -1,0 +1,6 @@
+//! Fuzzes `multiraft::node::fuzzing::entries`, whose documentation lists the checked properties.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    multiraft::node::fuzzing::entries(data);
+});
