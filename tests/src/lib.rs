@@ -6,6 +6,7 @@ pub mod decoders;
 mod guide;
 pub mod history;
 pub mod kill_test;
+pub mod library_kill_test;
 pub mod proxy;
 pub mod sim;
 

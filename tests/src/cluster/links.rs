@@ -15,7 +15,7 @@ pub struct Links {
 
 impl Links {
     /// Starts proxies between nodes that will listen on `ports`.
-    pub(super) fn between(ports: &[u16], seed: u64) -> Links {
+    pub(crate) fn between(ports: &[u16], seed: u64) -> Links {
         let mut proxies = BTreeMap::new();
         for dialer in 0..ports.len() {
             for listener in (0..ports.len()).filter(|listener| *listener != dialer) {
@@ -28,7 +28,7 @@ impl Links {
     }
 
     /// Returns the address at which `from` reaches `to`, or `None` if they are the same node.
-    pub(super) fn address(&self, from: usize, to: usize) -> Option<SocketAddr> {
+    pub(crate) fn address(&self, from: usize, to: usize) -> Option<SocketAddr> {
         self.proxies.get(&(from, to)).map(Proxy::address)
     }
 
