@@ -115,8 +115,8 @@ impl Shared {
         self.reach(group, &status.membership, index, goals).await
     }
 
-    /// Makes the members `voters` the only voters in one joint change, and gives the other voters the role
-    /// `others`.
+    /// Makes `voters` the only voters in one joint change, and gives the other voters the role `others`. If one
+    /// of them is not a member, this only adds it as a learner, and the caller retries.
     pub(super) async fn set_voters(
         &self,
         group: GroupId,
@@ -126,6 +126,10 @@ impl Shared {
         let _only_change = self.begin_change(group)?;
         let (status, index) = self.settled(group).await?;
         let before = &status.membership;
+        if let Some(&new) = voters.iter().find(|node| replica_on(before, **node).is_none()) {
+            self.reach(group, before, index, &[(new, Goal::Member)]).await?;
+            return Err(Miss::Later(format!("{new} has not caught up")));
+        }
         self.confirm_majority(group, voters, index).await?;
         let old = before.voters.iter().map(|replica| before.nodes[replica]);
         let leaving = old

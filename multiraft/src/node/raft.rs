@@ -254,9 +254,6 @@ impl<M: Machine> Raft<M> {
         if voters.is_empty() {
             return Err(Error::Invalid("a group needs at least one voter".to_owned()));
         }
-        for &node in &voters {
-            self.add_learner(node).await?;
-        }
         let others = match removed {
             Removed::Leave => Goal::Gone,
             Removed::BecomeLearners => Goal::Learner,
