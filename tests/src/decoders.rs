@@ -43,15 +43,15 @@ pub const TARGETS: &[Target] = &[
         multiraft::fuzzing::frame,
         multiraft::fuzzing::frame_seeds,
     ),
-    // The next two decode a roster. Its samples contain a random number, so they exist only in the corpus. For
-    // a list in it, serde reserves the length that the input claims, up to 1 MiB.
+    // The next two decode a roster. For a list in it, serde reserves the length that the input claims, up to
+    // 1 MiB.
     Target {
         bounded: false,
-        ..target("node_call", node::call, Vec::new)
+        ..target("node_call", node::call, node::call_seeds)
     },
     Target {
         bounded: false,
-        ..target("node_roster", node::roster, Vec::new)
+        ..target("node_roster", node::roster, node::roster_seeds)
     },
     target("node_stored", node::stored, node::stored_seeds),
     target("node_entries", node::entries, node::entries_seeds),

@@ -55,7 +55,8 @@ pub fn call_seeds() -> Vec<Vec<u8>> {
 }
 
 fn known() -> Known {
-    let introduction = Introduction::new([7; 16], (3, 9), "127.0.0.1:7001".to_owned(), 1 << 20);
+    let mut introduction = Introduction::new([7; 16], (3, 9), "127.0.0.1:7001".to_owned(), 1 << 20);
+    introduction.starts = vec![(3, 0x0102_0304)]; // A seed must not contain a random process ID.
     Known {
         met: [(NodeId(1), introduction)].into(),
         heard: [(NodeId(1), 12)].into(),
