@@ -66,6 +66,8 @@ pub enum Bug {
 pub enum ExtraBug {
     /// A timeout resends the entries in flight, instead of checking whether they were lost.
     TimeoutResendsEntries,
+    /// A follower serves reads with the response to a request that was sent before they arrived.
+    ResponseServesLaterReads,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -21,6 +21,10 @@ pub(crate) const RUN_BYTES_MAX: u64 = 1 << 20;
 /// flight to a responsive peer.
 pub(crate) const ROUNDS_REMEMBERED: usize = 16;
 
+/// The number of a follower's unanswered `ReadIndex` requests whose responses it still accepts. It sends at
+/// most one for each heartbeat interval.
+pub(crate) const QUESTIONS_MAX: usize = 64;
+
 /// The largest number of voters in one configuration for which a quorum is computed without allocating.
 pub(crate) const VOTERS_INLINE: usize = 8;
 

@@ -8,12 +8,13 @@
 //!   by the allowed clock drift.
 //! * **Follower reads.** A follower asks the leader for an index, and serves the read from its own state. All
 //!   waiting reads share one request. If the response is overdue when the next heartbeat arrives, the
-//!   follower repeats the request with a new ID.
+//!   follower sends another request. A response serves the reads that arrived before its own request was
+//!   sent, so a slow link delays reads but does not starve them.
 //! * **Bounded staleness.** An index that was confirmed at some time gives a state that is no older than that
 //!   time. The replica only uses its own clock for this.
 
-use crate::bugs::{self, Bug};
-use crate::limits::ROUNDS_REMEMBERED;
+use crate::bugs::{self, Bug, ExtraBug};
+use crate::limits::{QUESTIONS_MAX, ROUNDS_REMEMBERED};
 use crate::message::Message;
 use crate::quorum;
 use crate::ready::{Ignored, ReadGrant, Refused};
@@ -158,7 +159,8 @@ pub(crate) struct Asking {
     /// from before a restart is not mistaken for a current one (etcd #20418).
     number: u64,
     waiting: Vec<ReadId>,
-    flight: Option<Question>,
+    /// The requests without a response, oldest first.
+    flight: VecDeque<Question>,
     /// The send time and resulting index of the latest successful request. A state that has applied this
     /// index is no older than this time.
     known: Option<(Instant, Index)>,
@@ -168,6 +170,7 @@ pub(crate) struct Asking {
 struct Question {
     number: u64,
     sent: Instant,
+    /// The reads that arrived between the previous request and this one.
     reads: Vec<ReadId>,
 }
 
@@ -179,38 +182,64 @@ impl Asking {
                 false => Rng::new(!seed).next() >> 20,
             },
             waiting: Vec::new(),
-            flight: None,
+            flight: VecDeque::new(),
             known: None,
         }
     }
 
     /// Returns `true` if reads are waiting and no request is in flight, so that one should be sent.
     pub(crate) fn is_due(&self) -> bool {
-        self.flight.is_none() && !self.waiting.is_empty()
+        self.flight.is_empty() && !self.waiting.is_empty()
     }
 
     /// Returns `true` if any read is waiting for a read index from the leader.
     pub(crate) fn is_waited_for(&self) -> bool {
-        self.flight.is_some() || !self.waiting.is_empty()
+        !self.flight.is_empty() || !self.waiting.is_empty()
     }
 
-    /// Starts a new request and returns its ID. It covers the waiting reads, and those of an earlier request
-    /// that seems lost.
+    /// Starts a new request and returns its ID. It covers the waiting reads, and those of all earlier
+    /// requests.
     fn ask(&mut self, now: Instant) -> u64 {
         self.number += 1;
-        let mut reads = self.flight.take().map(|flight| flight.reads).unwrap_or_default();
-        reads.append(&mut self.waiting);
-        self.flight = Some(Question {
+        self.flight.push_back(Question {
             number: self.number,
             sent: now,
-            reads,
+            reads: std::mem::take(&mut self.waiting),
         });
+        if self.flight.len() > QUESTIONS_MAX {
+            let mut oldest = self.flight.pop_front().expect("there are several").reads;
+            oldest.append(&mut self.flight[0].reads);
+            self.flight[0].reads = oldest;
+        }
         self.number
     }
 
+    /// Removes and returns the reads that the response to request `number` serves, with the time at which
+    /// that request was sent. Returns `None` if the request is not in flight.
+    fn answer(&mut self, number: u64) -> Option<(Instant, Vec<ReadId>)> {
+        let mut at = self
+            .flight
+            .iter()
+            .position(|question| question.number == number)?;
+        let sent = self.flight[at].sent;
+        let are_later_empty = self.flight.range(at + 1..).all(|later| later.reads.is_empty());
+        if are_later_empty || bugs::is_extra_on(ExtraBug::ResponseServesLaterReads) {
+            at = self.flight.len() - 1;
+        }
+        Some((
+            sent,
+            self.flight
+                .drain(..=at)
+                .flat_map(|question| question.reads)
+                .collect(),
+        ))
+    }
+
     fn take_all(&mut self) -> impl Iterator<Item = ReadId> + use<> {
-        let flight = self.flight.take().map(|flight| flight.reads).unwrap_or_default();
-        flight.into_iter().chain(std::mem::take(&mut self.waiting))
+        let flight = std::mem::take(&mut self.flight).into_iter();
+        flight
+            .flat_map(|question| question.reads)
+            .chain(std::mem::take(&mut self.waiting))
     }
 }
 
@@ -379,25 +408,19 @@ impl Replica {
     }
 
     /// Repeats a `ReadIndex` request that has had no response for a heartbeat interval. This is called when a
-    /// heartbeat arrives, so the leader is alive and the request or response was probably lost.
+    /// heartbeat arrives, so the leader is alive and the request or response may be lost.
     pub(crate) fn ask_again(&mut self) {
         let patience = self.options.heartbeat_interval;
-        let flight = &self.asking.flight;
-        if flight
-            .as_ref()
-            .is_some_and(|question| self.now - question.sent >= patience)
-        {
+        let newest = self.asking.flight.back();
+        if newest.is_some_and(|question| self.now - question.sent >= patience) {
             self.ask_leader();
         }
     }
 
     pub(crate) fn on_read_index_reply(&mut self, request: u64, index: Index) -> Result<(), Ignored> {
-        let answered = self.asking.flight.take_if(|question| question.number == request);
-        let Some(question) = answered else {
-            return Err(Ignored::StaleReply);
-        };
-        self.asking.known = self.asking.known.max(Some((question.sent, index)));
-        let grants = question.reads.into_iter().map(|read| ReadGrant { read, index });
+        let (sent, reads) = self.asking.answer(request).ok_or(Ignored::StaleReply)?;
+        self.asking.known = self.asking.known.max(Some((sent, index)));
+        let grants = reads.into_iter().map(|read| ReadGrant { read, index });
         self.outbox.reads.extend(grants);
         Ok(())
     }

@@ -390,6 +390,15 @@ fn a_timeout_that_resends_entries_is_found_by_its_script() {
     assert!(!matches!(output, Ok(Ok(output)) if output == script));
 }
 
+/// Checks that a test script detects a follower that serves a read with a response that may predate it.
+#[test]
+fn a_response_that_serves_later_reads_is_found_by_its_script() {
+    let path = directory().join("read/a_late_response_serves_only_the_reads_before_its_request.txt");
+    let script = fs::read_to_string(path).expect("the script exists");
+    let output = with_extra(ExtraBug::ResponseServesLaterReads, || run_script(&script));
+    assert!(!matches!(output, Ok(Ok(output)) if output == script));
+}
+
 #[test]
 fn a_sample_of_the_known_bugs_is_found_by_chaos() {
     let wanted = std::env::var("FLOTILLA_LEDGER").unwrap_or_default();
