@@ -45,18 +45,23 @@ impl Shared {
         self.signals.news.notify_one();
         match self.roster.is_level_in_use() {
             true => Ok(()),
-            false => Err(self
-                .check_versions()
-                .err()
-                .map_or(Miss::Later("a node was just upgraded".to_owned()), Miss::Failed)),
+            false => Err(self.check_versions().err().map_or(
+                Miss::Later("not all nodes are known to run multiraft 0.1.2".to_owned()),
+                Miss::Failed,
+            )),
         }
     }
 
     /// Fails if a known node runs a version without sessions and imports.
     pub(super) fn check_versions(&self) -> Result<(), Error> {
-        match self.roster.outdated().filter(|_| !self.roster.is_level_in_use()) {
-            Some(node) => Err(Error::Invalid(format!(
-                "{node} runs a version of multiraft without sessions and imports: upgrade or forget it"
+        // Shortly after a start, an upgraded node may not have connected yet.
+        match self
+            .roster
+            .outdated()
+            .filter(|_| !self.roster.is_level_in_use() && !self.is_starting())
+        {
+            Some(node) => Err(Error::Unavailable(format!(
+                "sessions and imports need multiraft 0.1.2 on all nodes, and {node} was last seen with an older version"
             ))),
             None => Ok(()),
         }

@@ -28,7 +28,9 @@ pub enum Error {
         most: usize,
     },
     /// Disk space is low. Commands that [shrink](super::Machine::shrinks) the state are still accepted.
-    #[error("disk space is short")]
+    #[error(
+        "disk space is short on the leader or on too many voters: free space, or transfer the leadership"
+    )]
     NoSpace,
     /// The request is invalid, so retrying it will not help.
     #[error("{0}")]

@@ -136,10 +136,13 @@ impl Shared {
         timeout: Duration,
     ) -> Result<Option<Forced>, Error> {
         self.runs()?;
-        if lost.is_empty() || lost.contains(&self.id) {
-            return Err(Error::Invalid(
-                "name at least one lost node, and call a surviving node".to_owned(),
-            ));
+        if lost.is_empty() {
+            return Err(Error::Invalid("name at least one lost node".to_owned()));
+        } else if lost.contains(&self.id) {
+            return Err(Error::Invalid(format!(
+                "{} cannot name itself as lost: call a surviving node",
+                self.id
+            )));
         }
         let (mut obstacle, mut forced) = ("not all nodes responded".to_owned(), None);
         let attempts = async {

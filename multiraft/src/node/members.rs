@@ -216,7 +216,7 @@ impl Shared {
         match self.roster.known().met.contains_key(&node) {
             true => Ok(()),
             false => Err(Miss::Later(format!(
-                "{node} has never connected: start it with the address of one node of the cluster"
+                "{node} has never connected: start it with the address of one node of the cluster, and with the same version of multiraft"
             ))),
         }
     }

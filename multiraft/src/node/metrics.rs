@@ -2,6 +2,7 @@
 
 use crate::counters::Counters;
 use crate::host::Observer;
+use crate::snapshot::SnapshotFailure;
 use crate::worker::Turn;
 use std::sync::{Mutex, MutexGuard};
 
@@ -20,12 +21,27 @@ impl Tallies {
 
 impl Observer for Tallies {
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters) {
-        lock(&self.0[worker]).clone_from(counters);
+        let mut before = lock(&self.0[worker]);
+        // Warn less and less often, because a full disk refuses every write.
+        if counters.refusals.space.checked_ilog2() > before.refusals.space.checked_ilog2() {
+            let refused = counters.refusals.space;
+            tracing::warn!(
+                refused,
+                "writes are refused because disk space is short here or on too many voters"
+            );
+        }
+        before.clone_from(counters);
+        drop(before);
         for (group, _) in turn.leadership.iter().filter(|(_, change)| change.is_self) {
             tracing::debug!(group = group.0, "this node became the leader");
         }
         for (group, peer, why) in &turn.snapshots_failed {
-            tracing::debug!(group = group.0, %peer, why, "sending a snapshot failed; retrying");
+            match SnapshotFailure::parse(why) {
+                SnapshotFailure::NoSpace => {
+                    tracing::warn!(group = group.0, %peer, "a member has no disk space for its snapshot")
+                }
+                _ => tracing::debug!(group = group.0, %peer, why, "sending a snapshot failed; retrying"),
+            }
         }
         for (group, node, lapse) in &turn.lapses {
             tracing::error!(

@@ -424,9 +424,12 @@ impl<M: Machine> Raft<M> {
             .force(self.route.group, &lost, self.route.timeout)
             .await?;
         // After a forced change, this only waits until the group has committed the new membership.
-        self.change(lost.into_iter().map(|node| (node, Goal::Gone)))
-            .await?;
-        Ok(forced)
+        match self.change(lost.into_iter().map(|node| (node, Goal::Gone))).await {
+            Err(Error::Unavailable(why)) if forced.is_none() => Err(Error::Unavailable(format!(
+                "the voters that are not named as lost would be a majority, so start them or name them too: {why}"
+            ))),
+            removed => removed.map(|()| forced),
+        }
     }
 
     async fn change(&self, goals: impl IntoIterator<Item = (NodeId, Goal)>) -> Result<(), Error> {

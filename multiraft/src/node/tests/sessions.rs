@@ -95,7 +95,7 @@ async fn sessions_wait_for_the_last_old_node_and_then_keep_old_nodes_out() {
     roster.admit(NodeId(8), &encode_plain(&old)).unwrap();
     says(
         cluster.raft(1).session().write(note("a")).await,
-        "n8 runs a version",
+        "n8 was last seen",
     );
     cluster.nodes[&1].forget(NodeId(8)).await.unwrap();
     cluster.raft(1).transfer_leadership(NodeId(1)).await.unwrap();
