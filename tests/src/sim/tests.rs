@@ -94,7 +94,6 @@ fn every_fault_happens(disk: DiskKind) {
         ("nodes left out while the rest serves", sum.left_out),
         ("nodes that the verdict allowed to stop", sum.stops_allowed),
         ("full lanes", sum.full_lanes),
-        ("slow links without room", sum.lanes_without_room),
         ("works that waited for a hung disk", sum.hung),
         ("orders out of the blue", sum.orders),
         ("nodes on an old disk", sum.disks_turned_back),
@@ -117,6 +116,17 @@ fn every_fault_happens(disk: DiskKind) {
     }
     let of_store = [sum.loads, sum.run_merges, sum.sweeps, sum.conversions];
     assert!(disk == DiskKind::Model || !of_store.contains(&0), "{sum}");
+}
+
+/// A slow link fills up too rarely to be expected in a fixed sample of `RUNS` seeds, so this test searches for it.
+#[test]
+fn a_slow_link_runs_out_of_room() {
+    let fills_a_link = |seed| {
+        let report = run(seed, &Settings::default());
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        report.totals.lanes_without_room > 0
+    };
+    assert!((1..=10 * RUNS).any(fills_a_link));
 }
 
 #[test]
