@@ -29,7 +29,7 @@ use std::time::Duration;
 /// The distance of the new term from the highest known one. It keeps the new entries distinct from any that
 /// the lost members wrote in terms that no survivor has seen.
 pub(super) const TERM_GAP: u64 = 1_000_000;
-/// How long a node has to report its status.
+/// The timeout for a node's report, and for the append of the forced entry.
 const SURVEY_TIME: Duration = Duration::from_secs(3);
 
 /// The outcome of a [forced removal](super::Raft::force_remove). Its indexes are those of the log, as in

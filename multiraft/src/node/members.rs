@@ -34,7 +34,7 @@ pub struct Members {
     pub learners: BTreeSet<NodeId>,
 }
 
-/// What happens to the voters that [`Raft::set_voters`](super::Raft::set_voters) leaves out.
+/// The fate of the voters that [`Raft::set_voters`](super::Raft::set_voters) leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Removed {

@@ -10,9 +10,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// How long a supervised step may continue after a fatal error. Its thread may hang in the disk forever.
+/// The time for which a supervised step may continue after a fatal error. Its thread may hang forever.
 const GRACE: Duration = Duration::from_secs(5);
-/// How often the caller of a supervised step looks for a fatal error.
+/// The interval at which the caller of a supervised step looks for a fatal error.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Notifications that the storage and the network can raise, even before the rest of the node exists.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::watch;
 
-/// How long closing waits for blocking tasks that the store has left on the runtime.
+/// The time that closing waits for blocking tasks that the store has left on the runtime.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, Cause>> + 'a>>;
