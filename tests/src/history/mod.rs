@@ -15,6 +15,7 @@
 //! | `search` | Searches all other keys for an order, with memoization (Wing and Gong 1993, Lowe 2017). |
 //! | `explain` | Finds a few answers that already contradict each other. |
 //! | `durability` | Checks without a search that the final reads show every acknowledged write. |
+//! | `serializable` | Checks histories of transactions, which span several keys. |
 //!
 //! An operation whose outcome is unknown may take effect at any later time, or never. A refused operation has
 //! no effect. A search that takes too long is `Undecided`, which does not count as a pass.
@@ -27,6 +28,7 @@ mod model;
 mod operation;
 pub mod random;
 mod search;
+pub mod serializable;
 #[cfg(test)]
 mod tests;
 mod zones;
