@@ -189,6 +189,10 @@ pub struct RespOptions {
     pub allow_flush: bool,
     /// The maximum number of concurrent Redis connections.
     pub connections_max: usize,
+    /// The number of databases. Clients can select those from 0 to `databases - 1`.
+    pub databases: u16,
+    /// Whether pipelines keep their order across keys, and MGET, EXISTS and DEL are atomic across ranges.
+    pub strict: bool,
 }
 
 /// The limits on requests, for all protocols.
@@ -261,7 +265,8 @@ impl fmt::Debug for RespOptions {
             "RespOptions {{ password: {password}, allow_flush: {}, ",
             self.allow_flush
         )?;
-        write!(f, "connections_max: {} }}", self.connections_max)
+        write!(f, "connections_max: {}, ", self.connections_max)?;
+        write!(f, "databases: {}, strict: {} }}", self.databases, self.strict)
     }
 }
 

@@ -21,6 +21,10 @@ pub struct RespOptions {
     pub password: Option<String>,
     /// Whether FLUSHALL and FLUSHDB are allowed.
     pub allow_flush: bool,
+    /// The number of databases. Clients can select those from 0 to `databases - 1`.
+    pub databases: u16,
+    /// Whether pipelines keep their order across keys, and MGET, EXISTS and DEL are atomic across ranges.
+    pub strict: bool,
     /// The maximum length of a key, in bytes.
     pub key_bytes_max: usize,
     /// The maximum length of a value, in bytes. The protocol's limit of 16 MiB applies even if this is
@@ -50,6 +54,8 @@ impl Default for RespOptions {
         RespOptions {
             password: None,
             allow_flush: false,
+            databases: 16,
+            strict: false,
             key_bytes_max: 4 << 10,
             value_bytes_max: 1 << 20,
             clients_max: 10_000,

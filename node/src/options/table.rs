@@ -408,6 +408,24 @@ pub const TABLE: &[OptionSpec] = &[
         set: |o, v| values::count(v, 1, 1_000_000).map(|n| o.resp.connections_max = n as usize),
     },
     OptionSpec {
+        key: "resp.databases",
+        form: "N",
+        default: "16",
+        doc: "The number of databases that clients can select. Databases are numbered from 0. Use the same \
+             value on all nodes. Lowering it deletes no keys.",
+        scope: Scope::Any,
+        set: |o, v| values::count(v, 1, u16::MAX.into()).map(|n| o.resp.databases = n as u16),
+    },
+    OptionSpec {
+        key: "resp.strict",
+        form: SWITCH,
+        default: "false",
+        doc: "Execute the commands of a Redis pipeline in order even if their keys differ, and make MGET, \
+             EXISTS and DEL atomic across ranges. This slows down pipelines and those commands.",
+        scope: Scope::Any,
+        set: |o, v| values::switch(v).map(|on| o.resp.strict = on),
+    },
+    OptionSpec {
         key: "limits.key_bytes_max",
         form: SIZE,
         default: "4KiB",

@@ -113,6 +113,8 @@ pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) ->
     RespOptions {
         password: options.resp.password.clone(),
         allow_flush: options.resp.allow_flush,
+        databases: options.resp.databases,
+        strict: options.resp.strict,
         key_bytes_max: options.limits.key_bytes_max,
         value_bytes_max: options.limits.value_bytes_max,
         clients_max: options.resp.connections_max,
