@@ -12,10 +12,14 @@
 
 use crate::kv::clock_repair::Repairs;
 use crate::kv::pending::PendingWrites;
+use crate::kv::txn::Place;
+use crate::kv::txn::locks::Locks;
+use crate::kv::txn::protocol::{Message, is_message};
 use crate::kv::{self, RangeStats, Span};
-use crate::meta::descriptor::RangeDescriptor;
+use crate::meta::{self, descriptor::RangeDescriptor};
 use crate::range_clock::{RangeClock, WallClock, shown_ahead};
 use crate::range_ops::audit::Audit;
+use crate::range_ops::drain::needs_drain;
 use crate::range_ops::merge::steps::Frozen;
 use crate::range_ops::merge::{self, is_merge};
 use crate::telemetry::metrics::Metrics;
@@ -24,6 +28,7 @@ use crate::view::View;
 use batch::Batch;
 use bytes::Bytes;
 use cached::CachedRows;
+use installs::Installs;
 use loads::Counted;
 use multiraft::host::HostClock;
 use multiraft::{
@@ -44,6 +49,7 @@ mod cached;
 #[cfg(test)]
 mod cached_tests;
 mod clock_repairs;
+mod installs;
 mod loads;
 mod merges;
 #[cfg(test)]
@@ -66,6 +72,7 @@ pub struct Machine {
     /// The child replicas that splits created during the last `apply`.
     born: Vec<SplitChild>,
     watch: Watch,
+    installs: Installs,
     /// The time at which the worker's current turn began.
     now: Instant,
     /// The result of `WallClock::ahead`, cached for the current turn. `None` until it is first needed.
@@ -111,6 +118,8 @@ struct Local {
     /// The keys that the unapplied entries write, which decide whether a read may overtake those entries. Set
     /// when a read first tries to overtake them, and `None` once they are applied.
     pending: Option<Box<PendingWrites>>,
+    /// The intents and commit records of transactions across ranges.
+    locks: Locks,
 }
 
 /// The time of each group on this node, and when its next key may expire. `cluster/expiry.rs` reads this to
@@ -215,6 +224,7 @@ impl Machine {
             groups: BTreeMap::new(),
             born: Vec::new(),
             watch,
+            installs: Installs::default(),
             now: Instant(0),
             wall_ahead: None,
         }
@@ -236,7 +246,11 @@ impl Machine {
             local.apply(&mut self.state, usual, answers);
             left = rest;
             if let Some((entry, rest)) = rest.split_first() {
-                if merges::ordered(entry).is_some() {
+                if let Some(stamp) = local.must_drain(entry) {
+                    local.pass(stamp, &mut self.state);
+                    answers.push(kv::answer::failed(kv::Failure::Locked));
+                } else if merges::ordered(entry).is_some() {
+                    self.installs.on_new_keys(self.now);
                     answers.push(local.merge(&mut self.state, entry, self.now));
                     self.watch
                         .view
@@ -270,6 +284,11 @@ impl Machine {
                 .take_if(|pending| pending.is_obsolete(last.id.index));
         }
         local.heard(entries, self.now);
+        let updates = local.locks.take_updates();
+        if !updates.is_empty() {
+            self.installs.note(&updates, self.now);
+            self.watch.view.locks().update(group, &updates);
+        }
         self.watch.trace.applied(group, since);
         let applied = &self.watch.metrics.raft.applied_entries;
         applied.inc_by(entries.len() as u64);
@@ -306,7 +325,8 @@ impl StateMachine for Machine {
             .expect("groups are opened before they are read");
         local.load.read(query);
         let state = &mut self.state;
-        local.evaluate(&Rows { state, group }, query, stamp)
+        let queried = local.evaluate(&Rows { state, group }, query, stamp);
+        self.installs.date(query, queried, self.now)
     }
 
     fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
@@ -318,7 +338,7 @@ impl StateMachine for Machine {
         let queried = local.evaluate(&rows, query, stamp);
         rows.finish()?;
         local.load.read(query);
-        Ok(queried)
+        Ok(self.installs.date(query, queried, self.now))
     }
 
     fn try_query_ahead(
@@ -333,7 +353,8 @@ impl StateMachine for Machine {
         let rows = CachedRows::new(&self.state, group);
         let answer = local.evaluate_ahead(&rows, query, stamp, unapplied);
         rows.finish()?;
-        Ok(answer.inspect(|_| local.load.read(query)))
+        let answer = answer.inspect(|_| local.load.read(query));
+        Ok(answer.map(|answer| self.installs.date_answer(query, answer, self.now)))
     }
 
     fn loaded(&mut self) -> LoadId {
@@ -347,6 +368,7 @@ impl StateMachine for Machine {
 
     fn tell_time(&mut self, now: Instant) {
         (self.now, self.wall_ahead) = (now, None);
+        self.installs.start(now);
         self.watch.trace.turn();
     }
 
@@ -380,9 +402,13 @@ impl StateMachine for Machine {
     }
 
     fn growth(&self, command: &[u8]) -> u64 {
-        match is_merge(command) {
-            true => merge::growth(command),
-            false => kv::growth(command),
+        if is_merge(command) {
+            merge::growth(command)
+        } else if is_message(command) {
+            let grows = Message::decode(command).is_some_and(|message| message.grows());
+            u64::from(grows) * command.len() as u64
+        } else {
+            kv::growth(command)
         }
     }
 
@@ -440,6 +466,7 @@ impl StateMachine for Machine {
             is_barred: barred.is_some(),
             frozen: None,
             pending: None,
+            locks: Locks::load(&rows),
         };
         if let Some(barred) = barred {
             self.watch.audits.bar(group, barred);
@@ -452,6 +479,8 @@ impl StateMachine for Machine {
         self.watch
             .view
             .freeze(group, frozen.map(|frozen| GroupId(frozen.into)));
+        self.watch.view.locks().reset(group, &local.locks);
+        self.installs.on_new_keys(self.now);
         self.groups.insert(group, local);
     }
 
@@ -483,6 +512,7 @@ impl StateMachine for Machine {
         self.groups.remove(&group);
         self.state.forget(group);
         self.watch.view.gone(group);
+        self.watch.view.locks().remove(group);
         self.watch.audits.forget(group);
     }
 
@@ -501,7 +531,20 @@ impl Local {
         } else if self.frozen.is_some() || self.repairs.is_unfinished() {
             return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
         }
-        batch::evaluate(group, rows, query, self.repairs.time(stamp), self.range.span())
+        match group {
+            GroupId::META => Queried::Answer(meta::evaluate(rows, query)),
+            _ => self
+                .locks
+                .evaluate(rows, query, self.repairs.time(stamp), self.range.span()),
+        }
+    }
+
+    /// Returns the timestamp of `entry` if the range's intents or commit records forbid it.
+    fn must_drain(&self, entry: &Entry) -> Option<Stamp> {
+        let Payload::Command(stamp, payload) = &entry.payload else {
+            return None;
+        };
+        (!self.locks.is_empty() && needs_drain(payload, self.range.generation)).then_some(*stamp)
     }
 
     /// Applies a run of ordinary entries, which contains no split, merge or audit.
@@ -521,7 +564,11 @@ impl Local {
                     commands += 1;
                     bytes += payload.len() as u64;
                     self.clock = self.clock.max(*stamp);
-                    applier.command(*stamp, payload)
+                    let place = Place {
+                        group: group.0,
+                        generation: self.range.generation + changes,
+                    };
+                    applier.command(&mut self.locks, place, *stamp, payload)
                 }
                 Payload::Noop(stamp) => {
                     self.clock = self.clock.max(*stamp);

@@ -18,6 +18,9 @@
 //! to its right, where the children of a split lie. Local replicas update this node's routes before they
 //! respond. The request is then retried at once if the routes changed, and after a backoff otherwise. The
 //! caller sees `WrongRange` only if the deadline is reached or if it addressed a group instead of a key.
+//!
+//! **Transactions.** `txn.rs` runs the requests that are atomic across ranges, and makes other requests wait
+//! for their locks.
 
 mod chunked;
 mod deadline_timer;
@@ -32,13 +35,16 @@ mod overdue;
 mod reach;
 mod relay;
 mod timing;
+mod txn;
 mod wire;
 
 pub use forward::{Call, CallFailed, Done, Reply};
+pub use txn::OpenTransaction;
 
-use crate::kv::Failure;
-use crate::kv::answer::{failed, is_wrong_range};
+use crate::kv::answer::{failed, is_locked, is_wrong_range};
 use crate::kv::feature_level::FENCING_LEVEL;
+use crate::kv::txn::protocol::{is_lock, is_message};
+use crate::kv::{Command, Failure};
 use crate::service::slow::SlowLog;
 use crate::service::{Kind, RangeRoute, Request, Service, Source, Target};
 use crate::telemetry::metrics::{Api, Code, Metrics, Op};
@@ -49,15 +55,19 @@ use chunked::{Arriving, ChunkedResponses};
 use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
 use forward::Arrived;
-use limits::{BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, MOVES_AT_ONCE_MAX};
+use limits::{
+    BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, LOCK_WAIT_NEEDED, MOVES_AT_ONCE_MAX,
+    SWEEP_INTERVAL,
+};
 use multiraft::{AnswerSink, Event, GroupId, NodeId, Outcome, ReadPolicy, Refusal, Term, Ticket};
-use open::{Attempt, Open, Place, Table};
+use open::{Attempt, LockWait, Open, Place, Table};
 use overdue::Overdue;
 use reach::{Path, Reach};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use timing::Way;
+use txn::Transactions;
 use wire::{Beginning, CallResult, Item};
 
 /// Puts an event into the inbox of the worker that owns its group.
@@ -123,6 +133,7 @@ struct Shared {
     checker: Checker,
     reach: Mutex<Reach>,
     overdue: Mutex<Overdue>,
+    transactions: Transactions,
     /// The check for feature levels. Until it is set, only the original commands are allowed.
     level: OnceLock<LevelCheck>,
 }
@@ -161,12 +172,20 @@ impl Requests {
             checker: Checker::default(),
             reach: Mutex::new(Reach::new(wiring.node)),
             overdue: Mutex::default(),
+            transactions: Transactions::new(wiring.node.0, wiring.incarnation),
             level: OnceLock::new(),
         });
         let hears = Arc::downgrade(&shared);
         shared.view.tell(move |group, leader| {
             if let (Some(leader), Some(shared)) = (leader, hears.upgrade()) {
                 shared.recall(group, leader);
+            }
+        });
+        let hears = Arc::downgrade(&shared);
+        shared.view.locks().listen(move |group| {
+            if let Some(shared) = hears.upgrade() {
+                shared.deadline_timer.opened();
+                shared.advance_queue(group);
             }
         });
         let deadline_timer = Arc::default();
@@ -180,6 +199,17 @@ impl Requests {
     /// `false` if nothing is in flight.
     pub fn attend(&self) -> bool {
         deadline_timer::attend(&self.shared)
+    }
+
+    /// Returns `true` if [`Requests::attend`] has work that no request of this node has started, because a local
+    /// replica has locks or another node's request waits for one.
+    pub fn needs_attention(&self) -> bool {
+        self.shared.has_transactions()
+    }
+
+    /// Returns the unfinished transactions in the ranges that this node leads.
+    pub fn transactions(&self) -> Vec<OpenTransaction> {
+        self.shared.open_transactions()
     }
 
     /// Returns a service handle whose requests are attributed to `api`.
@@ -206,6 +236,9 @@ impl Requests {
         if let Some(relayed) = wire::decode_relayed(&request) {
             return self.shared.relay(relayed, reply);
         }
+        if let Some(attempt) = wire::decode_inquiry(&request) {
+            return reply(wire::encode_running(self.shared.transactions.is_running(attempt)));
+        }
         if let Some((number, start)) = wire::decode_more(&request) {
             let piece = self.shared.chunked.piece(number, start, (self.shared.now)());
             let piece = piece.map(|piece| wire::encode_outcome(&Outcome::Answered(piece)));
@@ -215,8 +248,8 @@ impl Requests {
             return reply(Bytes::new());
         };
         let ticket = Arrived::ticket(self.shared.clone(), &item, reply);
-        let event = event(item.group, item.kind, item.payload, ticket);
-        (self.shared.push)(item.group, event);
+        self.shared
+            .push_request(item.group, item.kind, item.payload, ticket);
     }
 
     /// Stops the timer thread and fails all requests in flight. Call it after the gateways have stopped.
@@ -287,6 +320,10 @@ impl AnswerSink for Shared {
                 self.learn_leader(&open);
                 self.moved(open, answer);
             }
+            Outcome::Answered(_) if met_lock(open.group, &outcome) && !is_lock(&open.request.payload) => {
+                self.learn_leader(&open);
+                self.locked(open, outcome);
+            }
             Outcome::Answered(_) => {
                 self.learn_leader(&open);
                 self.deliver(open, outcome);
@@ -350,6 +387,7 @@ impl Shared {
             attempt: Attempt::default(),
             has_followed: false,
             reroutes: 0,
+            lock_wait: None,
         });
     }
 
@@ -361,10 +399,14 @@ impl Shared {
 
     /// Sends the request to the presumed leader of its group.
     fn dispatch(&self, mut open: Open) {
+        if matches!(open.request.target, Target::Keys(_)) && self.spans_ranges(&open.request) {
+            open.place = Place::Here;
+            return self.coordinate(open);
+        }
         let routes = self.view.routes();
         (open.group, open.generation) = match &open.request.target {
             Target::Group(group) => (*group, 0),
-            Target::Key(key) => match routes.of_key(key) {
+            Target::Key(key) | Target::Keys(key) => match routes.of_key(key) {
                 Some(found) => found,
                 None => return self.wait_and_retry(open, Refusal::NoSuchGroup),
             },
@@ -406,12 +448,20 @@ impl Shared {
     }
 
     fn dispatch_here(&self, mut open: Open) {
-        open.place = Place::Here;
+        (open.place, open.attempt.is_queued) = (Place::Here, false);
         let (group, kind) = (open.group, open.request.kind);
         let payload = open.request.payload.clone();
         match self.table.insert(open) {
-            Ok(number) => (self.push)(group, event(group, kind, payload, self.ticket(number))),
+            Ok(number) => self.push_request(group, kind, payload, self.ticket(number)),
             Err(open) => self.refuse(*open, Refusal::Overloaded),
+        }
+    }
+
+    /// Passes a request to the worker of its group.
+    fn push_request(&self, group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) {
+        match kind == Kind::Write && group != GroupId::META && is_message(&payload) {
+            true => self.push_message(group, payload, ticket),
+            false => (self.push)(group, event(group, kind, payload, ticket)),
         }
     }
 
@@ -429,7 +479,7 @@ impl Shared {
         open.attempt = Attempt {
             via: path.via,
             is_inquiry,
-            is_deposed: false,
+            ..Attempt::default()
         };
         let payload = match is_inquiry {
             true => Bytes::new(),
@@ -530,12 +580,15 @@ impl Shared {
     /// Handles a `WrongRange` response, which means that the range lacks at least one key and did nothing.
     /// The routes already include the descriptors that the responder knew.
     fn moved(&self, mut open: Open, answer: Bytes) {
-        let Target::Key(key) = &open.request.target else {
-            return self.deliver(open, Outcome::Answered(answer));
+        let (key, is_atomic) = match &open.request.target {
+            // A `Lock` names the range's keys and generation, so its coordinator must plan again.
+            Target::Key(key) if !is_lock(&open.request.payload) => (key, false),
+            Target::Keys(key) => (key, true),
+            Target::Key(_) | Target::Group(_) => return self.deliver(open, Outcome::Answered(answer)),
         };
         let routes = self.view.routes();
         let is_news = routes.of_key(key) != Some((open.group, open.generation));
-        if let Some(parts) = divide::divide(&open.request, &routes) {
+        if !is_atomic && let Some(parts) = divide::divide(&open.request, &routes) {
             self.metrics.requests.resent.inc();
             return divide::submit(self, open, parts);
         }
@@ -551,6 +604,30 @@ impl Shared {
         self.wait_and_retry(open, Refusal::NotLeader(None));
     }
 
+    /// Handles a `Locked` response, which means that a transaction holds a key and that the range did nothing.
+    /// The request waits on the leader's node, and returns here when it has waited there for a while.
+    fn locked(&self, mut open: Open, outcome: Outcome) {
+        let now = (self.now)();
+        open.lock_wait.get_or_insert(LockWait::since(now));
+        if open.place == Place::Here && !open.attempt.is_queued {
+            open.attempt.is_queued = true;
+            let request = (open.group, open.request.kind, open.request.payload.clone());
+            // Leave the queue before the deadline, after which the outcome would count as unknown.
+            let until = open.deadline.checked_sub(2 * SWEEP_INTERVAL);
+            match self.table.insert(open) {
+                Ok(number) => self.wait_for_lock(request, self.ticket(number), until),
+                Err(open) => self.refuse(*open, Refusal::Overloaded),
+            }
+        } else if open.request.kind == Kind::Write && Command::decode(&open.request.payload).is_err() {
+            // A split or a freeze has not drained the range, and must let transactions continue for a while.
+            self.refuse(open, Refusal::Overloaded);
+        } else if now + LOCK_WAIT_NEEDED <= open.deadline {
+            self.dispatch_again(open);
+        } else {
+            self.deliver(open, outcome);
+        }
+    }
+
     /// Returns the node that has the request, or this node if the request is waiting for a retry.
     fn node_at(&self, place: Place) -> NodeId {
         match place {
@@ -564,7 +641,7 @@ impl Shared {
     fn refused(&self, mut open: Open, refusal: Refusal) {
         let asked = self.node_at(open.place);
         let routes = self.view.routes();
-        if refusal == Refusal::NoSuchGroup && matches!(open.request.target, Target::Key(_)) {
+        if refusal == Refusal::NoSuchGroup && !matches!(open.request.target, Target::Group(_)) {
             self.view.miss();
         }
         match refusal {
@@ -617,8 +694,8 @@ impl Shared {
         }
     }
 
-    /// Fails the requests that are past their deadline. Returns the number of requests and stored long
-    /// responses that remain.
+    /// Fails the requests that are past their deadline, and does the periodic work of transactions. Returns 0
+    /// if nothing is left to watch.
     fn sweep(&self) -> usize {
         let now = (self.now)();
         self.check_overdue(now);
@@ -626,7 +703,7 @@ impl Shared {
         for open in expired {
             self.give_up(open, Refusal::NotLeader(None));
         }
-        left + self.chunked.sweep(now)
+        left + self.chunked.sweep(now) + usize::from(self.sweep_transactions(now))
     }
 
     /// Fails a request that has no response. A write that may still be applied gets the outcome `Unknown`.
@@ -660,6 +737,7 @@ impl Shared {
             submitted: open.submitted,
             dispatched: open.dispatched,
             place: open.place,
+            lock_wait: open.lock_wait,
         };
         self.note_end(&way, &outcome);
         open.ticket.answer(outcome);
@@ -673,6 +751,11 @@ impl Shared {
 /// Encodes a refusal as the reply to a forwarded request, for example on a node that cannot serve yet.
 pub fn refusal(refusal: Refusal) -> Bytes {
     wire::encode_outcome(&Outcome::Refused(refusal))
+}
+
+/// Returns `true` if a range has rejected a request because of a lock.
+fn met_lock(group: GroupId, outcome: &Outcome) -> bool {
+    group != GroupId::META && matches!(outcome, Outcome::Answered(answer) if is_locked(answer))
 }
 
 fn event(group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) -> Event {

@@ -18,10 +18,13 @@
 //! arrives as a snapshot. multiraft's `Homes` cannot decide this, because it names a worker for every group,
 //! local or not, and learns of a new replica only after the turn.
 
+mod locks;
 mod routes;
 pub(crate) mod space_rejections;
 mod stuck;
 
+pub(crate) use locks::Need;
+pub use locks::{Crossings, LockBoard};
 pub use routes::MOVED_RANGES_MAX;
 pub use routes::Routes;
 pub use stuck::{FrozenRange, Stuck};
@@ -52,6 +55,7 @@ struct Shared {
     /// The ranges that have a local replica, or are about to get one.
     here: DashMap<GroupId, Known>,
     listeners: Mutex<Vec<Listener>>,
+    locks: LockBoard,
     leader_changes: AtomicU64,
     /// Set when a request was routed to a range that no longer exists.
     missed: AtomicBool,
@@ -134,6 +138,11 @@ impl View {
     /// Returns a snapshot of the current route table.
     pub fn routes(&self) -> Guard<Arc<Routes>> {
         self.shared.routes.load()
+    }
+
+    /// Returns the intents and commit records of the local replicas.
+    pub fn locks(&self) -> &LockBoard {
+        &self.shared.locks
     }
 
     /// Adds descriptors from a local replica, the meta group or another node to the route table. Stale ones

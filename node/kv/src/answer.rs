@@ -3,6 +3,7 @@
 //! The first byte of an encoded answer identifies its kind. A key's stored row is a valid answer as it is,
 //! and the most frequent answers are static, so most answers need no allocation and no copy.
 
+use crate::limits::{TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX};
 use crate::record::{RECORD_FORMAT, Record};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -95,6 +96,16 @@ pub enum Failure {
     /// this way.
     #[error("it would read and write more than 64 MiB at once: nothing was changed")]
     TooMuch = 11,
+    /// A transaction across ranges holds a lock on one of the keys. A client sees this only if the lock was
+    /// still held when its request timed out.
+    #[error("another transaction held a lock on a key until the timeout: nothing was changed, try again")]
+    Locked = 12,
+    /// A transaction across ranges has more than `limits::TRANSACTION_KEYS_MAX` keys.
+    #[error("a transaction across ranges may have at most {TRANSACTION_KEYS_MAX} keys: nothing was changed")]
+    TooManyKeys = 13,
+    /// The keys of a transaction lie in more than `limits::TRANSACTION_RANGES_MAX` ranges.
+    #[error("a transaction may have keys in at most {TRANSACTION_RANGES_MAX} ranges: nothing was changed")]
+    TooManyRanges = 14,
 }
 
 impl Failure {
@@ -112,6 +123,9 @@ impl Failure {
             AnswerTooLong,
             Expired,
             TooMuch,
+            Locked,
+            TooManyKeys,
+            TooManyRanges,
         ]
         .into_iter()
         .find(|failure| *failure as u8 == code)
@@ -163,6 +177,17 @@ pub fn failed(failure: Failure) -> Bytes {
 /// routed again.
 pub fn is_wrong_range(answer: &[u8]) -> bool {
     *answer == [FAILED, Failure::WrongRange as u8]
+}
+
+/// Returns `true` if the encoded answer is `Failed(Locked)`. The request then had no effect, and can be
+/// repeated when the lock is released.
+pub fn is_locked(answer: &[u8]) -> bool {
+    *answer == [FAILED, Failure::Locked as u8]
+}
+
+/// Returns `true` if the encoded answer is `Mismatch`.
+pub(crate) fn is_mismatch(answer: &[u8]) -> bool {
+    answer.first() == Some(&MISMATCH)
 }
 
 /// Returns `true` if the encoded answer is `Failed`, which means that the request had no effect.

@@ -11,6 +11,7 @@ use crate::answer::{self, Failure};
 use crate::command::Command;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
+use crate::txn::locks::Locks;
 use bytes::Bytes;
 use multiraft::Stamp;
 
@@ -23,16 +24,25 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.forget_answers();
     }
 
-    /// Applies an entry with a command, and returns the encoded answer. If the command cannot be decoded,
-    /// only the entry's timestamp takes effect.
+    /// Applies an entry with a command to a range that has no locks, and returns the encoded answer. If the
+    /// command cannot be decoded, only the entry's timestamp takes effect. See [`Self::command_with`].
     pub fn command(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
         self.stamp(stamp);
-        let outcome = match Command::decode(payload) {
-            Ok(command) if !command.info().keys.are_within(self.span) => Err(Failure::WrongRange),
-            Ok(command) => self.run(&command),
-            Err(_) => Err(Failure::Undecodable),
-        };
+        let outcome = self.plain_command(&Locks::default(), payload);
         outcome.unwrap_or_else(answer::failed)
+    }
+
+    /// Decodes a command, and applies it unless one of its keys lies outside the range or is locked.
+    pub(crate) fn plain_command(&mut self, locks: &Locks, payload: &[u8]) -> Result<Bytes, Failure> {
+        let command = Command::decode(payload).map_err(|_| Failure::Undecodable)?;
+        let keys = command.info().keys;
+        if !keys.are_within(self.span) {
+            return Err(Failure::WrongRange);
+        }
+        if locks.blocks(keys) {
+            return Err(Failure::Locked);
+        }
+        self.run(&command)
     }
 
     /// Applies a command whose keys are known to lie within the range.
@@ -47,6 +57,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 steps,
                 bytes_max,
             } => self.exec(watched, steps, *bytes_max),
+            Command::Atomic { steps, bytes_max } => self.atomic(steps, *bytes_max),
         }
     }
 }

@@ -1,13 +1,14 @@
 //! The writes that a range's log carries.
 //!
 //! Each data type declares its own commands in `types/`. This module joins them into one enum, and adds the
-//! commands that contain other commands. All keys of one command belong to one range.
+//! commands that contain other commands. A range applies a command only if it holds all of its keys. Any
+//! other command runs as a transaction across ranges (`txn.rs`).
 //!
 //! **The effect of a command never changes**, because replicas of different versions must reach the same
 //! state. New behaviour needs a new command with a new feature level (`feature_level.rs`).
 
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::{BASE_LEVEL, EXEC_LEVEL};
+use crate::feature_level::{BASE_LEVEL, EXEC_LEVEL, TRANSACTION_LEVEL};
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::span::Span;
 use crate::operands::{Mark, Step, Watched};
@@ -19,11 +20,12 @@ use bytes::Bytes;
 const TRANSACTION: u32 = 14;
 const ONCE: u32 = 17;
 const EXEC: u32 = 18;
+const ATOMIC: u32 = 22;
 
 const _: () = assert_distinct(&[
     StringCommand::NUMBERS,
     KeyCommand::NUMBERS,
-    &[TRANSACTION, ONCE, EXEC],
+    &[TRANSACTION, ONCE, EXEC, ATOMIC],
 ]);
 
 /// A command that changes the state of a range.
@@ -61,6 +63,14 @@ pub enum Command<'a> {
         /// is part of the command so that a release can change it without adding a new command.
         bytes_max: u64,
     },
+    /// Runs its steps as `Exec` does, but stops at the first one that answers `Failed` or `Mismatch`, and then
+    /// changes nothing. Answers `Many` with the answers up to and including that step.
+    Atomic {
+        /// The commands and queries to run, in order. `Query::Check` states a condition.
+        steps: Vec<Step<'a>>,
+        /// The maximum total size of the answers in bytes, as in `Exec`.
+        bytes_max: u64,
+    },
 }
 
 impl<'a> From<StringCommand<'a>> for Command<'a> {
@@ -88,6 +98,7 @@ impl<'a> Command<'a> {
                 steps,
                 bytes_max,
             } => encode(&(EXEC, watched, steps, bytes_max)),
+            Command::Atomic { steps, bytes_max } => encode(&(ATOMIC, steps, bytes_max)),
         }
     }
 
@@ -112,6 +123,7 @@ impl<'a> Command<'a> {
                 steps,
                 bytes_max,
             }),
+            ATOMIC => decode(fields).map(|(steps, bytes_max)| Command::Atomic { steps, bytes_max }),
             _ => Err(Undecodable),
         }
     }
@@ -133,6 +145,7 @@ impl<'a> Command<'a> {
             Command::Transaction { watched, steps } => (Keys::Steps(watched, steps), BASE_LEVEL),
             Command::Once { mark, command } => (Keys::Once(mark, *command), BASE_LEVEL),
             Command::Exec { watched, steps, .. } => (Keys::Steps(watched, steps), EXEC_LEVEL),
+            Command::Atomic { steps, .. } => (Keys::Steps(&[], steps), TRANSACTION_LEVEL),
         };
         CommandInfo {
             keys,
@@ -155,7 +168,7 @@ pub(crate) enum Decoded<'a> {
 }
 
 impl<'a> Decoded<'a> {
-    fn keys(&self) -> Keys<'_, 'a> {
+    pub(crate) fn keys(&self) -> Keys<'_, 'a> {
         match self {
             Decoded::Write(command) => command.info().keys,
             Decoded::Read(query) => query.info().keys,
@@ -169,7 +182,10 @@ impl<'a> Step<'a> {
         match *self {
             Step::Read(query) => Query::decode(query.0).map(Decoded::Read),
             Step::Write(command) => match Command::decode(command.0)? {
-                Command::Transaction { .. } | Command::Exec { .. } | Command::Once { .. } => Err(Undecodable),
+                Command::Transaction { .. }
+                | Command::Exec { .. }
+                | Command::Atomic { .. }
+                | Command::Once { .. } => Err(Undecodable),
                 command => Ok(Decoded::Write(command)),
             },
         }

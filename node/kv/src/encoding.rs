@@ -49,9 +49,14 @@ pub struct Undecodable;
 
 /// Returns the format byte followed by `value`.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
+    encode_as(FORMAT, value)
+}
+
+/// Returns the byte `format` followed by `value`.
+pub(crate) fn encode_as<T: Serialize>(format: u8, value: &T) -> Bytes {
     let size = postcard::serialize_with_flavor(value, Size::default()).expect("these types always encode");
     let mut bytes = Vec::with_capacity(1 + size);
-    bytes.push(FORMAT);
+    bytes.push(format);
     postcard::to_extend(value, bytes)
         .expect("these types always encode")
         .into()

@@ -21,5 +21,8 @@ pub const PLACEMENT_LEVEL: u16 = 3;
 /// clock.
 pub const FENCING_LEVEL: u16 = 4;
 
+/// The level that introduced transactions across ranges, `Command::Atomic` and numbered databases.
+pub const TRANSACTION_LEVEL: u16 = 5;
+
 /// The highest level that this build can apply.
-pub const CURRENT_LEVEL: u16 = FENCING_LEVEL;
+pub const CURRENT_LEVEL: u16 = TRANSACTION_LEVEL;

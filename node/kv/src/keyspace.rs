@@ -2,6 +2,7 @@
 
 pub(crate) mod answer_rows;
 pub(crate) mod applier;
+pub mod database;
 pub(crate) mod draft;
 pub mod glob;
 pub mod span;

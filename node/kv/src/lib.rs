@@ -18,8 +18,8 @@
 //! * [`info`] defines [`CommandInfo`](info::CommandInfo), the description of a command or a query.
 //! * `keyspace/` holds what all data types share: the row layout, the range's bounds, the operations that
 //!   find, write and delete a key, and the counters, including their recount after a split or a merge.
-//! * `txn/` holds the commands that contain other commands: transactions, and commands that take effect only
-//!   once however often they are retried.
+//! * [`txn`] holds transactions within and across ranges, and commands that take effect only once however
+//!   often they are retried.
 //! * [`clock_repair`] corrects a range's clock, and [`limits`] bounds the work that one request can cause.
 //!
 //! # Behaviour that derives from `CommandInfo`
@@ -41,7 +41,7 @@
 //!
 //! | first byte | contents | belongs to |
 //! |---|---|---|
-//! | `0x00` | internal rows, such as the clock and the counters | the group |
+//! | `0x00` | internal rows, such as the clock, the counters and the locks | the group |
 //! | `0x01` | the index of keys by deadline | the group |
 //! | `0x10` | user keys, each with a [`record::Record`] | the key span |
 //! | `0x11` | the stored answers to [`Command::Once`] | the key span |
@@ -64,7 +64,7 @@ pub mod prefetch;
 pub mod query;
 pub mod record;
 pub mod touched;
-mod txn;
+pub mod txn;
 mod types;
 
 pub use answer::{Answer, Failure};
@@ -76,14 +76,14 @@ pub use keyspace::span::Span;
 pub use keyspace::split::Inherited;
 pub use keyspace::state::{RangeStats, State, clock, next_expiry, range_stats};
 pub use keyspace::tag::tag;
-pub use keyspace::{glob, span, split, state, tag};
-pub use operands::{Lifetime, Mark, Operation, Step, Watched};
+pub use keyspace::{database, glob, span, split, state, tag};
+pub use operands::{Expect, Lifetime, Mark, Operation, Step, Watched};
 pub use query::expiring::Expiring;
 pub use query::multi_get::MultiGet;
 pub use query::{Query, Scan, evaluate, evaluate_within};
 pub use touched::{Touch, Touched};
 pub use types::keys::{ExpireCondition, KeyCommand};
-pub use types::string::{BitOperation, Condition, Expect, StringCommand, float, number};
+pub use types::string::{BitOperation, Condition, StringCommand, float, number};
 
 #[cfg(test)]
 mod bounds_tests;

@@ -47,6 +47,12 @@ pub const GET_MANY_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of row bytes that the steps of one `Command::Exec` may read and write. Above it, the
 /// command changes nothing. The limit exists because every replica applies the command without interruption.
 pub const EXEC_ROWS_BYTES_MAX: usize = 64 << 20;
+/// The maximum number of distinct keys of a transaction across ranges.
+pub const TRANSACTION_KEYS_MAX: usize = 64 << 10;
+
+/// The maximum number of ranges that one transaction may lock.
+pub const TRANSACTION_RANGES_MAX: usize = 256;
+
 /// The maximum number of value bytes that BITOP reads. Processing them takes a few milliseconds on every
 /// replica.
 pub const COMBINE_BYTES_MAX: usize = 16 << 20;

@@ -1,6 +1,7 @@
 //! The types of fields that the commands of several modules share. Their encoding is part of the log's format.
 
 use crate::encoding::Slice;
+use crate::record::Record;
 use serde::{Deserialize, Serialize};
 
 /// The expiry to give a key. A deadline in the past deletes the key.
@@ -15,6 +16,32 @@ pub enum Lifetime {
     After(i64),
     /// The key expires at this time, in milliseconds since 1970.
     Until(i64),
+}
+
+/// The state that `StringCommand::CompareAndSet` or `Query::Check` requires a key to be in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expect<'a> {
+    /// The key does not exist.
+    Absent,
+    /// The key exists.
+    Present,
+    /// The key has this version.
+    Version(u64),
+    /// The key has this value.
+    Value(#[serde(borrow)] Slice<'a>),
+}
+
+impl Expect<'_> {
+    /// Returns `true` if a key with this record is in the expected state. `None` is a key that does not exist.
+    pub(crate) fn holds_for(&self, record: Option<&Record>) -> bool {
+        match (self, record) {
+            (Expect::Absent, record) => record.is_none(),
+            (_, None) => false,
+            (Expect::Present, Some(_)) => true,
+            (Expect::Version(version), Some(record)) => record.version == *version,
+            (Expect::Value(value), Some(record)) => record.value == value.0,
+        }
+    }
 }
 
 /// One write or delete within a `StringCommand::Batch`.

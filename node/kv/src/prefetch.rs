@@ -20,7 +20,9 @@ use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVER
 use crate::operands::{Mark, Step, Watched};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
+use crate::txn::locks::{floor_row, record_row};
 use crate::txn::once::SWEPT;
+use crate::txn::protocol::{Commit, Message};
 use bytes::Bytes;
 use multiraft::Stamp;
 use std::ops::{Bound, ControlFlow};
@@ -66,10 +68,12 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         self.purges += 1;
     }
 
-    /// Reads the rows that an encoded command names.
+    /// Reads the rows that an encoded command, or an entry of a transaction across ranges, names.
     pub fn command(&mut self, payload: &[u8]) {
         if let Ok(command) = Command::decode(payload) {
             self.write(&command);
+        } else if let Some(message) = Message::decode(payload) {
+            self.message(&message);
         }
     }
 
@@ -103,6 +107,40 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             Keys::All => self.flush(self.span),
             Keys::Once(mark, command) => self.once(mark, command),
             Keys::Steps(watched, steps) => self.transaction(watched, steps),
+        }
+    }
+
+    fn message(&mut self, message: &Message<'_>) {
+        match message {
+            Message::Lock(lock) => {
+                lock.keys
+                    .iter()
+                    .for_each(|(key, needs_value)| self.key(*key, *needs_value));
+                if let Some(home) = lock.as_home {
+                    self.state.get(&floor_row(lock.attempt));
+                    if let Some(once) = home.once {
+                        self.state.get(&answer_row(once.key.0, &once.mark));
+                    }
+                }
+            }
+            Message::Commit(Commit { home: resolve, .. }) | Message::Resolve(resolve) => {
+                resolve
+                    .changes
+                    .iter()
+                    .for_each(|change| self.key(change.key, false));
+            }
+            Message::Abort { attempt, .. } => {
+                self.state.get(&record_row(*attempt));
+                self.state.get(&floor_row(*attempt));
+            }
+            Message::Forget { .. } => {}
+        }
+        if let Message::Commit(Commit {
+            kept: Some((once, _)),
+            ..
+        }) = message
+        {
+            self.sweeps += usize::from(once.mark.number.is_multiple_of(SWEEP_EVERY));
         }
     }
 

@@ -9,7 +9,7 @@ pub mod multi_get;
 
 use crate::answer::{self, Failure, Page};
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::BASE_LEVEL;
+use crate::feature_level::{BASE_LEVEL, TRANSACTION_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, user_key, user_row, user_rows};
@@ -18,6 +18,7 @@ use crate::limits::{
     GET_AT_ONCE_BYTES_MAX, GET_MANY_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOKED_BYTES_MAX, SCAN_BYTES_MAX,
     SCAN_EXAMINED_MAX,
 };
+use crate::operands::Expect;
 use crate::record::Record;
 use bytes::Bytes;
 use expiring::Expiring;
@@ -104,6 +105,13 @@ pub enum Query<'a> {
         /// `limits::SCAN_EXAMINED_MAX`.
         keys: u32,
     },
+    /// Checks the state of a key. Answers `Done` if it is as expected, and `Mismatch` otherwise.
+    Check {
+        /// The key to check.
+        key: Slice<'a>,
+        /// The state that the key must be in.
+        expect: Expect<'a>,
+    },
 }
 
 /// The parameters of a scan.
@@ -162,6 +170,8 @@ impl<'a> Query<'a> {
             Query::Versions { ref keys } => (Keys::list(keys, Metadata), Short, BASE_LEVEL),
             Query::CountSpan { start, end } => (Keys::Exactly(Span::new(start, end)), Short, BASE_LEVEL),
             Query::Weigh { start, end, .. } => (Keys::From(Span::new(start, end)), Short, BASE_LEVEL),
+            Query::Check { key, expect: Expect::Value(_) } => (Keys::one(key, Read), Short, TRANSACTION_LEVEL),
+            Query::Check { key, .. } => (Keys::one(key, Metadata), Short, TRANSACTION_LEVEL),
         };
         CommandInfo { keys, growth: Growth::None, answer, level }
     }
@@ -327,6 +337,7 @@ impl<S: State + ?Sized> Reader<'_, S> {
                 weighed(counters.keys, counters.bytes, None)
             }
             Query::Weigh { start, end, keys } => self.weigh(start.0, end.map(|end| end.0), *keys),
+            Query::Check { key, expect } => self.check(key.0, expect)?,
         })
     }
 
@@ -405,6 +416,17 @@ impl<S: State + ?Sized> Reader<'_, S> {
             count += i64::from(self.head(key.0, &mut 0)?.is_some());
         }
         Ok(answer::integer(count))
+    }
+
+    fn check(&self, key: &[u8], expect: &Expect<'_>) -> Result<Bytes, AdvanceClock> {
+        let record = match expect {
+            Expect::Value(_) => self.row(key)?.map(|(_, record)| record),
+            _ => self.head(key, &mut 0)?.map(|(record, _)| record),
+        };
+        Ok(match expect.holds_for(record.as_ref()) {
+            true => answer::done(),
+            false => answer::mismatch(record.map(|record| record.version)),
+        })
     }
 
     fn weigh(&self, start: &[u8], end: Option<&[u8]>, most: u32) -> Bytes {

@@ -41,12 +41,17 @@ impl Record {
         })
     }
 
+    /// Returns the number of bytes that precede the value in a row with this deadline.
+    pub(crate) fn header_bytes(deadline: Option<u64>) -> usize {
+        10 + 8 * usize::from(deadline.is_some())
+    }
+
     /// Encodes a row whose value is the concatenation of `parts`.
     pub(crate) fn encode(version: u64, deadline: Option<u64>, parts: &[&[u8]]) -> Bytes {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         // Allocate the exact size. With spare capacity, `Bytes` needs a second allocation for as long as the
         // row lives.
-        let mut row = BytesMut::with_capacity(10 + 8 * usize::from(deadline.is_some()) + length);
+        let mut row = BytesMut::with_capacity(Record::header_bytes(deadline) + length);
         row.put_u8(RECORD_FORMAT);
         row.put_u8(if deadline.is_some() { HAS_DEADLINE } else { 0 });
         row.put_u64_le(version);

@@ -1,4 +1,41 @@
-//! The commands that contain other commands: transactions, and commands that take effect only once.
+//! Transactions, within one range and across ranges.
+//!
+//! A transaction whose keys lie in one range is a single log entry (`transaction.rs`). Any other command is
+//! run by a *coordinator*, which is the node that received it. Its keys in one range form a *branch*, and the
+//! branch with the routing key is the *home*.
+//!
+//! ```text
+//!   log of the home          coordinator             log of another branch
+//!   Lock ──── rows ────────>             <── rows ── Lock
+//!                            runs the command on the rows
+//!   Commit <──────────────── all changes
+//!          ────────────────> answers the client
+//!                            the branch's changes ─> Resolve
+//!   Forget <────────────────
+//! ```
+//!
+//! This is two-phase locking with two-phase commit, in which taking the lock is also the first phase. A `Lock`
+//! stores an *intent*, and every replica rejects other requests for its keys. So no change of leader can lose a
+//! lock, and safety depends on no clock and no timeout. `Commit` stores a *commit record* with the changes of
+//! the other branches, so any node can finish the transaction.
+//!
+//! **Only the home's log decides the outcome.** `Commit` needs the home's intent. `Abort` either finds the
+//! record, or deletes that intent and ensures that it cannot return. A branch gives up its intent only on the
+//! coordinator's request or after such an `Abort`, so a transaction that commits has held all of its locks.
+//!
+//! **Intents and records never move.** A range that has one rejects splits, freezes and repairs of its clock.
+//!
+//! [`protocol`] defines the entries, `participant.rs` applies them, [`locks`] holds their state, and [`run`]
+//! computes the changes. The coordinator and the queues of waiting requests are in `node/src/requests/txn/`.
 
+pub mod footprint;
+pub mod locks;
 pub(crate) mod once;
+mod participant;
+pub mod protocol;
+pub mod run;
+#[cfg(test)]
+mod tests;
 mod transaction;
+
+pub use participant::Place;

@@ -150,7 +150,7 @@ impl MemoryService {
 
     fn group(&self, target: &Target) -> GroupId {
         match target {
-            Target::Key(key) => self.group_of(key),
+            Target::Key(key) | Target::Keys(key) => self.group_of(key),
             Target::Group(group) => *group,
         }
     }

@@ -24,6 +24,10 @@ pub enum Target {
     /// The range that holds this user key when the request runs. If a request names several keys that may lie
     /// in different ranges, it is divided into parts and their answers are combined.
     Key(Bytes),
+    /// All keys that the request names, wherever they lie. The request is strictly serializable, and runs as
+    /// a transaction if it spans ranges. It must name no span. The variant holds the request's routing key,
+    /// and needs `TRANSACTION_LEVEL`.
+    Keys(Bytes),
     /// A specific Raft group, whichever keys it holds.
     Group(GroupId),
 }
@@ -135,11 +139,17 @@ impl AnswerSink for Once {
     }
 }
 
-/// Submits a request and waits for its outcome. Returns `None` if the ticket is dropped without an answer.
-pub async fn ask(service: &Arc<dyn Service>, request: Request) -> Option<Outcome> {
+/// Returns a ticket, and the receiver of the first outcome that the ticket or one of its clones gets.
+pub fn oneshot_ticket() -> (Ticket, oneshot::Receiver<Outcome>) {
     let (waiter, answer) = oneshot::channel();
     let sink = Arc::new(Once(Mutex::new(Some(waiter))));
-    service.submit(request, Ticket { sink, number: 0 });
+    (Ticket { sink, number: 0 }, answer)
+}
+
+/// Submits a request and waits for its outcome. Returns `None` if the ticket is dropped without an answer.
+pub async fn ask(service: &Arc<dyn Service>, request: Request) -> Option<Outcome> {
+    let (ticket, answer) = oneshot_ticket();
+    service.submit(request, ticket);
     answer.await.ok()
 }
 

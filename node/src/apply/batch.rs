@@ -2,10 +2,12 @@
 //!
 //! Both state machines keep the group clock in the same row, so a timestamp has the same meaning in each.
 
+use crate::kv::txn::Place;
+use crate::kv::txn::locks::Locks;
 use crate::kv::{self, RangeStats, Span, State};
 use crate::meta;
 use bytes::Bytes;
-use multiraft::{GroupId, Queried, Stamp};
+use multiraft::{GroupId, Stamp};
 
 /// A batch of one group's entries that is being applied.
 pub(super) enum Batch<'s, S: State + ?Sized> {
@@ -23,9 +25,9 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
     }
 
     /// Applies an entry with a command, and returns the encoded answer.
-    pub(super) fn command(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
+    pub(super) fn command(&mut self, locks: &mut Locks, place: Place, stamp: Stamp, payload: &[u8]) -> Bytes {
         match self {
-            Batch::Keys(applier) => applier.command(stamp, payload),
+            Batch::Keys(applier) => applier.command_with(locks, place, stamp, payload),
             Batch::Meta(applier) => applier.command(stamp, payload),
         }
     }
@@ -52,19 +54,5 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
                 }
             }
         }
-    }
-}
-
-/// Evaluates a query in the state machine that `group` uses.
-pub(super) fn evaluate<S: State + ?Sized>(
-    group: GroupId,
-    rows: &S,
-    query: &[u8],
-    stamp: Stamp,
-    span: Span<'_>,
-) -> Queried {
-    match group {
-        GroupId::META => Queried::Answer(meta::evaluate(rows, query)),
-        _ => kv::evaluate_within(rows, query, stamp, span),
     }
 }

@@ -66,7 +66,9 @@ impl Machine {
         let local = local.expect("groups are opened before they apply");
         let state = &mut self.state;
         let mut rows = Rows { state, group };
+        let must_drain = local.must_drain(entry).is_some();
         let is_accepted = match (ordered(entry), &entry.payload) {
+            _ if must_drain => false,
             // Reject the repair during a merge, which relies on the clocks that its two ranges had when it
             // began.
             (Some(_), _) if local.frozen.is_some() || is_taking(&rows) => false,
@@ -89,7 +91,10 @@ impl Machine {
         };
         self.state.mark_applied(group, entry.id);
         self.watch.metrics.raft.applied_entries.inc();
-        Repair::answer(is_accepted)
+        match must_drain {
+            true => kv::answer::failed(kv::Failure::Locked),
+            false => Repair::answer(is_accepted),
+        }
     }
 }
 

@@ -169,6 +169,7 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
             attempt: Attempt::default(),
             has_followed: false,
             reroutes: 0,
+            lock_wait: None,
         });
     }
 }

@@ -1,14 +1,15 @@
 //! The types for forwarding a request to another node, and the handling of requests that were forwarded to
 //! this node.
 
-use super::Shared;
 use super::fence::{self, Fence, Tenure};
 use super::limits::WHOLE_BYTES_MAX;
-use super::open::Place;
+use super::open::{LockWait, Place};
 use super::timing::Way;
 use super::wire::{self, CallResult, Item};
+use super::{Shared, met_lock};
 use crate::kv::Failure;
 use crate::kv::answer::{failed, is_wrong_range};
+use crate::kv::txn::protocol::is_lock;
 use crate::service::{Kind, Source};
 use crate::telemetry::metrics::Api;
 use bytes::Bytes;
@@ -54,6 +55,8 @@ pub(super) struct Arrived {
     rejected: OnceLock<Tenure>,
     payload: Bytes,
     started: Instant,
+    /// The time at which the request met a lock. It then waits in the queue, with a ticket of its own.
+    locked_at: Option<Instant>,
     shared: Arc<Shared>,
 }
 
@@ -68,10 +71,31 @@ impl Arrived {
             rejected: OnceLock::new(),
             payload: item.payload.clone(),
             started: (shared.now)(),
+            locked_at: None,
             shared,
         };
         let sink = Arc::new(arrived);
         Ticket { sink, number: 0 }
+    }
+
+    fn take_reply(&self) -> Reply {
+        let reply = self.reply.lock().unwrap_or_else(PoisonError::into_inner).take();
+        reply.expect("a ticket is answered once")
+    }
+
+    /// Makes the request wait for the lock that it has met.
+    fn wait_for_lock(&self) {
+        let waiting = Arrived {
+            reply: Mutex::new(Some(self.take_reply())),
+            rejected: OnceLock::new(),
+            payload: self.payload.clone(),
+            locked_at: Some((self.shared.now)()),
+            shared: self.shared.clone(),
+            ..*self
+        };
+        let (sink, request) = (Arc::new(waiting), (self.group, self.kind, self.payload.clone()));
+        self.shared
+            .wait_for_lock(request, Ticket { sink, number: 0 }, None);
     }
 
     /// Encodes `outcome` for the forwarding node. For `WrongRange` it sends this node's routes, which the
@@ -99,6 +123,9 @@ impl Arrived {
 
 impl AnswerSink for Arrived {
     fn answer(&self, _number: u64, outcome: Outcome) {
+        if met_lock(self.group, &outcome) && self.locked_at.is_none() && !is_lock(&self.payload) {
+            return self.wait_for_lock();
+        }
         let source = Source {
             command: if self.kind == Kind::Read { "read" } else { "write" },
             client: None,
@@ -112,15 +139,14 @@ impl AnswerSink for Arrived {
             submitted: self.started,
             dispatched: self.started,
             place: Place::Here,
+            lock_wait: self.locked_at.map(LockWait::since),
         };
         // Keep two kinds of call out of the request metrics: those that only ask who leads, which have no
         // payload, and writes that were rejected because of their fence.
         if !self.payload.is_empty() && self.rejected.get().is_none() {
             self.shared.note_end(&way, &outcome);
         }
-        let reply = self.reply.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let reply = reply.expect("a ticket is answered once");
-        reply(match self.rejected.get() {
+        self.take_reply()(match self.rejected.get() {
             Some(tenure) => wire::encode_fenced(*tenure),
             None => self.encode(&outcome),
         });

@@ -66,6 +66,42 @@ pub const OTHER_RELAYS_MAX: usize = 4;
 pub const RELAY_PING_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for which a relay is used after it has passed on the response to a ping.
 pub const RELAY_VALID: Duration = Duration::from_millis(400);
+/// The time after which a leader returns a request that waits for a lock to its sender.
+pub const LOCK_WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// The time that a request must have left to wait for a lock once more. With less, it could time out while it
+/// is at the leader, and its outcome would be unknown.
+pub const LOCK_WAIT_NEEDED: Duration = Duration::from_millis(400);
+
+/// The time for which a split, a freeze or a repair of the clock holds back new locks before it gives up.
+pub const DRAIN_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The time that a range gets to answer a `Lock` in a transaction's first attempt. It bounds how long a range
+/// without a leader blocks the transaction's keys in other ranges.
+pub const LOCK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The least time that a transaction waits for the outcome of its `Commit`, even beyond its deadline.
+pub const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The timeout of each message that ends a transaction, after which the recovery takes over.
+pub const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The age from which a leader checks whether an intent or a commit record still has a coordinator, and the
+/// interval between such checks.
+pub const RECOVER_AFTER: Duration = Duration::from_millis(500);
+
+/// The time that a coordinator's node gets to confirm that it still runs an attempt.
+pub const INQUIRY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The difference between the clocks of two ranges up to which a transaction treats them as equal.
+pub const SKEW_IGNORED: Duration = Duration::from_millis(50);
+
+const _: () = assert!(LOCK_WAIT_MAX.as_millis() + SWEEP_INTERVAL.as_millis() < SEARCH_AFTER.as_millis());
+const _: () = assert!(
+    LOCK_WAIT_MAX.as_millis() < LOCK_WAIT_NEEDED.as_millis()
+        && LOCK_WAIT_NEEDED.as_millis() < LOCK_TIMEOUT_MIN.as_millis()
+);
+
 /// The size from which the fence's tables drop the entries of groups that no longer exist.
 pub const GROUPS_PRUNED_FROM: usize = 1024;
 

@@ -55,6 +55,22 @@ pub(super) struct Open {
     pub(super) has_followed: bool,
     /// The number of times that the request was repeated because its path became silent.
     pub(super) reroutes: u8,
+    /// The time that the request has spent on locks, if it has met one or is a transaction.
+    pub(super) lock_wait: Option<LockWait>,
+}
+
+/// The period in which a request waited for locks, for the slow log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LockWait {
+    pub(super) since: Instant,
+    /// The time at which a transaction had all of its locks.
+    pub(super) until: Option<Instant>,
+}
+
+impl LockWait {
+    pub(super) fn since(since: Instant) -> LockWait {
+        LockWait { since, until: None }
+    }
 }
 
 /// The details of one attempt to forward a request.
@@ -66,6 +82,8 @@ pub(super) struct Attempt {
     pub(super) is_inquiry: bool,
     /// Whether a different leader of the group has been found since the request was sent.
     pub(super) is_deposed: bool,
+    /// Whether the request has gone through this node's queue for locks.
+    pub(super) is_queued: bool,
 }
 
 impl Open {

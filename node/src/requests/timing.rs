@@ -1,7 +1,7 @@
 //! Records completed requests. Every request is counted, the stages of sampled writes go into the metrics,
 //! and slow requests go into the slow log.
 
-use super::open::Place;
+use super::open::{LockWait, Place};
 use super::{Shared, code_of, op_of};
 use crate::kv::Touched;
 use crate::service::slow::{Slow, shortened};
@@ -23,6 +23,7 @@ pub(super) struct Way<'a> {
     /// The time at which the request was last sent to a worker or to another node.
     pub(super) dispatched: Instant,
     pub(super) place: Place,
+    pub(super) lock_wait: Option<LockWait>,
 }
 
 impl Shared {
@@ -33,6 +34,7 @@ impl Shared {
             .finished(way.api, op_of(way.kind), code_of(outcome), took);
         let is_answered = matches!(outcome, Outcome::Answered(_));
         if is_answered
+            && way.lock_wait.is_none()
             && (way.kind, way.place) == (Kind::Write, Place::Here)
             && self.trace(way.group).is_sampled()
         {
@@ -87,6 +89,18 @@ impl Shared {
     /// Returns the duration of each stage of a request. The stage `route` covers the refusals and backoffs
     /// before the last attempt.
     fn stages_of(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Vec<(&'static str, Duration)> {
+        if let Some(LockWait { since, until }) = way.lock_wait {
+            let (before, locked) = (
+                since - way.submitted,
+                until.map_or(took, |until| until - way.submitted),
+            );
+            let stages = [
+                ("route", before),
+                ("lock", locked.saturating_sub(before)),
+                ("commit", took.saturating_sub(locked)),
+            ];
+            return stages.into_iter().filter(|(_, took)| !took.is_zero()).collect();
+        }
         let route = way.dispatched - way.submitted;
         let rest = took.saturating_sub(route);
         let last = match (way.place, way.kind) {

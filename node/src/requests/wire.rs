@@ -22,11 +22,19 @@
 //! relayed request: 1 | kind 4 | destination u64 | group u64 | relays left u8 | request
 //! ```
 //!
+//! The question whether a coordinator still runs an attempt needs `TRANSACTION_LEVEL`.
+//!
+//! ```text
+//! inquiry:      1 | kind 5 | node u64 | incarnation u64 | number u64
+//! its response: 1 | code 13 | 1 if the attempt runs and 0 otherwise, u64
+//! ```
+//!
 //! A ping is an empty read of group 0, which does not exist, so an older node refuses it. A newer node
 //! responds with code 12, and each relay adds one to the number in the node field.
 
 use super::fence::{Era, Fence, Tenure};
 use super::limits::{HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
+use crate::kv::txn::protocol::Attempt;
 use crate::meta::descriptor::RangeDescriptor;
 use crate::service::Kind;
 use crate::view::MOVED_RANGES_MAX;
@@ -40,6 +48,8 @@ const MORE: u8 = 2;
 const FENCED_WRITE: u8 = 3;
 /// The kind byte of a request that the receiver must relay to another node.
 const RELAYED: u8 = 4;
+/// The kind byte of the question whether a coordinator still runs an attempt.
+const INQUIRY: u8 = 5;
 const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// One forwarded request.
@@ -195,6 +205,8 @@ const BEGUN: u8 = 10;
 const FENCED: u8 = 11;
 /// The code of the response to a ping.
 const PONG: u8 = 12;
+/// The code of the response to an inquiry.
+const RUNNING: u8 = 13;
 
 pub(super) fn encode_fenced(tenure: Tenure) -> Bytes {
     encode(FENCED, tenure.term.0, &tenure.merges.to_le_bytes())
@@ -206,6 +218,29 @@ fn decode_fenced(bytes: Bytes) -> Result<Tenure, Malformed> {
         term: Term(term),
         merges: take_u64(&mut body)?,
     })
+}
+
+pub(super) fn encode_inquiry(attempt: Attempt) -> Bytes {
+    let numbers = [attempt.incarnation, attempt.number].map(u64::to_le_bytes);
+    encode(INQUIRY, attempt.node, numbers.as_flattened())
+}
+
+/// Returns the attempt that an inquiry names, or `None` for any other bytes.
+pub(super) fn decode_inquiry(bytes: &Bytes) -> Option<Attempt> {
+    if bytes.get(1) != Some(&INQUIRY) {
+        return None;
+    }
+    let (_, node, mut body) = split_head(bytes.clone()).ok()?;
+    let (incarnation, number) = (take_u64(&mut body).ok()?, take_u64(&mut body).ok()?);
+    Some(Attempt {
+        node,
+        incarnation,
+        number,
+    })
+}
+
+pub(super) fn encode_running(is_running: bool) -> Bytes {
+    encode(RUNNING, is_running.into(), &[])
 }
 
 pub(super) fn encode_ping() -> Bytes {

@@ -416,6 +416,7 @@ pub struct Metrics {
     pub(crate) cluster: cluster::Cluster,
     pub(crate) own: cluster::Own,
     pub(crate) runs: runs::Runs,
+    pub(crate) transactions: transactions::Transactions,
 }
 
 impl Metrics {
@@ -439,6 +440,7 @@ impl Metrics {
             cluster: maker.cluster(),
             own: maker.own(),
             runs: maker.runs(),
+            transactions: maker.transactions(),
             log_dropped: maker.counter(
                 "flotilla_log_lines_dropped_total",
                 "Number of log lines dropped because standard error was not read fast enough.",
@@ -974,6 +976,7 @@ pub(crate) mod cluster;
 mod page;
 mod runs;
 pub(crate) mod tally;
+mod transactions;
 pub(crate) mod turns;
 
 #[cfg(test)]

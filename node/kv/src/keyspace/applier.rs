@@ -231,6 +231,15 @@ impl Found {
         self.live.as_ref()?.deadline
     }
 
+    /// Returns the full length of the key's value, even if only a prefix was loaded. It is 0 if the key does
+    /// not exist.
+    pub(crate) fn value_length(&self) -> usize {
+        match (&self.live, self.stored_bytes) {
+            (Some(live), Some(bytes)) => bytes - Record::header_bytes(live.deadline),
+            _ => 0,
+        }
+    }
+
     /// Returns the key's value, which is empty if the key does not exist.
     pub(crate) fn value(&self) -> Bytes {
         self.live

@@ -1,13 +1,16 @@
 //! Key tags. A key's tag is a leading `{tag}`, and keys that share a tag always belong to the same range.
 
-/// Returns the tag of `key` including its braces, so the result is a prefix of the key. An empty `{}` is not
-/// a tag.
+use super::database;
+
+/// Returns the tag of `key` including its braces and the prefix of its database, so the result is a prefix of
+/// the key. An empty `{}` is not a tag.
 pub fn tag(key: &[u8]) -> Option<&[u8]> {
-    if key.first() != Some(&b'{') {
+    let (_, name) = database::split(key);
+    if name.first() != Some(&b'{') {
         return None;
     }
-    let close = key.iter().position(|byte| *byte == b'}')?;
-    (close > 1).then(|| &key[..=close])
+    let close = name.iter().position(|byte| *byte == b'}')?;
+    (close > 1).then(|| &key[..=key.len() - name.len() + close])
 }
 
 /// Returns `true` if one command may access both keys atomically, because they are equal or share a tag.

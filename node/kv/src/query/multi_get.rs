@@ -5,17 +5,26 @@
 //!
 //! A `MultiGet` has its own format byte, and older nodes answer it with `Undecodable`. It cannot be a step of
 //! a transaction, because a log entry must have the same effect on all replicas.
+//!
+//! **Several requests can show half a transaction**, if one is answered before the transaction locks its keys
+//! and another after it has installed its changes. That installation then happened during the command. So a
+//! *dated* `MultiGet` also returns how long ago a transaction last changed one of its keys, and the caller
+//! compares that age with the duration of the command. No clocks of different nodes are compared.
 
-use crate::answer;
+use crate::answer::{self, Answer};
 use crate::encoding::{Slice, Undecodable};
 use crate::keyspace::state::State;
 use crate::limits::{LOOK_BYTES_MAX, LOOKED_BYTES_MAX, LOOKED_KEYS_MAX};
 use crate::query::{AdvanceClock, Reader};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The first byte of an encoded `MultiGet`.
 const FORMAT: u8 = 2;
+
+/// The first byte of an encoded `MultiGet` whose answer is to carry an age.
+const DATED_FORMAT: u8 = 4;
 
 /// A query that reads a prefix of a list of keys, all at the same point in time.
 ///
@@ -34,9 +43,19 @@ pub struct MultiGet<'a> {
 impl<'a> MultiGet<'a> {
     /// Encodes the query as the payload of a read request.
     pub fn encode(&self) -> Bytes {
+        self.encode_as(FORMAT)
+    }
+
+    /// Encodes the query so that its answer ends with an age, which [`take_age`] removes. This form needs
+    /// `TRANSACTION_LEVEL`.
+    pub fn encode_dated(&self) -> Bytes {
+        self.encode_as(DATED_FORMAT)
+    }
+
+    fn encode_as(&self, format: u8) -> Bytes {
         let size: usize = self.keys.iter().map(|key| key.0.len() + 2).sum();
         let mut bytes = Vec::with_capacity(8 + size);
-        bytes.push(FORMAT);
+        bytes.push(format);
         postcard::to_extend(self, bytes)
             .expect("these types always encode")
             .into()
@@ -48,12 +67,43 @@ impl<'a> MultiGet<'a> {
     ///
     /// Fails if the payload is not exactly one `MultiGet`.
     pub fn decode(payload: &'a [u8]) -> Result<MultiGet<'a>, Undecodable> {
-        let body = payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)?;
+        let [FORMAT | DATED_FORMAT, body @ ..] = payload else {
+            return Err(Undecodable);
+        };
         match postcard::take_from_bytes(body) {
             Ok((multi_get, [])) => Ok(multi_get),
             _ => Err(Undecodable),
         }
     }
+}
+
+/// Returns `true` if the payload of a read request asks for an age.
+pub fn is_dated(payload: &[u8]) -> bool {
+    payload.first() == Some(&DATED_FORMAT)
+}
+
+/// Appends `age` to the encoded answer to a dated `MultiGet`. Returns a failure unchanged.
+pub fn with_age(encoded: Bytes, age: Duration) -> Bytes {
+    let Some(Answer::Values(mut values)) = Answer::decode(encoded.clone()) else {
+        return encoded;
+    };
+    let micros = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+    values.push(Some(Bytes::copy_from_slice(&micros.to_le_bytes())));
+    answer::values(&values)
+}
+
+/// Removes the last element from the answer to a dated `MultiGet`, and returns the time since a transaction
+/// may last have changed one of the keys. Returns `None` if the answer is malformed.
+pub fn take_age(values: &mut Vec<Option<Bytes>>) -> Option<Duration> {
+    let micros = values.pop()??[..].try_into().ok()?;
+    Some(Duration::from_micros(u64::from_le_bytes(micros)))
+}
+
+/// Returns `true` if an answer with this `age` may show a transaction that the command's other answers do not.
+/// `elapsed` is the time from before the command's first request until the answer arrived. The margin covers
+/// clocks that run at different rates.
+pub fn may_be_partial(age: Duration, elapsed: Duration) -> bool {
+    age <= elapsed + elapsed / 8
 }
 
 impl<S: State + ?Sized> Reader<'_, S> {

@@ -48,6 +48,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn once(&mut self, mark: &Mark, command: Slice<'_>) -> Result<Bytes, Failure> {
         let command = Command::decode_once(command).map_err(|Undecodable| Failure::Undecodable)?;
         let key = command.routing_key().ok_or(Failure::Undecodable)?;
+        if let Some(kept) = self.kept_answer(key, mark)? {
+            return Ok(kept);
+        }
+        let answer = self.run(&command).unwrap_or_else(answer::failed);
+        self.keep_answer(key, mark, &answer);
+        Ok(answer)
+    }
+
+    /// Returns the stored answer to the command with this routing key and mark, or `None` if the command has
+    /// not run. Fails if the mark has expired or lasts too long.
+    pub(crate) fn kept_answer(&self, key: &[u8], mark: &Mark) -> Result<Option<Bytes>, Failure> {
         let left_ms = mark.expires.saturating_sub(self.counters.clock);
         if left_ms == 0 {
             return Err(Failure::Expired);
@@ -55,17 +66,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if left_ms > ANSWER_KEPT_MS_MAX {
             return Err(Failure::InvalidLifetime);
         }
-        let row = answer_row(key, mark);
-        if let Some(kept) = self.state.get(&row) {
-            return Ok(kept.slice(EXPIRES_BYTES..));
-        }
-        let answer = self.run(&command).unwrap_or_else(answer::failed);
-        self.state.put(row, keep(mark.expires, &answer));
+        let kept = self.state.get(&answer_row(key, mark));
+        Ok(kept.map(|kept| kept.slice(EXPIRES_BYTES..)))
+    }
+
+    /// Stores the answer to the command with this routing key and mark.
+    pub(crate) fn keep_answer(&mut self, key: &[u8], mark: &Mark, answer: &[u8]) {
+        self.state.put(answer_row(key, mark), keep(mark.expires, answer));
         self.counters.answers_until = self.counters.answers_until.max(mark.expires);
         if mark.number.is_multiple_of(SWEEP_EVERY) {
             self.sweep();
         }
-        Ok(answer)
     }
 
     /// Examines the next stored answers, deletes the expired ones, and saves the position. After the last

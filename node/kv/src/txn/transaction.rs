@@ -61,6 +61,26 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if self.has_changed(watched) {
             return Ok(answer::nil());
         }
+        self.run_on_draft(&steps, bytes_max, |_| false)
+    }
+
+    /// Runs steps that take effect only if none of them fails or finds a mismatch.
+    pub(crate) fn atomic(&mut self, steps: &[Step<'_>], bytes_max: u64) -> Result<Bytes, Failure> {
+        let steps = decoded(steps)?;
+        self.steps += steps.len() as u64;
+        self.run_on_draft(&steps, bytes_max, |answer| {
+            answer::is_failed(answer) || answer::is_mismatch(answer)
+        })
+    }
+
+    /// Runs `steps` on a draft, and keeps their changes unless they exceed a limit or `aborts` returns `true`
+    /// for one of their answers.
+    fn run_on_draft(
+        &mut self,
+        steps: &[Decoded<'_>],
+        bytes_max: u64,
+        aborts: fn(&[u8]) -> bool,
+    ) -> Result<Bytes, Failure> {
         // An entry purges only a bounded number of expired keys, but a long transaction can write more
         // expiring keys than that, so purge in proportion to its length.
         (0..steps.len() / PURGE_KEYS_MAX).for_each(|_| self.purge());
@@ -76,7 +96,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             steps: 0,
         };
         let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
-        for step in &steps {
+        for step in steps {
             let answer = trial.step(step);
             bytes += FRAME_BYTES + answer.len();
             if bytes > bytes_max {
@@ -85,7 +105,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
             if trial.state.touched() + (answers.len() + 1) * STEP_BYTES > EXEC_ROWS_BYTES_MAX {
                 return Err(Failure::TooMuch);
             }
+            let is_aborted = aborts(&answer);
             answers.push(answer);
+            if is_aborted {
+                return Ok(answer::many(&answers));
+            }
         }
         self.counters = trial.counters;
         draft.keep();

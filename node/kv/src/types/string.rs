@@ -13,7 +13,7 @@ use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::{Applier, check_length};
 use crate::keyspace::state::State;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::operands::{Lifetime, Operation};
+use crate::operands::{Expect, Lifetime, Operation};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -150,19 +150,6 @@ pub enum Condition {
     Absent,
     /// The value is written only if the key exists (XX).
     Present,
-}
-
-/// The state that `CompareAndSet` requires a key to be in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expect<'a> {
-    /// The key does not exist.
-    Absent,
-    /// The key exists.
-    Present,
-    /// The key has this version.
-    Version(u64),
-    /// The key has this value.
-    Value(#[serde(borrow)] Slice<'a>),
 }
 
 impl<'a> StringCommand<'a> {
@@ -361,14 +348,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         check_length(value.map_or(0, <[u8]>::len) as u64, VALUE_BYTES_MAX)?;
         let found = self.find_charged(key, matches!(expect, Expect::Value(_)));
         let deadline = self.deadline(lifetime, found.deadline())?;
-        let holds = match (expect, &found.live) {
-            (Expect::Absent, old) => old.is_none(),
-            (_, None) => false,
-            (Expect::Present, Some(_)) => true,
-            (Expect::Version(version), Some(old)) => old.version == *version,
-            (Expect::Value(value), Some(old)) => old.value == value.0,
-        };
-        if !holds {
+        if !expect.holds_for(found.live.as_ref()) {
             return Ok(answer::mismatch(found.live.map(|old| old.version)));
         }
         match value {

@@ -31,7 +31,7 @@ impl Service for TwoRanges {
             return ticket.answer(outcome);
         }
         let group = match &request.target {
-            Target::Key(key) => self.group_of(key),
+            Target::Key(key) | Target::Keys(key) => self.group_of(key),
             Target::Group(group) => *group,
         };
         let ranges = self.ranges();

@@ -1,0 +1,128 @@
+//! The set of keys that a request accesses. It decides which locks a transaction takes, and which locks a
+//! request must wait for.
+
+use crate::command::Command;
+use crate::encoding::Slice;
+use crate::info::Keys;
+use crate::keyspace::span::Span;
+use crate::query::Query;
+use crate::query::multi_get::MultiGet;
+use crate::txn::protocol::Message;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// The keys and spans of one or more requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// The named keys, each with whether its value is read.
+    pub(crate) keys: BTreeMap<Bytes, bool>,
+    /// The spans, each with an inclusive start and an exclusive end.
+    pub(crate) spans: Vec<(Bytes, Option<Bytes>)>,
+}
+
+impl Footprint {
+    /// Returns the footprint that covers every key.
+    pub fn all() -> Footprint {
+        Footprint::of(Keys::All)
+    }
+
+    /// Returns the footprint of an encoded command or `Lock`, or `None` for any other payload.
+    pub fn of_write(payload: &[u8]) -> Option<Footprint> {
+        if let Some(Message::Lock(lock)) = Message::decode(payload) {
+            return Some(Footprint::of_keys(lock.keys.iter().map(|(key, _)| *key)));
+        }
+        Some(Footprint::of(Command::decode(payload).ok()?.info().keys))
+    }
+
+    /// Returns the footprint of an encoded read. It is empty for a read that ignores locks.
+    pub fn of_read(payload: &[u8]) -> Footprint {
+        if let Ok(multi_get) = MultiGet::decode(payload) {
+            return Footprint::of_keys(multi_get.keys);
+        }
+        let Ok(query) = Query::decode(payload) else {
+            return Footprint::default();
+        };
+        match query.info().keys {
+            // A page ends before the first locked key, so it waits only if that is its start.
+            Keys::From(span) => Footprint::of_keys([Slice(span.start)]),
+            keys => Footprint::of(keys),
+        }
+    }
+
+    pub(crate) fn of(keys: Keys<'_, '_>) -> Footprint {
+        let mut footprint = Footprint::default();
+        footprint.add(keys);
+        footprint
+    }
+
+    fn of_keys<'a>(keys: impl IntoIterator<Item = Slice<'a>>) -> Footprint {
+        let mut footprint = Footprint::default();
+        keys.into_iter().for_each(|key| footprint.add_key(key, false));
+        footprint
+    }
+
+    fn add(&mut self, keys: Keys<'_, '_>) {
+        match keys {
+            Keys::Named(keys) => keys
+                .iter()
+                .for_each(|(key, access)| self.add_key(key, access.reads_value())),
+            Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.add_span(span),
+            Keys::All => self.add_span(Span::ALL),
+            Keys::Steps(watched, steps) => {
+                watched
+                    .iter()
+                    .for_each(|watched| self.add_key(watched.key, false));
+                let steps = steps.iter().filter_map(|step| step.decode().ok());
+                steps.for_each(|step| self.add(step.keys()));
+            }
+            Keys::Once(_, command) => {
+                if let Ok(command) = Command::decode_once(command) {
+                    self.add(command.info().keys);
+                }
+            }
+        }
+    }
+
+    fn add_key(&mut self, key: Slice<'_>, reads_value: bool) {
+        *self.keys.entry(Bytes::copy_from_slice(key.0)).or_default() |= reads_value;
+    }
+
+    fn add_span(&mut self, span: Span<'_>) {
+        if !span.is_empty() {
+            let end = span.end.map(Bytes::copy_from_slice);
+            self.spans.push((Bytes::copy_from_slice(span.start), end));
+        }
+    }
+
+    /// Returns the named keys in ascending order.
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> {
+        self.keys.keys()
+    }
+
+    /// Adds the keys and spans of `other`.
+    pub fn extend(&mut self, other: &Footprint) {
+        self.keys.extend(other.keys().map(|key| (key.clone(), false)));
+        self.spans.extend_from_slice(&other.spans);
+    }
+
+    /// Returns `true` if `key` is named or lies in one of the spans.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        let holds = |(start, end): &(Bytes, Option<Bytes>)| {
+            let end = end.as_deref();
+            Span { start, end }.contains(key)
+        };
+        self.keys.contains_key(key) || self.spans.iter().any(holds)
+    }
+
+    /// Returns the values of `map` whose keys this footprint contains.
+    pub(crate) fn select<'m, T>(&'m self, map: &'m BTreeMap<Bytes, T>) -> impl Iterator<Item = &'m T> {
+        let within = |(start, end): &'m (Bytes, Option<Bytes>)| {
+            let end = end.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+            map.range::<Bytes, _>((Bound::Included(start), end))
+                .map(|(_, value)| value)
+        };
+        let named = self.keys().filter_map(|key| map.get(key));
+        named.chain(self.spans.iter().flat_map(within))
+    }
+}

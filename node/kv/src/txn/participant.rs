@@ -1,0 +1,223 @@
+//! Applies the entries of transactions across ranges.
+
+use crate::answer::{self, Failure};
+use crate::encoding::Slice;
+use crate::keyspace::applier::Applier;
+use crate::keyspace::state::State;
+use crate::limits::{DEADLINE_MAX, EXEC_ROWS_BYTES_MAX};
+use crate::record::Record;
+use crate::txn::locks::{Intent, Locks, Update, floor_row, intent_row, record_row};
+use crate::txn::protocol::{Attempt, Change, Commit, Home, Lock, Message, Reply, Resolve, Row, is_message};
+use bytes::Bytes;
+use multiraft::Stamp;
+use std::sync::Arc;
+
+/// The identity of the range that applies an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The ID of the range's group.
+    pub group: u64,
+    /// The generation of the range when the entry is applied.
+    pub generation: u64,
+}
+
+impl<S: State + ?Sized> Applier<'_, S> {
+    /// Applies an entry with a command or a [`Message`] to a range that has these `locks`, and returns the
+    /// encoded answer. If the entry is rejected, only its timestamp takes effect.
+    pub fn command_with(&mut self, locks: &mut Locks, place: Place, stamp: Stamp, payload: &[u8]) -> Bytes {
+        self.stamp(stamp);
+        let outcome = match is_message(payload) {
+            true => self.message(locks, place, payload),
+            false => self.plain_command(locks, payload),
+        };
+        outcome.unwrap_or_else(answer::failed)
+    }
+
+    fn message(&mut self, locks: &mut Locks, place: Place, payload: &[u8]) -> Result<Bytes, Failure> {
+        let message = Message::decode(payload).ok_or(Failure::Undecodable)?;
+        if !self
+            .span
+            .contains(message.routing_key().ok_or(Failure::Undecodable)?)
+        {
+            return Err(Failure::WrongRange);
+        }
+        match message {
+            Message::Lock(lock) => self.lock(locks, place, &lock, payload),
+            Message::Commit(commit) => self.commit(locks, commit),
+            Message::Resolve(resolve) => self.resolve(locks, &resolve).map(|_| Reply::Done.encode()),
+            Message::Abort { attempt, home } => Ok(self.abort(locks, attempt, home)),
+            Message::Forget { attempt, .. } => Ok(self.forget(locks, attempt)),
+        }
+    }
+
+    fn lock(
+        &mut self,
+        locks: &mut Locks,
+        place: Place,
+        lock: &Lock<'_>,
+        payload: &[u8],
+    ) -> Result<Bytes, Failure> {
+        if !lock.keys.is_sorted_by(|(first, _), (second, _)| first < second) {
+            return Err(Failure::Undecodable);
+        }
+        if !lock.keys.iter().all(|(key, _)| self.span.contains(key.0)) {
+            return Err(Failure::WrongRange);
+        }
+        if let Some(home) = &lock.as_home
+            && let Some(answer) = self.check_home(place, lock.attempt, home)?
+        {
+            return Ok(answer);
+        }
+        if lock.keys.iter().any(|(key, _)| locks.holder(key.0).is_some()) {
+            return Err(Failure::Locked);
+        }
+        let found = self.read_locked(&lock.keys)?;
+        self.counters.version += 1;
+        let (number, clock) = (self.counters.version, self.counters.clock);
+        self.state
+            .put(intent_row(number), Bytes::copy_from_slice(payload));
+        locks.update(Update::Locked(Intent::new(number, lock)));
+        let rows = found.iter().map(|found| found.as_ref().map(row)).collect();
+        Ok(Reply::Granted { number, clock, rows }.encode())
+    }
+
+    /// Checks the conditions of the home's lock. Returns the answer if the lock must not be taken.
+    fn check_home(&self, place: Place, attempt: Attempt, home: &Home<'_>) -> Result<Option<Bytes>, Failure> {
+        if (home.group, home.generation) != (place.group, place.generation) {
+            return Err(Failure::WrongRange);
+        }
+        if self.is_at_or_below_floor(attempt) {
+            return Ok(Some(Reply::Aborted.encode()));
+        }
+        let Some(once) = home.once else { return Ok(None) };
+        let kept = self.kept_answer(once.key.0, &once.mark)?;
+        Ok(kept.map(|answer| Reply::Kept(Slice(&answer)).encode()))
+    }
+
+    /// Returns `true` if this attempt, or a later one of its coordinator, was aborted in this range.
+    fn is_at_or_below_floor(&self, attempt: Attempt) -> bool {
+        let floor = self.state.get(&floor_row(attempt));
+        floor.is_some_and(|floor| record_row(attempt) <= floor)
+    }
+
+    /// Returns the record of each key that exists, and the length of its value. A value that the transaction
+    /// does not need is left out.
+    fn read_locked(&self, keys: &[(Slice<'_>, bool)]) -> Result<Vec<Option<(Record, usize)>>, Failure> {
+        let mut bytes = 0;
+        let read = |&(key, needs_value): &(Slice<'_>, bool)| {
+            let found = if needs_value {
+                self.find(key.0)
+            } else {
+                self.find_head(key.0)
+            };
+            let length = found.value_length();
+            let Some(mut record) = found.live else {
+                return Ok(None);
+            };
+            match needs_value {
+                true => bytes += length,
+                false => record.value.clear(),
+            }
+            match bytes > EXEC_ROWS_BYTES_MAX {
+                true => Err(Failure::TooMuch),
+                false => Ok(Some((record, length))),
+            }
+        };
+        keys.iter().map(read).collect()
+    }
+
+    fn commit(&mut self, locks: &mut Locks, mut commit: Commit<'_>) -> Result<Bytes, Failure> {
+        let attempt = commit.home.attempt;
+        if locks.has_record(attempt) {
+            return Ok(Reply::Done.encode());
+        }
+        if commit
+            .kept
+            .is_some_and(|(once, _)| !self.span.contains(once.key.0))
+        {
+            return Err(Failure::WrongRange);
+        }
+        if !self.resolve(locks, &commit.home)? {
+            return Ok(Reply::Aborted.encode());
+        }
+        if let Some((once, answer)) = commit.kept.take() {
+            self.keep_answer(once.key.0, &once.mark, answer.0);
+        }
+        locks.update(Update::Committed(
+            attempt,
+            Bytes::copy_from_slice(commit.home.key.0),
+        ));
+        commit.home.changes.clear();
+        self.state
+            .put(record_row(attempt), Message::Commit(commit).encode());
+        Ok(Reply::Done.encode())
+    }
+
+    /// Installs a branch's changes and deletes its intent. Returns `false` if the intent does not exist.
+    fn resolve(&mut self, locks: &mut Locks, resolve: &Resolve<'_>) -> Result<bool, Failure> {
+        let Some(intent) = find_intent(locks, resolve.attempt, resolve.key, resolve.number) else {
+            return Ok(false);
+        };
+        let is_valid = |change: &Change<'_>| {
+            let is_held = locks
+                .holder(change.key.0)
+                .is_some_and(|holder| holder.number == intent.number);
+            is_held && change.deadline.is_none_or(|deadline| deadline <= DEADLINE_MAX)
+        };
+        if !resolve.changes.iter().all(is_valid) {
+            return Err(Failure::Undecodable);
+        }
+        for change in &resolve.changes {
+            let found = self.find_head(change.key.0);
+            match change.value {
+                Some(value) => self.write_until(&found, change.deadline, value.0),
+                None => self.remove(&found),
+            }
+        }
+        self.unlock(locks, intent, !resolve.changes.is_empty());
+        Ok(true)
+    }
+
+    fn unlock(&mut self, locks: &mut Locks, intent: Arc<Intent>, has_changes: bool) {
+        self.state.delete(&intent_row(intent.number));
+        locks.update(Update::Unlocked { intent, has_changes });
+    }
+
+    fn abort(&mut self, locks: &mut Locks, attempt: Attempt, home: Slice<'_>) -> Bytes {
+        if let Some(record) = self.state.get(&record_row(attempt)) {
+            return Reply::Committed(Slice(&record)).encode();
+        }
+        if let Some(intent) = find_intent(locks, attempt, home, None) {
+            self.unlock(locks, intent, false);
+        }
+        // The home's `Lock` may still be on its way. One row for each coordinator rejects it, and needs no
+        // expiry. The row also rejects that coordinator's earlier attempts, which are then retried.
+        if !self.is_at_or_below_floor(attempt) {
+            self.state.put(floor_row(attempt), record_row(attempt));
+        }
+        Reply::Aborted.encode()
+    }
+
+    fn forget(&mut self, locks: &mut Locks, attempt: Attempt) -> Bytes {
+        if locks.has_record(attempt) {
+            self.state.delete(&record_row(attempt));
+            locks.update(Update::Forgotten(attempt));
+        }
+        Reply::Done.encode()
+    }
+}
+
+/// Returns the intent of `attempt` that locks `key`, provided that it has the given number, if any.
+fn find_intent(locks: &Locks, attempt: Attempt, key: Slice<'_>, number: Option<u64>) -> Option<Arc<Intent>> {
+    let intent = locks.holder(key.0)?;
+    (intent.attempt == attempt && number.is_none_or(|number| number == intent.number)).then(|| intent.clone())
+}
+
+fn row((record, length): &(Record, usize)) -> Row<'_> {
+    Row {
+        version: record.version,
+        deadline: record.deadline,
+        length: *length as u64,
+        value: Slice(&record.value),
+    }
+}

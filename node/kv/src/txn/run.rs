@@ -1,0 +1,285 @@
+//! Runs a request at its coordinator, on copies of the rows that its branches have locked.
+//!
+//! The code that applies a command in one range also runs it here, so a command has one implementation and
+//! gives the same answer wherever the borders lie. Only the resulting changes enter the logs.
+//!
+//! **Time.** The request runs at one moment, by the clock of its home. A key that has expired by then is
+//! deleted with the other changes, so it cannot reappear in a range whose clock is slightly behind. If a
+//! range's clock is clearly different, its deadlines are converted in both directions. A key then keeps its
+//! remaining time instead of its date.
+
+use crate::answer::{self, Failure};
+use crate::command::Command;
+use crate::encoding::Slice;
+use crate::growth::{growth, rewrites};
+use crate::keyspace::applier::Applier;
+use crate::keyspace::span::Span;
+use crate::keyspace::state::{Counters, State, Visit, user_key};
+use crate::limits::{DEADLINE_MAX, EXEC_ROWS_BYTES_MAX, TRANSACTION_KEYS_MAX};
+use crate::operands::Mark;
+use crate::query::{Query, evaluate_now};
+use crate::record::Record;
+use crate::txn::footprint::Footprint;
+use crate::txn::protocol::{Change, Once, Row};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// A command or query that can run as a transaction across ranges.
+#[derive(Clone, Debug)]
+pub struct Transaction {
+    /// The encoded query, or the encoded command without its `Once`.
+    payload: Bytes,
+    is_read: bool,
+    grows: bool,
+    mark: Option<Mark>,
+    routing_key: Bytes,
+    /// The keys in ascending order, each with whether its value is needed.
+    keys: Vec<(Bytes, bool)>,
+}
+
+/// The state of one locked key, as the coordinator received it.
+#[derive(Clone, Copy, Debug)]
+pub struct Input<'a> {
+    /// The key's row, or `None` if the key does not exist.
+    pub row: Option<Row<'a>>,
+    /// The number of milliseconds by which the clock of the key's range is ahead of the home's.
+    pub skew_ms: i64,
+}
+
+/// The result of running a transaction.
+#[derive(Clone, Debug)]
+pub struct Effects {
+    /// The encoded answer for the client.
+    pub answer: Bytes,
+    /// The keys that change in ascending order, each with its new record unless it is deleted.
+    changed: Vec<(Bytes, Option<Record>)>,
+}
+
+impl Effects {
+    /// Returns the changes of the keys from `first` to `last`, both inclusive.
+    pub fn changes(&self, first: &[u8], last: &[u8]) -> Vec<Change<'_>> {
+        let start = self.changed.partition_point(|(key, _)| &key[..] < first);
+        let within = self.changed[start..]
+            .iter()
+            .take_while(|(key, _)| &key[..] <= last);
+        let changes = within.map(|(key, record)| Change {
+            key: Slice(key),
+            value: record.as_ref().map(|record| Slice(&record.value)),
+            deadline: record.as_ref().and_then(|record| record.deadline),
+        });
+        changes.collect()
+    }
+}
+
+impl Transaction {
+    /// Describes an encoded command.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the command cannot be decoded, names no key or a span, or has too many keys.
+    pub fn of_command(payload: &Bytes) -> Result<Transaction, Failure> {
+        let command = Command::decode(payload).map_err(|_| Failure::Undecodable)?;
+        let (inner, mark) = match command {
+            Command::Once { mark, command } => (payload.slice_ref(command.0), Some(mark)),
+            _ => (payload.clone(), None),
+        };
+        let transaction = Transaction::new(inner, command.routing_key(), Footprint::of(command.info().keys))?;
+        let grows = growth(payload) > 0 || rewrites(payload) > 0;
+        Ok(Transaction {
+            grows,
+            mark,
+            ..transaction
+        })
+    }
+
+    /// Describes an encoded query.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the query cannot be decoded, names no key or a span, or has too many keys.
+    pub fn of_query(payload: &Bytes) -> Result<Transaction, Failure> {
+        let query = Query::decode(payload).map_err(|_| Failure::Undecodable)?;
+        let transaction = Transaction::new(
+            payload.clone(),
+            query.routing_key(),
+            Footprint::of(query.info().keys),
+        )?;
+        Ok(Transaction {
+            is_read: true,
+            ..transaction
+        })
+    }
+
+    fn new(payload: Bytes, routing_key: Option<&[u8]>, footprint: Footprint) -> Result<Transaction, Failure> {
+        let routing_key = routing_key.filter(|_| footprint.spans.is_empty());
+        let routing_key = Bytes::copy_from_slice(routing_key.ok_or(Failure::Undecodable)?);
+        if footprint.keys.len() > TRANSACTION_KEYS_MAX {
+            return Err(Failure::TooManyKeys);
+        }
+        Ok(Transaction {
+            payload,
+            is_read: false,
+            grows: false,
+            mark: None,
+            routing_key,
+            keys: footprint.keys.into_iter().collect(),
+        })
+    }
+
+    /// Returns the keys to lock in ascending order, each with whether its value is needed. There is at least
+    /// one.
+    pub fn keys(&self) -> &[(Bytes, bool)] {
+        &self.keys
+    }
+
+    /// Returns the key whose range is the home.
+    pub fn routing_key(&self) -> &Bytes {
+        &self.routing_key
+    }
+
+    /// Returns the place of the stored answer, if the request must take effect only once. A plain
+    /// `Command::Once` uses the same place, so a retry finds the answer whether or not it spans ranges.
+    pub fn once(&self) -> Option<Once<'_>> {
+        let key = Slice(&self.routing_key);
+        self.mark.map(|mark| Once { key, mark })
+    }
+
+    /// Returns `true` if the request may add data to one of its ranges.
+    pub fn grows(&self) -> bool {
+        self.grows
+    }
+
+    /// Runs the request at the home's time `clock`. `inputs` has one element for each of [`Self::keys`].
+    pub fn run(&self, clock: u64, inputs: &[Input<'_>]) -> Effects {
+        assert_eq!(inputs.len(), self.keys.len(), "one input for each key");
+        let rows = inputs.iter().filter_map(|input| input.row);
+        if rows.clone().map(|row| row.value.0.len()).sum::<usize>() > EXEC_ROWS_BYTES_MAX {
+            let answer = answer::failed(Failure::TooMuch);
+            return Effects {
+                answer,
+                changed: Vec::new(),
+            };
+        }
+        let counters = Counters {
+            clock,
+            version: rows.map(|row| row.version).max().unwrap_or(0),
+            // No key counts as counted, because the ranges do that when they install the changes.
+            uncounted: Some(Bytes::new()),
+            ..Counters::default()
+        };
+        let keys = self.keys.iter().map(|(key, _)| key.clone());
+        let mut copies = Copies(
+            keys.zip(inputs.iter().map(|input| RowCopy::new(input, clock)))
+                .collect(),
+        );
+        let answer = self.answer(&mut copies, counters).unwrap_or_else(answer::failed);
+        let changed = copies.0.into_iter().filter(|(_, copy)| copy.is_changed);
+        let changed = changed.map(|(key, copy)| (key, copy.into_record())).collect();
+        Effects { answer, changed }
+    }
+
+    fn answer(&self, copies: &mut Copies, counters: Counters) -> Result<Bytes, Failure> {
+        if self.is_read {
+            let query = Query::decode(&self.payload).map_err(|_| Failure::Undecodable)?;
+            return Ok(evaluate_now(copies, &query, &counters, Span::ALL));
+        }
+        let command = Command::decode(&self.payload).map_err(|_| Failure::Undecodable)?;
+        let mut applier = Applier::begin(copies);
+        applier.counters = counters;
+        applier.run(&command)
+    }
+}
+
+/// The rows of the locked keys. All other rows appear absent, and writes to them are ignored, because each
+/// range maintains its own counters and index of deadlines.
+struct Copies(BTreeMap<Bytes, RowCopy>);
+
+/// The copy of one key's row, with its deadline by the home's clock.
+struct RowCopy {
+    /// The row and its full length. The row lacks its value if the transaction does not need it.
+    head: Option<(Bytes, usize)>,
+    skew_ms: i64,
+    is_changed: bool,
+}
+
+impl RowCopy {
+    fn new(&Input { row, skew_ms }: &Input<'_>, clock: u64) -> RowCopy {
+        let head = row.and_then(|row| {
+            let deadline = shift(row.deadline, skew_ms.saturating_neg());
+            let head = Record::encode(row.version, deadline, &[row.value.0]);
+            let length = (head.len() - row.value.0.len()).saturating_add(row.length as usize);
+            deadline
+                .is_none_or(|deadline| deadline > clock)
+                .then_some((head, length))
+        });
+        let is_changed = row.is_some() && head.is_none();
+        RowCopy {
+            head,
+            skew_ms,
+            is_changed,
+        }
+    }
+
+    /// Returns the record with its deadline by the clock of its own range.
+    fn into_record(self) -> Option<Record> {
+        let record = Record::decode(self.head?.0).expect("commands write valid rows");
+        let deadline = shift(record.deadline, self.skew_ms);
+        Some(Record { deadline, ..record })
+    }
+}
+
+fn shift(deadline: Option<u64>, by_ms: i64) -> Option<u64> {
+    deadline.map(|deadline| deadline.saturating_add_signed(by_ms).min(DEADLINE_MAX))
+}
+
+impl Copies {
+    fn set(&mut self, row: &[u8], value: Option<Bytes>) {
+        if let Some(key) = user_key(row) {
+            let copy = self
+                .0
+                .get_mut(key)
+                .expect("a command changes only keys that it names");
+            copy.head = value.map(|value| (value.clone(), value.len()));
+            copy.is_changed = true;
+        }
+    }
+}
+
+impl State for Copies {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        let (row, length) = self.head(key)?;
+        assert_eq!(row.len(), length, "a command reads only values that it declares");
+        Some(row)
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        let copy = self.0.get(user_key(key)?);
+        copy.expect("a command reads only keys that it names")
+            .head
+            .clone()
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        self.set(&key, Some(value));
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        let old = self.get(key);
+        self.set(key, Some(value));
+        old
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        let old = self.head(key);
+        self.set(key, Some(value));
+        old
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.set(key, None);
+    }
+
+    // A transaction names no span, so the only scan is the search for expired keys, which finds none.
+    fn scan(&self, _start: Bound<&[u8]>, _end: Bound<&[u8]>, _visit: Visit<'_>) {}
+}

@@ -1,0 +1,345 @@
+//! Holds the requests that wait for a lock in a range that this node leads.
+//!
+//! A plain request goes to its worker without a check, so it pays nothing while there are no locks. If the range
+//! answers `Locked`, the request waits here until the board (`view/locks.rs`) shows its keys as free. A `Lock` is
+//! checked when it arrives, so that it cannot pass an older one.
+//!
+//! Plain requests go first, because they hold nothing. `Lock`s follow by the age of their transaction. A request
+//! that must keep waiting *claims* its keys against the `Lock`s behind it, so a request for many keys is not
+//! starved by requests for few. A split claims all keys, which drains the range.
+//!
+//! A request is returned to its sender with `Locked` after a short time, and the sender repeats it if it has time
+//! left. So the queue needs no knowledge of the sender's deadline, of lost links or of changes of leader.
+
+use super::lock;
+use crate::kv::Failure;
+use crate::kv::answer::{failed, is_locked};
+use crate::kv::txn::footprint::Footprint;
+use crate::kv::txn::protocol::{Commit, Lock, Message, Resolve};
+use crate::requests::limits::{DRAIN_WAIT_MAX, LOCK_WAIT_MAX};
+use crate::requests::{Shared, event};
+use crate::service::Kind;
+use crate::view::Need;
+use bytes::Bytes;
+use multiraft::{AnswerSink, GroupId, Outcome, Term, Ticket};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+/// The queue of each group that has one.
+pub(super) type Queues = BTreeMap<GroupId, BTreeMap<Position, Entry>>;
+
+/// The position of a request in its queue. Lower positions go first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    /// The time at which the transaction of a `Lock` began. `None` for any other request.
+    began: Option<Instant>,
+    arrival: u64,
+}
+
+/// The source of `Position::arrival`. Only the order of its numbers matters.
+static ARRIVALS: AtomicU64 = AtomicU64::new(0);
+
+pub(super) struct Entry {
+    waiter: Arc<Waiter>,
+    /// Whether the request is with the worker. It keeps its claim until it is answered.
+    is_sent: bool,
+}
+
+/// A request that may have to wait. It is also the sink for the worker's outcome.
+struct Waiter {
+    me: Weak<Waiter>,
+    shared: Weak<Shared>,
+    group: GroupId,
+    kind: Kind,
+    payload: Bytes,
+    /// The sender's ticket.
+    ticket: Ticket,
+    footprint: Footprint,
+    need: Need,
+    position: Position,
+    since: Instant,
+    until: Instant,
+    /// Whether the request has been in the queue, and counts in the metrics.
+    has_waited: AtomicBool,
+}
+
+impl Waiter {
+    fn is_lock(&self) -> bool {
+        self.position.began.is_some()
+    }
+
+    /// Returns `true` if the `Lock`s behind this request must also wait while it is with the worker. They need not
+    /// wait for a plain write, because they follow it in the log.
+    fn claims_while_sent(&self) -> bool {
+        self.is_lock() || self.need == Need::Read
+    }
+
+    fn ticket(self: &Arc<Self>) -> Ticket {
+        let sink = self.clone();
+        Ticket { sink, number: 0 }
+    }
+}
+
+impl AnswerSink for Waiter {
+    fn answer(&self, _number: u64, outcome: Outcome) {
+        match self.shared.upgrade() {
+            Some(shared) => shared.on_waiter_answered(self, outcome),
+            None => self.ticket.clone().answer(outcome),
+        }
+    }
+
+    fn may_propose(&self, _number: u64, term: Term) -> bool {
+        self.ticket.sink.may_propose(self.ticket.number, term)
+    }
+}
+
+impl Shared {
+    /// Queues a plain request that its range has answered with `Locked`. `deadline` shortens the wait.
+    pub(in crate::requests) fn wait_for_lock(
+        &self,
+        (group, kind, payload): (GroupId, Kind, Bytes),
+        ticket: Ticket,
+        deadline: Option<Instant>,
+    ) {
+        self.view.locks().doubt_ends(group);
+        self.enqueue(self.waiter((group, kind, payload), ticket, None, deadline));
+    }
+
+    /// Passes a message of a transaction to its worker, unless it is a `Lock` that must wait.
+    pub(in crate::requests) fn push_message(&self, group: GroupId, payload: Bytes, ticket: Ticket) {
+        let ending = match Message::decode(&payload) {
+            Some(Message::Lock(lock)) => return self.push_lock(group, &lock, &payload, ticket),
+            Some(
+                Message::Commit(Commit {
+                    home: Resolve { number, .. },
+                    ..
+                })
+                | Message::Resolve(Resolve { number, .. }),
+            ) => number,
+            _ => None,
+        };
+        (self.push)(group, event(group, Kind::Write, payload, ticket));
+        if let Some(number) = ending {
+            self.view.locks().expect_end(group, number);
+        }
+    }
+
+    fn push_lock(&self, group: GroupId, message: &Lock<'_>, payload: &Bytes, ticket: Ticket) {
+        let waiter = self.waiter((group, Kind::Write, payload.clone()), ticket, Some(message), None);
+        // The locks of a follower may be outdated, and its worker names the leader.
+        if self.view.leads(group).is_none() || !self.must_wait(&waiter) {
+            self.send_waiter(&waiter);
+        } else if message.waits {
+            self.enqueue(waiter);
+        } else {
+            waiter.ticket.clone().answer(locked());
+        }
+    }
+
+    fn waiter(
+        &self,
+        (group, kind, payload): (GroupId, Kind, Bytes),
+        ticket: Ticket,
+        message: Option<&Lock<'_>>,
+        deadline: Option<Instant>,
+    ) -> Arc<Waiter> {
+        let (footprint, need) = match kind {
+            Kind::Read => (Footprint::of_read(&payload), Need::Read),
+            Kind::Write => match Footprint::of_write(&payload) {
+                Some(footprint) => (footprint, Need::Write),
+                None => (Footprint::all(), Need::Drained),
+            },
+        };
+        let now = (self.now)();
+        let wait = match message {
+            Some(Lock { waits: false, .. }) => Duration::ZERO,
+            _ if need == Need::Drained => DRAIN_WAIT_MAX,
+            _ => LOCK_WAIT_MAX,
+        };
+        let began = message.map(|lock| now.checked_sub(Duration::from_micros(lock.age_us)).unwrap_or(now));
+        let arrival = ARRIVALS.fetch_add(1, Ordering::Relaxed);
+        Arc::new_cyclic(|me| Waiter {
+            me: me.clone(),
+            shared: self.me.clone(),
+            group,
+            kind,
+            payload,
+            ticket,
+            footprint,
+            need,
+            position: Position { began, arrival },
+            since: now,
+            until: deadline.map_or(now + wait, |deadline| deadline.min(now + wait)),
+            has_waited: AtomicBool::new(false),
+        })
+    }
+
+    /// Returns `true` if a key of a new `Lock` is held, or is claimed by a request that goes before it.
+    fn must_wait(&self, new: &Waiter) -> bool {
+        let queues = lock(&self.transactions.queues);
+        let mut entries = queues.get(&new.group).into_iter().flatten();
+        let is_in_the_way = |(position, entry): (&Position, &Entry)| {
+            (entry.is_sent || *position < new.position) && claims(&entry.waiter.footprint, new)
+        };
+        entries.any(is_in_the_way) || self.is_blocked(new)
+    }
+
+    fn is_blocked(&self, waiter: &Waiter) -> bool {
+        self.view
+            .locks()
+            .blocks(waiter.group, &waiter.footprint, waiter.need)
+    }
+
+    fn send_waiter(&self, waiter: &Arc<Waiter>) {
+        (self.push)(
+            waiter.group,
+            event(waiter.group, waiter.kind, waiter.payload.clone(), waiter.ticket()),
+        );
+    }
+
+    fn enqueue(&self, waiter: Arc<Waiter>) {
+        if !waiter.has_waited.swap(true, Ordering::Relaxed) {
+            self.count_wait(&waiter);
+        }
+        let (group, position) = (waiter.group, waiter.position);
+        let entry = Entry {
+            waiter: waiter.clone(),
+            is_sent: false,
+        };
+        lock(&self.transactions.queues)
+            .entry(group)
+            .or_default()
+            .insert(position, entry);
+        self.deadline_timer.opened();
+        // The lock may have been released before the request was in the queue.
+        if !self.is_blocked(&waiter) {
+            self.advance_queue(group);
+        }
+    }
+
+    fn count_wait(&self, waiter: &Waiter) {
+        self.metrics.transactions.lock_waits.inc();
+        if let Some(Message::Lock(Lock {
+            extent: (least, greatest),
+            ..
+        })) = Message::decode(&waiter.payload)
+            && let Some(range) = self.view.routes().descriptor(waiter.group)
+        {
+            let (before, after) = (
+                *least.0 < range.start[..],
+                range.end.as_ref().is_some_and(|end| end[..] <= *greatest.0),
+            );
+            self.view.locks().count_crossing(waiter.group, before, after);
+        }
+    }
+
+    /// Sends the waiting requests of `group` that can now succeed.
+    pub(in crate::requests) fn advance_queue(&self, group: GroupId) {
+        let mut ready = Vec::new();
+        self.change_queue(group, |queue| {
+            let mut claimed = Footprint::default();
+            queue
+                .values()
+                .filter(|entry| entry.is_sent)
+                .for_each(|entry| claimed.extend(&entry.waiter.footprint));
+            queue.retain(|_, entry| {
+                let waiter = &entry.waiter;
+                if entry.is_sent {
+                    return true;
+                }
+                let is_behind_another = waiter.is_lock() && claims(&claimed, waiter);
+                entry.is_sent = !is_behind_another && !self.is_blocked(waiter);
+                ready.extend(entry.is_sent.then(|| waiter.clone()));
+                let stays = !entry.is_sent || waiter.claims_while_sent();
+                if stays {
+                    claimed.extend(&waiter.footprint);
+                }
+                stays
+            });
+        });
+        ready.iter().for_each(|waiter| self.send_waiter(waiter));
+    }
+
+    /// Runs `change` on the queue of `group`, if there is one.
+    fn change_queue(&self, group: GroupId, change: impl FnOnce(&mut BTreeMap<Position, Entry>)) {
+        let mut queues = lock(&self.transactions.queues);
+        let Some(queue) = queues.get_mut(&group) else {
+            return;
+        };
+        change(queue);
+        if queue.is_empty() {
+            queues.remove(&group);
+        }
+    }
+
+    fn on_waiter_answered(&self, waiter: &Waiter, outcome: Outcome) {
+        if matches!(&outcome, Outcome::Answered(answer) if is_locked(answer)) {
+            self.view.locks().doubt_ends(waiter.group);
+            if (self.now)() < waiter.until {
+                return self.enqueue(waiter.me.upgrade().expect("the ticket holds the waiter"));
+            }
+        }
+        let mut frees_others = false;
+        self.change_queue(waiter.group, |queue| {
+            // Many reads are often sent together, and only the last one needs to examine the queue.
+            let is_last = |queue: &BTreeMap<_, Entry>| {
+                !queue
+                    .values()
+                    .any(|entry| entry.is_sent && !entry.waiter.is_lock())
+            };
+            frees_others = queue.remove(&waiter.position).is_some() && (waiter.is_lock() || is_last(queue));
+        });
+        if frees_others {
+            self.advance_queue(waiter.group);
+        }
+        self.dismiss(waiter, outcome);
+    }
+
+    /// Returns the requests that have waited long enough to their senders.
+    pub(super) fn expire_waiters(&self, now: Instant) {
+        let groups: Vec<GroupId> = lock(&self.transactions.queues).keys().copied().collect();
+        for group in groups {
+            let mut expired = Vec::new();
+            self.change_queue(group, |queue| {
+                queue.retain(|_, entry| {
+                    let is_due = !entry.is_sent && entry.waiter.until <= now;
+                    expired.extend(is_due.then(|| entry.waiter.clone()));
+                    !is_due
+                });
+            });
+            expired.iter().for_each(|waiter| self.dismiss(waiter, locked()));
+            self.advance_queue(group);
+        }
+    }
+
+    fn dismiss(&self, waiter: &Waiter, outcome: Outcome) {
+        if waiter.has_waited.load(Ordering::Relaxed) {
+            let waited = (self.now)() - waiter.since;
+            self.metrics
+                .transactions
+                .lock_wait_seconds
+                .observe(waited.as_secs_f64());
+        }
+        waiter.ticket.clone().answer(outcome);
+    }
+
+    /// Returns the number of requests in the queue of `group` that need one of `keys`.
+    pub(super) fn waiters_for(&self, group: GroupId, keys: &[Bytes]) -> usize {
+        let queues = lock(&self.transactions.queues);
+        let entries = queues.get(&group).into_iter().flat_map(BTreeMap::values);
+        entries
+            .filter(|entry| keys.iter().any(|key| entry.waiter.footprint.contains(key)))
+            .count()
+    }
+}
+
+/// Returns `true` if `claimed` contains a key of the `Lock` that `waiter` holds.
+fn claims(claimed: &Footprint, waiter: &Waiter) -> bool {
+    waiter.footprint.keys().any(|key| claimed.contains(key))
+}
+
+fn locked() -> Outcome {
+    Outcome::Answered(failed(Failure::Locked))
+}
