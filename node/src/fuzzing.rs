@@ -361,7 +361,12 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         .encode()
     });
     let (key, from) = (Slice(b""), Slice(&[0, 0, 1]));
-    let expiring = Expiring { key, from }.encode();
+    let expiring = Expiring {
+        key,
+        from,
+        database: None,
+    }
+    .encode();
     let queries = queries.iter().map(Query::encode).chain(looks).chain([expiring]);
     queries.map(|query| query.to_vec()).collect()
 }

@@ -9,6 +9,7 @@ pub(crate) mod call;
 pub(crate) mod connection;
 pub(crate) mod help;
 pub(crate) mod keys;
+pub(crate) mod plan;
 pub(crate) mod server;
 pub(crate) mod string;
 pub(crate) mod table;

@@ -4,8 +4,10 @@
 //! batch. Answers from ranges arrive on other threads. They are queued, and wake the task once per batch.
 
 mod group_order;
+mod lane;
 mod pipeline;
 pub(crate) mod session;
+mod slot;
 
 use crate::connection::session::Session;
 use crate::limits::{READ_BYTES, STALL_TIMEOUT};

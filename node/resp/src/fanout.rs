@@ -6,7 +6,10 @@
 pub(crate) mod counts;
 pub(crate) mod cursors;
 pub(crate) mod draw;
+pub(crate) mod exec;
 pub(crate) mod flush;
 pub(crate) mod gather;
+pub(crate) mod keyspace;
 pub(crate) mod part;
 pub(crate) mod reading;
+pub(crate) mod watch;

@@ -67,18 +67,6 @@ fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
     reply + &rig.finish()
 }
 
-impl Rig {
-    /// Answers all requests that the test service holds back, including any that the answers trigger. Returns
-    /// the replies.
-    fn finish(&mut self) -> String {
-        let mut replies = String::new();
-        while !self.service.held().is_empty() {
-            replies += &self.release(0);
-        }
-        replies
-    }
-}
-
 #[test]
 fn a_flush_whose_answer_is_lost_goes_on() {
     let mut rig = flushing(Duration::from_secs(60));

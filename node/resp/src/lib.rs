@@ -16,6 +16,7 @@
 
 mod commands;
 mod connection;
+mod database;
 mod fanout;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;

@@ -60,6 +60,9 @@ pub(crate) const EXEC_BYTES: usize = 4 << 20;
 /// The maximum total size of the answers of a transaction, in bytes. A transaction that exceeds it has no
 /// effect.
 pub(crate) const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
+/// The maximum number of commands in one transaction that involve all ranges, such as KEYS. Each holds one
+/// request for every range until it runs.
+pub(crate) const EXEC_SEPARATE_MAX: usize = 256;
 /// The maximum size of a reply that combines several answers (MGET, KEYS), in bytes. The error text
 /// `reading::TOO_LONG` repeats this value.
 pub(crate) const GATHERED_BYTES_MAX: usize = 64 << 20;

@@ -138,9 +138,10 @@ pub(crate) struct Client {
     pub(crate) facts: Mutex<ClientFacts>,
 }
 
-/// The names that a client has set with CLIENT SETNAME and CLIENT SETINFO.
+/// The settings that a client has made with SELECT, CLIENT SETNAME and CLIENT SETINFO.
 #[derive(Default)]
 pub(crate) struct ClientFacts {
+    pub(crate) database: u16,
     pub(crate) name: String,
     pub(crate) library: String,
     pub(crate) library_version: String,
@@ -200,12 +201,13 @@ impl Client {
     pub(crate) fn describe(&self) -> String {
         let facts = self.facts.lock().unwrap_or_else(PoisonError::into_inner);
         format!(
-            "id={} addr={} laddr={} name={} age={} flags=N db=0 user=default lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={} flags=N db={} user=default lib-name={} lib-ver={}",
             self.id,
             self.address,
             self.local,
             facts.name,
             self.since.elapsed().as_secs(),
+            facts.database,
             facts.library,
             facts.library_version
         )

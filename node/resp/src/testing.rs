@@ -1,15 +1,21 @@
 //! Test support: an in-memory `Service`, and a gateway that runs on its own thread.
 //!
 //! `MemoryService` has several ranges and a clock that tests can set. It normally answers a request inside
-//! `submit`. A test can instead hold requests back and release them in any order.
+//! `submit`. A test can instead hold requests back and release them in any order. A transaction across
+//! ranges takes one step, so it needs no locks.
 
 use crate::{RespOptions, serve};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::SCAN_EXAMINED_MAX;
+use flotilla_kv::query::multi_get::{is_dated, with_age};
+use flotilla_kv::record::Record;
+use flotilla_kv::txn::footprint::Footprint;
+use flotilla_kv::txn::protocol::{Change, Row};
+use flotilla_kv::txn::run::{Input, Transaction};
 use flotilla_kv::{
-    Answer, Applier, Command, Expiring, Failure, Inherited, KeyCommand, MultiGet, Query, Scan, Slice, Span,
-    State, StringCommand, evaluate_within,
+    Answer, Applier, Command, Condition, Expiring, Failure, Inherited, KeyCommand, Lifetime, MultiGet, Query,
+    Scan, Slice, Span, State, StringCommand, evaluate_within,
 };
 use flotilla_service::{Kind, RangeRoute, Request, Service, Target};
 use multiraft::{GroupId, Outcome, Queried, Stamp, Ticket};
@@ -19,7 +25,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::watch;
 
 /// A `Service` that keeps each range in memory and needs no cluster.
@@ -34,6 +40,9 @@ pub struct MemoryService {
     /// The size of the largest answer so far, in bytes.
     longest: AtomicUsize,
     is_old: AtomicBool,
+    /// The time at which a transaction across ranges last changed a key. Every request holds this lock while it
+    /// runs, which isolates such transactions.
+    installed: Mutex<Option<Instant>>,
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -55,6 +64,7 @@ impl MemoryService {
             held: Mutex::default(),
             longest: AtomicUsize::new(0),
             is_old: AtomicBool::new(false),
+            installed: Mutex::default(),
         };
         splits.iter().for_each(|at| service.split(at));
         service
@@ -63,6 +73,7 @@ impl MemoryService {
     /// Splits the range that holds `at`, and moves the keys from `at` onwards to a new range. The moved keys
     /// lose their expiry times.
     pub fn split(&self, at: &[u8]) {
+        let _isolation = locked(&self.installed);
         let mut ranges = locked(&self.ranges);
         let group = GroupId(GroupId::META.0 + 1 + ranges.len() as u64);
         let before = ranges.partition_point(|range| range.start <= at) - 1;
@@ -113,6 +124,20 @@ impl MemoryService {
             timeout: Duration::ZERO,
         };
         self.run(&request);
+    }
+
+    /// Writes several keys as one transaction, bypassing any requests that are held back.
+    pub fn write_atomically(&self, pairs: &[(&str, &str)]) {
+        let pairs = pairs
+            .iter()
+            .map(|(key, value)| (Slice(key.as_bytes()), Slice(value.as_bytes())));
+        let pairs: Vec<_> = pairs.collect();
+        self.run(&Request {
+            target: Target::Keys(Bytes::copy_from_slice(pairs[0].0.0)),
+            kind: Kind::Write,
+            payload: StringCommand::PutMany { pairs, absent: false }.encode(),
+            timeout: Duration::ZERO,
+        });
     }
 
     /// Holds back all further requests until the test calls `release` or `refuse`.
@@ -166,7 +191,59 @@ impl MemoryService {
     }
 
     fn run(&self, request: &Request) -> Outcome {
-        let group = self.group(&request.target);
+        let mut installed = locked(&self.installed);
+        let mut answer = match self.spans_ranges(request) {
+            true => self
+                .transact(request, &mut installed)
+                .unwrap_or_else(|failure| Answer::Failed(failure).encode()),
+            false => self.run_in(self.group(&request.target), request.kind, &request.payload),
+        };
+        if request.kind == Kind::Read && is_dated(&request.payload) {
+            answer = with_age(answer, installed.map_or(Duration::MAX, |at| at.elapsed()));
+        }
+        self.longest.fetch_max(answer.len(), Ordering::Relaxed);
+        Outcome::Answered(answer)
+    }
+
+    fn spans_ranges(&self, request: &Request) -> bool {
+        let Target::Keys(first) = &request.target else {
+            return false;
+        };
+        let footprint = match request.kind {
+            Kind::Read => Footprint::of_read(&request.payload),
+            Kind::Write => Footprint::of_write(&request.payload).unwrap_or_default(),
+        };
+        footprint
+            .keys()
+            .any(|key| self.group_of(key) != self.group_of(first))
+    }
+
+    /// Runs a request on copies of its keys, as a coordinator does, and installs its changes.
+    fn transact(&self, request: &Request, installed: &mut Option<Instant>) -> Result<Bytes, Failure> {
+        let transaction = match request.kind {
+            Kind::Read => Transaction::of_query(&request.payload)?,
+            Kind::Write => Transaction::of_command(&request.payload)?,
+        };
+        let keys = transaction.keys();
+        let records: Vec<Option<Record>> = keys.iter().map(|(key, _)| self.record(key)).collect();
+        let inputs: Vec<Input<'_>> = records.iter().map(|record| input(record.as_ref())).collect();
+        let effects = transaction.run(self.now().0, &inputs);
+        for change in effects.changes(&keys[0].0, &keys[keys.len() - 1].0) {
+            self.run_in(self.group_of(change.key.0), Kind::Write, &command_for(change));
+            *installed = Some(Instant::now());
+        }
+        Ok(effects.answer)
+    }
+
+    fn record(&self, key: &[u8]) -> Option<Record> {
+        let get = Query::Get { key: Slice(key) }.encode();
+        match Answer::decode(self.run_in(self.group_of(key), Kind::Read, &get)) {
+            Some(Answer::Record(record)) => Some(record),
+            _ => None,
+        }
+    }
+
+    fn run_in(&self, group: GroupId, kind: Kind, payload: &[u8]) -> Bytes {
         let ranges = self.ranges();
         let range = ranges
             .iter()
@@ -176,16 +253,40 @@ impl MemoryService {
             start: &range.start,
             end: range.end.as_deref(),
         };
-        let is_new = MultiGet::decode(&request.payload).is_ok() || Expiring::decode(&request.payload).is_ok();
+        let is_new = MultiGet::decode(payload).is_ok() || Expiring::decode(payload).is_ok();
         if self.is_old.load(Ordering::Relaxed) && is_new {
-            return Outcome::Answered(Answer::Failed(Failure::Undecodable).encode());
+            return Answer::Failed(Failure::Undecodable).encode();
         }
         let mut groups = locked(&self.groups);
-        let state = groups.entry(group).or_default();
-        let answer = answer(state, span, request, self.now());
-        self.longest.fetch_max(answer.len(), Ordering::Relaxed);
-        Outcome::Answered(answer)
+        answer(groups.entry(group).or_default(), span, kind, payload, self.now())
     }
+}
+
+fn input(record: Option<&Record>) -> Input<'_> {
+    let row = record.map(|record| Row {
+        version: record.version,
+        deadline: record.deadline,
+        length: record.value.len() as u64,
+        value: Slice(&record.value),
+    });
+    Input { row, skew_ms: 0 }
+}
+
+/// Returns the encoded command that makes a transaction's change to one key.
+fn command_for(Change { key, value, deadline }: Change<'_>) -> Bytes {
+    let Some(value) = value else {
+        return KeyCommand::Delete { keys: vec![key] }.encode();
+    };
+    let set = StringCommand::Set {
+        key,
+        value,
+        condition: Condition::Always,
+        lifetime: deadline.map_or(Lifetime::Forever, |deadline| {
+            Lifetime::Until(deadline.cast_signed())
+        }),
+        get: false,
+    };
+    set.encode()
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -231,15 +332,15 @@ fn page_of(rows: &Rows, start: &[u8]) -> Page {
     }
 }
 
-fn answer(state: &mut impl State, span: Span<'_>, request: &Request, now: Stamp) -> Bytes {
-    if request.kind == Kind::Write {
+fn answer(state: &mut impl State, span: Span<'_>, kind: Kind, payload: &[u8], now: Stamp) -> Bytes {
+    if kind == Kind::Write {
         let mut applier = Applier::begin_within(state, span);
-        let answer = applier.command(now, &request.payload);
+        let answer = applier.command(now, payload);
         applier.finish();
         return answer;
     }
     loop {
-        match evaluate_within(state, &request.payload, now, span) {
+        match evaluate_within(state, payload, now, span) {
             Queried::Answer(answer) => return answer,
             Queried::AdvanceClock => {
                 let mut applier = Applier::begin(state);

@@ -6,7 +6,7 @@ use crate::connection::session::Session;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::testing::MemoryService;
 use crate::{Client, Node, RespOptions};
-use flotilla_kv::feature_level::EXEC_LEVEL;
+use flotilla_kv::feature_level::{EXEC_LEVEL, TRANSACTION_LEVEL};
 use flotilla_service::Kind;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -16,7 +16,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 mod bounds;
+mod databases;
 mod joined;
+mod transactions;
 
 /// A test fixture with one session over two ranges, groups 2 and 3, which are split at the key `m`.
 pub(crate) struct Rig {
@@ -82,6 +84,35 @@ impl Rig {
         self.service.release(at);
         self.turn()
     }
+
+    /// Answers all requests that the test service holds back, including any that the answers trigger. Returns
+    /// the replies.
+    pub(crate) fn finish(&mut self) -> String {
+        let mut replies = String::new();
+        while !self.service.held().is_empty() {
+            replies += &self.release(0);
+        }
+        replies
+    }
+
+    /// Sends each command, and checks the `words` of its reply.
+    #[track_caller]
+    fn expect(&mut self, dialogue: &[(&str, &str)]) {
+        for (command, reply) in dialogue {
+            assert_eq!(words(&self.send(&format!("{command}\n"))), *reply, "{command}");
+        }
+    }
+
+    /// Runs `commands` as a transaction, and returns the `words` of the reply to EXEC.
+    fn exec(&mut self, commands: &str) -> String {
+        self.send(&format!("MULTI\n{commands}\n"));
+        words(&self.send("EXEC\n"))
+    }
+}
+
+/// Returns `replies` on one line.
+fn words(replies: &str) -> String {
+    replies.trim_end().replace("\r\n", " ")
 }
 
 const LEFT: GroupId = GroupId(2);
@@ -307,10 +338,6 @@ fn commands_over_several_groups_are_gathered() {
     assert_eq!(rig.send("DEL a z nosuch\nDBSIZE\n"), ":2\r\n:0\r\n");
     rig.send("SET a 1\nSET z 2\n");
     assert_eq!(rig.send("FLUSHALL\nDBSIZE\n"), "+OK\r\n:0\r\n");
-    assert!(
-        rig.send("MSET a 1 b 2\n")
-            .starts_with("-CROSSRANGE the keys of MSET must share a leading {tag}")
-    );
     assert_eq!(
         rig.send("MSET {t}a 1 {t}z 2\nMSET a 1 a 2\nMSETNX {t}z 1 {t}y 2\n"),
         "+OK\r\n+OK\r\n:0\r\n"
@@ -574,8 +601,10 @@ fn client_reply_off_and_skip_silence_replies() {
 }
 
 #[test]
-fn after_a_database_that_there_is_not_nothing_is_done_in_this_one() {
+fn until_all_nodes_are_upgraded_a_failed_select_blocks_commands_on_keys() {
     let mut rig = Rig::new(RespOptions::default());
+    rig.service.set_level(TRANSACTION_LEVEL - 1);
+    rig.expect(&[("CONFIG GET databases", "*2 $9 databases $1 1")]);
     let refused = "-ERR this connection chose another database than 0";
     assert_eq!(rig.send("SELECT 1\n"), "-ERR DB index is out of range\r\n");
     for command in ["SET a 1", "GET a", "DBSIZE", "MGET a b", "OBJECT ENCODING a"] {
@@ -595,18 +624,22 @@ fn after_a_database_that_there_is_not_nothing_is_done_in_this_one() {
 }
 
 #[test]
-fn keys_that_must_be_together_are_named() {
+fn until_all_nodes_are_upgraded_keys_must_share_a_tag() {
     let mut rig = Rig::new(RespOptions::default());
+    rig.service.set_level(TRANSACTION_LEVEL - 1);
     for (command, keys) in [
         ("MSET order:1 a order:2 b", "'order:1' and 'order:2' do not"),
         ("RENAME {a}1 {b}1", "'{a}1' and '{b}1' do not"),
         ("WATCH one two", "'one' and 'two' do not"),
         ("COPY one two", "'one' and 'two' do not"),
         ("BITOP AND {a}1 {a}2 three", "'{a}1' and 'three' do not"),
+        ("MULTI\nGET a\nGET b", "'a' and 'b' do not"),
+        ("DBSIZE", "DBSIZE involves all ranges"),
     ] {
         let reply = rig.send(&format!("{command}\n"));
+        let reply = reply.lines().last().unwrap();
         assert!(
-            reply.starts_with("-CROSSRANGE ") && reply.contains(keys),
+            reply.starts_with("-CROSSRANGE ") && reply.contains(keys) && reply.ends_with("upgraded"),
             "{reply}"
         );
     }

@@ -59,11 +59,17 @@ pub fn milliseconds(micros: u64) -> String {
     format!("{:.1}ms", micros as f64 / 1000.0)
 }
 
-/// Returns `key` as escaped text, truncated to its first 48 bytes.
+/// Returns `key` as escaped text, truncated to its first 48 bytes. A key outside database 0 is shown without
+/// its stored prefix, and with the number of its database.
 pub fn shortened(key: &[u8]) -> String {
-    match key.split_at_checked(KEY_BYTES) {
+    let (database, key) = flotilla_kv::database::split(key);
+    let text = match key.split_at_checked(KEY_BYTES) {
         Some((first, [_, ..])) => format!("{}...", escape(first)),
         _ => escape(key),
+    };
+    match database {
+        0 => text,
+        _ => format!("(db{database}){text}"),
     }
 }
 
@@ -194,6 +200,7 @@ mod tests {
 
     #[test]
     fn keys_are_short_and_cannot_break_a_line() {
+        assert_eq!(shortened(&flotilla_kv::database::key(3, b"k")), "(db3)k");
         assert_eq!(shortened(b"a\nb"), "a\\nb");
         assert_eq!(shortened(&[b'k'; KEY_BYTES]), "k".repeat(KEY_BYTES));
         assert_eq!(shortened(&[b'k'; 4000]), "k".repeat(KEY_BYTES) + "...");

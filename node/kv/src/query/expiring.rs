@@ -5,6 +5,7 @@
 //! cannot be a step of a transaction.
 
 use crate::answer;
+use crate::database;
 use crate::encoding::{Slice, Undecodable};
 use crate::keyspace::state::{State, deadline_rows, read_deadline_row};
 use crate::limits::SCAN_EXAMINED_MAX;
@@ -27,14 +28,18 @@ pub struct Expiring<'a> {
     pub key: Slice<'a>,
     /// The cursor from the previous answer, or empty to start at the beginning.
     pub from: Slice<'a>,
+    /// The only database whose keys are counted, or `None` for all. It is encoded as two more bytes at the
+    /// end, which nodes below `TRANSACTION_LEVEL` reject.
+    #[serde(skip)]
+    pub database: Option<u16>,
 }
 
 impl<'a> Expiring<'a> {
     /// Encodes the query as the payload of a read request.
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![FORMAT])
-            .expect("these types always encode")
-            .into()
+        let mut bytes = postcard::to_extend(self, vec![FORMAT]).expect("these types always encode");
+        bytes.extend(self.database.into_iter().flat_map(u16::to_be_bytes));
+        bytes.into()
     }
 
     /// Decodes the payload of a read request.
@@ -46,6 +51,10 @@ impl<'a> Expiring<'a> {
         let body = payload.strip_prefix(&[FORMAT]).ok_or(Undecodable)?;
         match postcard::take_from_bytes(body) {
             Ok((expiring, [])) => Ok(expiring),
+            Ok((expiring, &[high, low])) => Ok(Expiring {
+                database: Some(u16::from_be_bytes([high, low])),
+                ..expiring
+            }),
             _ => Err(Undecodable),
         }
     }
@@ -66,6 +75,11 @@ impl<S: State + ?Sized> Reader<'_, S> {
             looked_at += 1;
             // Skip the entries of the deadline index whose keys a split has moved to another range.
             let here = read_deadline_row(row).filter(|(_, key)| self.span.contains(key));
+            let here = here.filter(|(_, key)| {
+                expiring
+                    .database
+                    .is_none_or(|only| database::split(key).0 == only)
+            });
             if let Some((deadline, _)) = here.filter(|(deadline, _)| *deadline > self.stamp) {
                 keys += 1;
                 left = left.saturating_add(deadline - self.stamp);
@@ -89,9 +103,17 @@ mod tests {
 
     fn ask(rows: &BTreeMap<Bytes, Bytes>, from: &[u8], span: Span<'_>) -> (u64, u64, Option<Bytes>) {
         let (key, from) = (Slice(span.start), Slice(from));
-        let Queried::Answer(answer) =
-            evaluate_within(rows, &Expiring { key, from }.encode(), Stamp(1000), span)
-        else {
+        let Queried::Answer(answer) = evaluate_within(
+            rows,
+            &Expiring {
+                key,
+                from,
+                database: None,
+            }
+            .encode(),
+            Stamp(1000),
+            span,
+        ) else {
             panic!("no clock need advance")
         };
         let Some(Answer::Values(values)) = Answer::decode(answer) else {

@@ -13,7 +13,7 @@ use flotilla_kv::{BitOperation, Query, Slice, StringCommand, number};
 /// The bitmap commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "bitcount" -2 [readonly] (1 1 1) bitmap "Count the set bits in a value." => bitcount;
-    "bitop" -4 [write denyoom] (2 -1 1) bitmap "Apply a bitwise operation to keys that share a tag." => bitop;
+    "bitop" -4 [write denyoom] (2 -1 1) bitmap "Apply a bitwise operation to several values." => bitop;
     "bitpos" -3 [readonly] (1 1 1) bitmap "Find the first set or clear bit in a value." => bitpos;
     "getbit" 3 [readonly fast] (1 1 1) bitmap "Read a bit of a value." => getbit;
     "setbit" 4 [write denyoom] (1 1 1) bitmap "Set or clear a bit of a value." => setbit;
@@ -71,13 +71,12 @@ fn bitop(call: &mut Call<'_>) -> Outcome {
         return Err("ERR BITOP NOT must be called with a single source key.".into());
     }
     let to = Slice(call.argument(2));
-    call.demand_together(to.0, "BITOP")?;
     let places: Vec<usize> = (3..call.arguments.len()).collect();
     if places.len() > COMBINED_MAX {
         return Err(format!("ERR too many source keys: BITOP accepts at most {COMBINED_MAX}").into());
     }
     let keys = call.slices(&places);
-    call.write(StringCommand::Combine { operation, to, keys }, Shape::Plain)
+    call.write_atomically(StringCommand::Combine { operation, to, keys }, Shape::Plain)
 }
 
 /// Parses the range arguments of BITCOUNT or BITPOS, which start at index `first`. If several arguments are

@@ -4,8 +4,11 @@
 //! reply or to build requests to ranges. After MULTI, calls are stored as `Queued` until EXEC.
 
 use super::help::HELP;
-use crate::fanout::gather::{Gather, Join, Watch};
+use crate::database::Database;
+use crate::fanout::exec::Exec;
+use crate::fanout::gather::Gather;
 use crate::fanout::part::{Keys, Part, answer_bytes};
+use crate::fanout::watch::Watch;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::node::{Client, Node};
 use crate::protocol::codec::Arguments;
@@ -13,20 +16,21 @@ use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::shape::Shape;
 use crate::protocol::spec::{Spec, takes};
 use bytes::{Bytes, BytesMut};
-use flotilla_kv::feature_level::BASE_LEVEL;
+use flotilla_kv::feature_level::{BASE_LEVEL, TRANSACTION_LEVEL};
 use flotilla_kv::info::{self, CommandInfo, NamedKeys};
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_service::{Kind, Target};
 use multiraft::GroupId;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, PoisonError};
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-/// The error for a command on keys after a failed SELECT. A test in `tests/released` checks this exact text,
-/// so it must not change.
+/// The error for a command on keys after a failed SELECT, until all nodes are upgraded. It is the text of
+/// release 0.1.1, so it must not change.
 const NO_DATABASE: &str =
     "ERR this connection chose another database than 0, and there is none: nothing is done until SELECT 0";
 /// The maximum number of bytes of a key that an error message shows.
@@ -76,6 +80,8 @@ pub(crate) enum Work {
     One(Part, Shape),
     /// Several requests, and the state that combines their answers.
     Many(Vec<Part>, Gather),
+    /// The requests of the first stage of an EXEC, and the state of that command.
+    Exec(Vec<Part>, Box<Exec>),
 }
 
 /// One invocation of a command, as its handler sees it.
@@ -91,6 +97,8 @@ pub(crate) struct Call<'a> {
     pub(crate) arguments: Arguments<'a>,
     /// The buffer to which the reply is written.
     pub(crate) out: &'a mut BytesMut,
+    /// Whether the command was queued after MULTI, and now runs as a part of EXEC.
+    pub(crate) is_queued: bool,
 }
 
 impl<'a> Call<'a> {
@@ -151,6 +159,8 @@ impl<'a> Call<'a> {
         }
         let key = info.keys.routing_key().expect("the command names a key");
         let keys = match info.keys {
+            // In strict mode, a write must also wait for the writes to other keys.
+            _ if kind == Kind::Write && self.node.options.strict => Keys::Several,
             info::Keys::Named(NamedKeys::One(..) | NamedKeys::List([_], _)) => Keys::one(key),
             _ => Keys::Several,
         };
@@ -179,17 +189,55 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Sends one request to each group that serves some of the arguments, and combines the answers with `join`.
-    /// `part` makes the request for the keys of one group.
-    pub(crate) fn for_each_group(
+    /// Sends `command`, which names the keys of this call, so that it takes effect atomically wherever the
+    /// keys are.
+    pub(crate) fn write_atomically<'c>(&self, command: impl Into<Command<'c>>, shape: Shape) -> Outcome {
+        let part = self.atomic(self.write_part(command)?, self.keys())?;
+        Ok(Some(Work::One(part, shape)))
+    }
+
+    /// Returns `part`, routed so that it accesses all its `keys` atomically. The request is unchanged if the
+    /// keys share a tag. Otherwise it runs as a transaction if they are in several ranges when it arrives.
+    pub(crate) fn atomic<'k>(
         &self,
-        part: impl Fn(Vec<Slice<'a>>) -> Result<Part, Refused>,
-        join: Join,
-    ) -> Outcome {
-        let groups = self.keys_by_group();
-        let parts = groups.values().map(|places| part(self.slices(places)));
-        let parts = parts.collect::<Result<_, _>>()?;
-        Ok(Some(Work::Many(parts, Gather::new(join))))
+        mut part: Part,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Result<Part, Refused> {
+        let first = part.routing_key().clone();
+        let mut others = keys.filter(|key| !tag::together(&first, key)).peekable();
+        let Some(other) = others.peek() else {
+            return Ok(part);
+        };
+        if !self.allows_transactions() {
+            return Err(cross_range(&self.spec.name.to_uppercase(), &first, other));
+        }
+        if others.any(|key| self.node.service.group_of(key) != part.group) {
+            part.keys = Keys::Spanning;
+        }
+        part.target = Target::Keys(first.clone());
+        Ok(part)
+    }
+
+    /// Returns `true` if all nodes support transactions across ranges, and databases other than 0. Older nodes
+    /// can then no longer join the cluster, so call this only for a command that needs the answer.
+    pub(crate) fn allows_transactions(&self) -> bool {
+        self.node.service.allows(TRANSACTION_LEVEL)
+    }
+
+    /// Returns `true` if MGET, EXISTS or DEL must access all its keys in one atomic request.
+    pub(crate) fn is_atomic(&self) -> bool {
+        let is_strict = || self.key_apart_from(self.argument(1)).is_none() || self.allows_transactions();
+        self.is_queued || (self.node.options.strict && is_strict())
+    }
+
+    /// Returns the keys among the arguments.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.spec.keys_of(&self.arguments)
+    }
+
+    /// Returns a key of the command that neither equals `first` nor shares its tag, if there is one.
+    pub(crate) fn key_apart_from(&self, first: &[u8]) -> Option<&'a [u8]> {
+        self.keys().find(|key| !tag::together(first, key))
     }
 
     /// Returns the arguments at the given positions.
@@ -210,31 +258,18 @@ impl<'a> Call<'a> {
         groups
     }
 
-    /// Returns a CROSSRANGE error unless every key of the command equals `first` or shares its tag. `whose`
-    /// names the command or transaction in the error.
-    pub(crate) fn demand_together(&self, first: &[u8], whose: &str) -> Result<(), Refused> {
-        let mut keys = self.spec.keys_of(&self.arguments);
-        let Some(other) = keys.find(|key| !tag::together(first, key)) else {
-            return Ok(());
-        };
-        let [first, other] = [first, other].map(|key| as_c_string(key, SHOWN_KEY_MAX));
-        let rule = b" must share a leading {tag}, so that one range holds them all: '";
-        let parts: [&[u8]; 7] = [
-            b"CROSSRANGE the keys of ",
-            whose.as_bytes(),
-            rule,
-            first,
-            b"' and '",
-            other,
-            b"' do not",
-        ];
-        Err(Refused(parts.concat().into()))
+    /// Returns the selected database. `check_database` has rejected the commands on keys if there is none.
+    pub(crate) fn database(&self) -> Database {
+        self.session.database.unwrap_or(Database::ZERO)
     }
 
-    /// Returns an error unless the argument at index `at` is 0, the number of the only database.
-    pub(crate) fn demand_database(&self, at: usize) -> Result<(), Refused> {
-        match i32::try_from(self.integer(at)?) {
-            Ok(0) => Ok(()),
+    /// Returns the database that the argument at index `at` names, or an error if it does not exist.
+    pub(crate) fn database_at(&self, at: usize) -> Result<Database, Refused> {
+        match i32::try_from(self.integer(at)?).map(u16::try_from) {
+            Ok(Ok(0)) => Ok(Database::ZERO),
+            Ok(Ok(number)) if number < self.node.options.databases && self.allows_transactions() => {
+                Ok(Database(number))
+            }
             Ok(_) => Err("ERR DB index is out of range".into()),
             Err(_) => {
                 let (least, most) = (i32::MIN, i32::MAX);
@@ -243,14 +278,52 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Returns an error if the command accesses keys after the client has selected a database that does not
-    /// exist. Some clients send SELECT when they connect and ignore its error, so they would otherwise write
-    /// to database 0.
+    /// Returns an error if the command accesses keys although the connection has no database.
     pub(crate) fn check_database(&self) -> Result<(), Refused> {
-        match self.session.database == Database::Missing && self.spec.is_about_data() {
+        match self.session.database.is_none() && self.spec.is_about_data() {
             true => Err(NO_DATABASE.into()),
             false => Ok(()),
         }
+    }
+
+    /// Runs `handler`. The keys among the arguments that it sees are the stored keys of the selected database.
+    pub(crate) fn run(&mut self, handler: &'static Handler) -> Outcome {
+        let database = self.database();
+        if database == Database::ZERO || self.spec.keys.0 == 0 {
+            self.keys().try_for_each(|key| database.key(key).map(drop))?;
+            return self.run_sampled(handler);
+        }
+        let mut stored: Vec<Cow<'_, [u8]>> = self.arguments.iter().map(Cow::Borrowed).collect();
+        for at in self.spec.key_places(stored.len()) {
+            stored[at] = database.key(self.argument(at))?;
+        }
+        let stored = Queued::new(handler, stored.iter().map(|argument| &argument[..]));
+        let mut call = Call {
+            node: self.node,
+            session: self.session,
+            spec: self.spec,
+            arguments: stored.arguments(),
+            out: self.out,
+            is_queued: self.is_queued,
+        };
+        call.run_sampled(handler)
+    }
+
+    /// Runs `handler`, and records one of the keys in the hot-key statistics if the sampler selects the command.
+    fn run_sampled(&mut self, handler: &Handler) -> Outcome {
+        let work = (handler.run)(self)?;
+        let top = &self.node.options.top;
+        let drawn = top
+            .draw()
+            .and_then(|drawn| drawn.checked_rem(self.keys().count()));
+        if let Some(key) = drawn.and_then(|at| self.keys().nth(at)) {
+            top.note(
+                key,
+                self.spec.flags.contains(&"write"),
+                self.session.client.clone(),
+            );
+        }
+        Ok(work)
     }
 
     /// Writes the reply to the command's HELP subcommand.
@@ -306,8 +379,11 @@ pub(crate) struct SessionState {
     /// Whether the client has ever authenticated. RESET does not clear this, so the authentication timeout
     /// does not apply again.
     pub(crate) was_authenticated: bool,
-    /// The database that the client has chosen with SELECT.
-    pub(crate) database: Database,
+    /// The database that the client has chosen with SELECT. Until all nodes are upgraded, a failed SELECT sets
+    /// this to `None`. Some clients ignore that error, and would otherwise write to database 0.
+    pub(crate) database: Option<Database>,
+    /// The SELECT of an EXEC in flight, which is undone if the transaction is not executed.
+    pub(crate) tentative: Option<TentativeSelect>,
     /// The reply mode that the client has set with CLIENT REPLY.
     pub(crate) replies: Replies,
     /// Whether the connection has stopped executing commands. It closes once all replies are sent.
@@ -316,7 +392,7 @@ pub(crate) struct SessionState {
     pub(crate) client: Arc<Client>,
     /// The open transaction. It exists from MULTI until EXEC or DISCARD.
     pub(crate) transaction: Option<Transaction>,
-    /// The watched keys, with one entry for each WATCH command.
+    /// The watched keys, with one entry for each range of each WATCH command.
     pub(crate) watches: Vec<Arc<Watch>>,
 }
 
@@ -327,10 +403,27 @@ impl SessionState {
         self.watches.clear();
     }
 
-    /// Returns `true` while a WATCH is waiting for the versions of its keys. Later commands must wait,
-    /// because one of them may be an EXEC that needs those versions.
+    /// Returns `true` while later commands must wait for an answer. An EXEC needs the versions that a WATCH
+    /// reads, and every command needs to know whether a SELECT inside a transaction was executed.
     pub(crate) fn is_looking(&self) -> bool {
-        self.watches.iter().any(|watch| !watch.is_settled())
+        self.tentative.is_some() || self.watches.iter().any(|watch| !watch.is_settled())
+    }
+
+    /// Makes `database` the connection's database.
+    pub(crate) fn select(&mut self, database: Option<Database>) {
+        self.database = database;
+        let mut facts = self.client.facts.lock().unwrap_or_else(PoisonError::into_inner);
+        facts.database = database.map_or(0, |database| database.0);
+    }
+
+    /// Confirms or undoes the SELECT of an EXEC, once that EXEC is complete.
+    pub(crate) fn settle_select(&mut self) {
+        let settled = self
+            .tentative
+            .take_if(|select| select.was_executed.get().is_some());
+        if let Some(select) = settled.filter(|select| select.was_executed.get() == Some(&false)) {
+            self.select(select.previous);
+        }
     }
 
     /// Marks the open transaction as failed because one of its commands was rejected. EXEC then aborts
@@ -342,13 +435,12 @@ impl SessionState {
     }
 }
 
-/// The database that a connection has selected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Database {
-    /// Database 0, which is the only one.
-    Zero,
-    /// A database that does not exist. Commands on keys fail instead of using database 0.
-    Missing,
+/// A change of the database that depends on the outcome of an EXEC.
+pub(crate) struct TentativeSelect {
+    /// The database before the EXEC.
+    pub(crate) previous: Option<Database>,
+    /// The outcome of the EXEC. See `Exec::was_executed`.
+    pub(crate) was_executed: Arc<OnceLock<bool>>,
 }
 
 /// The reply mode of a connection, which CLIENT REPLY sets.
@@ -383,7 +475,8 @@ pub(crate) struct Transaction {
     pub(crate) bytes: usize,
     /// Whether a command was rejected while it was being queued. If so, EXEC aborts the transaction.
     pub(crate) is_spoilt: bool,
-    /// The first key that was watched or queued. All other keys of the transaction must share its tag.
+    /// The first key that was watched or queued. Until all nodes are upgraded, all other keys must share its
+    /// tag.
     pub(crate) key: Option<Bytes>,
 }
 
@@ -395,9 +488,9 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
-    pub(crate) fn new(handler: &'static Handler, arguments: Arguments<'_>) -> Queued {
-        let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(arguments.len()));
-        for argument in arguments.iter() {
+    pub(crate) fn new<'a>(handler: &'static Handler, arguments: impl Iterator<Item = &'a [u8]>) -> Queued {
+        let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(arguments.size_hint().0));
+        for argument in arguments {
             let start = bytes.len();
             bytes.extend_from_slice(argument);
             ranges.push(start..bytes.len());
@@ -409,17 +502,22 @@ impl Queued {
         }
     }
 
+    fn arguments(&self) -> Arguments<'_> {
+        Arguments::new(&self.bytes, &self.ranges)
+    }
+
     /// Runs the queued command's handler, which either writes a reply to `out` or returns its requests.
     pub(crate) fn run(&self, call: &mut Call<'_>, out: &mut BytesMut) -> Outcome {
         let mut call = Call {
             node: call.node,
             session: call.session,
             spec: &self.handler.spec,
-            arguments: Arguments::new(&self.bytes, &self.ranges),
+            arguments: self.arguments(),
             out,
+            is_queued: true,
         };
         call.check_database()?;
-        (self.handler.run)(&mut call)
+        call.run(self.handler)
     }
 }
 
@@ -430,6 +528,22 @@ pub(crate) fn check_length(what: &str, length: usize, length_max: usize) -> Resu
         return Ok(());
     }
     Err(format!("ERR {what} too long: {length} bytes, but the limit is {length_max} bytes").into())
+}
+
+/// Returns the error for two keys that one command or transaction cannot access until all nodes are upgraded.
+/// `whose` names the command or transaction. Tests in `tests/released` check the start of the text.
+pub(crate) fn cross_range(whose: &str, first: &[u8], other: &[u8]) -> Refused {
+    let [first, other] = [first, other].map(|key| as_c_string(key, SHOWN_KEY_MAX));
+    let parts: [&[u8]; 7] = [
+        b"CROSSRANGE the keys of ",
+        whose.as_bytes(),
+        b" must share a leading {tag}, so that one range holds them all: '",
+        first,
+        b"' and '",
+        other,
+        b"' do not; any keys are accepted once all nodes are upgraded",
+    ];
+    Refused(parts.concat().into())
 }
 
 /// Returns the error for a call of the command `name` with the wrong number of arguments.

@@ -1,6 +1,7 @@
 //! The commands that manage the connection, such as HELLO, AUTH, CLIENT and QUIT.
 
-use super::call::{Call, Database, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
+use super::call::{Call, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
+use crate::database::Database;
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::node::{COMPATIBLE_VERSION, Client};
 use crate::protocol::reply::{Protocol, Refused};
@@ -21,7 +22,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
         => quit;
     "reset" 1 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Reset the connection's state."
         => reset;
-    "select" 2 [loading stale fast] (0 0 0) connection "Select the database. Only 0 exists." => select;
+    "select" 2 [loading stale fast] (0 0 0) connection "Select the database." => select;
 };
 
 fn ping(call: &mut Call<'_>) -> Outcome {
@@ -49,7 +50,7 @@ fn reset(call: &mut Call<'_>) -> Outcome {
     call.session.protocol = Protocol::Two;
     call.session.authenticated = call.node.options.password.is_none();
     call.session.replies = Replies::On;
-    call.session.database = Database::Zero;
+    call.session.select(Some(Database::ZERO));
     call.session.forget_transaction();
     set_name(call, b"")?;
     call.reply().simple("RESET");
@@ -57,15 +58,11 @@ fn reset(call: &mut Call<'_>) -> Outcome {
 }
 
 fn select(call: &mut Call<'_>) -> Outcome {
-    let chosen = call.demand_database(1);
-    if call.integer(1).is_ok() {
-        call.session.database = if chosen.is_ok() {
-            Database::Zero
-        } else {
-            Database::Missing
-        };
+    let chosen = call.database_at(1);
+    if chosen.is_err() && call.integer(1).is_ok() && !call.allows_transactions() {
+        call.session.select(None);
     }
-    chosen?;
+    call.session.select(Some(chosen?));
     call.reply().ok();
     Ok(None)
 }

@@ -2,6 +2,7 @@
 
 use super::call::{Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, commands};
 use super::string::read_many;
+use crate::database::{Database, user_key};
 use crate::fanout::cursors::ScanStep;
 use crate::fanout::draw::Draw;
 use crate::fanout::gather::{Gather, Join, Walk};
@@ -12,10 +13,11 @@ use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use bytes::Bytes;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
 use flotilla_kv::{ExpireCondition, KeyCommand, Lifetime, Query, Slice};
+use std::borrow::Cow;
 
 /// The commands on keys of any type, and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "copy" -3 [write denyoom] (1 2 1) generic "Copy a value and its expiry time to a key with the same tag." => copy;
+    "copy" -3 [write denyoom] (1 2 1) generic "Copy a value and its expiry time to another key." => copy;
     "del" -2 [write] (1 -1 1) generic "Delete keys." => del;
     "exists" -2 [readonly fast] (1 -1 1) generic "Count how many of the given keys exist." => exists;
     "expire" -3 [write fast] (1 1 1) generic "Set a time to live in seconds." => expire;
@@ -24,6 +26,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "flotilla.scan" -3 [readonly] (0 0 0) flotilla "List keys in order, optionally with values." => walk;
     "keys" 2 [readonly] (0 0 0) generic "List all keys that match a pattern." => keys;
     "memory" -2 [] (2 2 1) server "Return the stored size of a key and its value." => memory, { "help" 2 "usage" -3 };
+    "move" 3 [write fast] (1 1 1) generic "Move a key and its expiry time to another database." => move_key;
     "object" -2 [] (2 2 1) generic "Inspect how a value is stored." => object, {
         "encoding" 3 "freq" 3 "help" 2 "idletime" 3 "refcount" 3
     };
@@ -33,7 +36,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "pexpiretime" 2 [readonly fast] (1 1 1) generic "Return the expiry time as Unix time in milliseconds." => pexpiretime;
     "pttl" 2 [readonly fast] (1 1 1) generic "Return the time to live in milliseconds." => pttl;
     "randomkey" 1 [readonly] (0 0 0) generic "Return a random key." => randomkey;
-    "rename" 3 [write] (1 2 1) generic "Rename a key. Both names must share a tag." => rename;
+    "rename" 3 [write] (1 2 1) generic "Rename a key." => rename;
     "renamenx" 3 [write fast] (1 2 1) generic "Rename if the new key does not exist." => renamenx;
     "scan" -2 [readonly] (0 0 0) generic "Iterate over the keys with a cursor." => scan;
     "touch" -2 [readonly fast] (1 -1 1) generic "Count how many of the given keys exist." => exists;
@@ -43,11 +46,21 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 };
 
 fn del(call: &mut Call<'_>) -> Outcome {
-    if call.arguments.len() == 2 {
-        let key = Slice(call.argument(1));
-        return call.write(KeyCommand::Delete { keys: vec![key] }, Shape::Plain);
+    if call.arguments.len() == 2 || call.is_atomic() {
+        let keys = call.keys().map(Slice).collect();
+        return call.write_atomically(KeyCommand::Delete { keys }, Shape::Plain);
     }
-    call.for_each_group(|keys| call.write_part(KeyCommand::Delete { keys }), Join::Sum(0))
+    let part = |places: Vec<usize>| {
+        call.write_part(KeyCommand::Delete {
+            keys: call.slices(&places),
+        })
+    };
+    let parts = call
+        .keys_by_group()
+        .into_values()
+        .map(part)
+        .collect::<Result<_, _>>()?;
+    Ok(Some(Work::Many(parts, Gather::new(Join::Sum(0)))))
 }
 
 fn rename(call: &mut Call<'_>) -> Outcome {
@@ -59,37 +72,58 @@ fn renamenx(call: &mut Call<'_>) -> Outcome {
 }
 
 fn rename_to(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
-    call.demand_together(call.argument(1), &call.spec.name.to_uppercase())?;
     let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
-    call.write(KeyCommand::Rename { key, to, absent }, shape)
+    call.write_atomically(KeyCommand::Rename { key, to, absent }, shape)
 }
 
 fn copy(call: &mut Call<'_>) -> Outcome {
-    let (key, to) = (Slice(call.argument(1)), Slice(call.argument(2)));
-    let (mut replace, mut at) = (false, 3);
+    let (mut replace, mut database, mut at) = (false, call.database(), 3);
     while at < call.arguments.len() {
         if call.is(at, "replace") {
             replace = true;
             at += 1;
         } else if call.is(at, "db") && at + 1 < call.arguments.len() {
-            call.demand_database(at + 1)?;
+            database = call.database_at(at + 1)?;
             at += 2;
         } else {
             return Err(SYNTAX.into());
         }
     }
-    if key == to {
-        return Err("ERR source and destination objects are the same".into());
+    let to = destination(call, database, 2)?;
+    let (key, to) = (Slice(call.argument(1)), Slice(&to));
+    let part = call.write_part(KeyCommand::Copy { key, to, replace })?;
+    Ok(Some(Work::One(
+        call.atomic(part, [key.0, to.0].into_iter())?,
+        Shape::Plain,
+    )))
+}
+
+fn move_key(call: &mut Call<'_>) -> Outcome {
+    let to = destination(call, call.database_at(2)?, 1)?;
+    let (key, to, absent) = (Slice(call.argument(1)), Slice(&to), true);
+    let part = call.write_part(KeyCommand::Rename { key, to, absent })?;
+    Ok(Some(Work::One(
+        call.atomic(part, [key.0, to.0].into_iter())?,
+        Shape::ExistingOrZero,
+    )))
+}
+
+/// Returns the stored key in `database` that has the name of the key at index `at`. Returns an error if that
+/// is the source key of COPY or MOVE.
+fn destination<'a>(call: &Call<'a>, database: Database, at: usize) -> Result<Cow<'a, [u8]>, Refused> {
+    let to = database.key(user_key(call.argument(at)))?;
+    match *to == *call.argument(1) {
+        true => Err("ERR source and destination objects are the same".into()),
+        false => Ok(to),
     }
-    call.demand_together(key.0, "COPY")?;
-    call.write(KeyCommand::Copy { key, to, replace }, Shape::Plain)
 }
 
 fn exists(call: &mut Call<'_>) -> Outcome {
-    if call.arguments.len() > LOOKED_KEYS_MAX {
+    if call.arguments.len() > LOOKED_KEYS_MAX || call.key_apart_from(call.argument(1)).is_some() {
         return read_many(call, false);
     }
-    call.for_each_group(|keys| call.read_part(&Query::Exists { keys }), Join::Sum(0))
+    let keys = call.keys().map(Slice).collect();
+    call.read(&Query::Exists { keys }, Shape::Plain)
 }
 
 fn type_of(call: &mut Call<'_>) -> Outcome {
@@ -133,7 +167,7 @@ fn memory(call: &mut Call<'_>) -> Outcome {
 }
 
 fn randomkey(call: &mut Call<'_>) -> Outcome {
-    let (draw, part) = Draw::new(&*call.node.service);
+    let (draw, part) = Draw::new(call.database(), &*call.node.service);
     Ok(Some(Work::Many(vec![part], Gather::new(Join::Draw(draw)))))
 }
 
@@ -224,8 +258,8 @@ fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
 }
 
 fn keys(call: &mut Call<'_>) -> Outcome {
-    let pattern = Bytes::copy_from_slice(call.argument(1));
-    let ranges = call.node.service.ranges();
+    let pattern = call.database().pattern(call.argument(1));
+    let ranges = call.database().pieces(&call.node.service.ranges());
     let parts = ranges
         .iter()
         .map(|range| keys_part(range, &range.start, &pattern))
@@ -251,7 +285,7 @@ fn scan(call: &mut Call<'_>) -> Outcome {
         match () {
             () if has_value && call.is(at, "count") => examine = scan_count(call, at + 1)?,
             () if has_value && call.is(at, "match") => {
-                pattern = Some(Bytes::copy_from_slice(call.argument(at + 1)))
+                pattern = Some(call.database().pattern(call.argument(at + 1)))
             }
             () if has_value && call.is(at, "type") => strings = call.is(at + 1, "string"),
             () => return Err(SYNTAX.into()),
@@ -261,7 +295,14 @@ fn scan(call: &mut Call<'_>) -> Outcome {
         return empty_scan(call);
     }
     let node = call.node;
-    let (step, part) = ScanStep::new(cursor, pattern, examine, &node.cursors, &*node.service);
+    let (step, part) = ScanStep::new(
+        call.database(),
+        cursor,
+        pattern,
+        examine,
+        &node.cursors,
+        &*node.service,
+    );
     Ok(Some(Work::Many(
         vec![part],
         Gather::new(Join::Scan(Box::new(step))),
@@ -306,9 +347,13 @@ fn walk(call: &mut Call<'_>) -> Outcome {
     for key in [start, end] {
         call.check_key(key)?;
     }
-    let service = &*call.node.service;
+    let (service, database) = (&*call.node.service, call.database());
     let walk = Walk {
-        end: (!end.is_empty()).then(|| Bytes::copy_from_slice(end)),
+        database,
+        end: match end.is_empty() {
+            true => database.end(),
+            false => Some(Bytes::copy_from_slice(&database.position(end))),
+        },
         limit,
         values,
         layout: service.layout(),
@@ -316,7 +361,7 @@ fn walk(call: &mut Call<'_>) -> Outcome {
         bytes: 0,
         next: None,
     };
-    let part = walk.part(start, service);
+    let part = walk.part(&database.position(start), service);
     Ok(Some(Work::Many(
         vec![part],
         Gather::new(Join::Walk(Box::new(walk))),

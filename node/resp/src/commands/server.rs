@@ -1,14 +1,15 @@
 //! The commands that concern the node or the whole database, such as INFO, CONFIG, DBSIZE and FLUSHALL.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
-use crate::fanout::counts::{Count, Info};
+use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
-use crate::fanout::part::count_part;
+use crate::fanout::keyspace::Info;
 use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::Refused;
 use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_kv::glob;
+use flotilla_service::RangeRoute;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,23 +19,27 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "config" -2 [] (0 0 0) server "Read the configuration." => config, {
         "get" -3 "help" 2 "set" -4
     };
-    "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys." => dbsize;
-    "flushall" -1 [write] (0 0 0) server "Delete all keys. Requires `resp.allow_flush`." => flush;
-    "flushdb" -1 [write] (0 0 0) server "Delete all keys. Requires `resp.allow_flush`." => flush;
+    "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys of the database." => dbsize;
+    "flushall" -1 [write] (0 0 0) server "Delete the keys of all databases. Requires `resp.allow_flush`." => flushall;
+    "flushdb" -1 [write] (0 0 0) server "Delete the keys of the database. Requires `resp.allow_flush`." => flushdb;
     "info" -1 [loading stale] (0 0 0) server "Return information and statistics about this node." => info;
     "time" 1 [loading stale fast] (0 0 0) server "Return this node's wall-clock time." => time;
 };
 
 fn dbsize(call: &mut Call<'_>) -> Outcome {
-    let ranges = call.node.service.ranges();
-    let parts = ranges.iter().map(count_part).collect();
-    Ok(Some(Work::Many(
-        parts,
-        Gather::new(Join::Count(Count::new(ranges))),
-    )))
+    let (count, parts) = Count::new(call.database(), &call.node.service.ranges());
+    Ok(Some(Work::Many(parts, Gather::new(Join::Count(count)))))
 }
 
-fn flush(call: &mut Call<'_>) -> Outcome {
+fn flushall(call: &mut Call<'_>) -> Outcome {
+    flush(call, call.node.service.ranges())
+}
+
+fn flushdb(call: &mut Call<'_>) -> Outcome {
+    flush(call, call.database().pieces(&call.node.service.ranges()))
+}
+
+fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
     match call.arguments.len() {
         1 => {}
         2 if call.is(1, "sync") || call.is(1, "async") => {}
@@ -52,7 +57,7 @@ fn flush(call: &mut Call<'_>) -> Outcome {
         true => call.node.options.request_timeout,
         false => Duration::ZERO,
     };
-    let (flush, parts) = Flush::new(call.node.service.ranges(), retry_time);
+    let (flush, parts) = Flush::new(ranges, retry_time);
     Ok(Some(Work::Many(parts, Gather::new(Join::Flush(flush)))))
 }
 
@@ -187,11 +192,7 @@ fn config(call: &mut Call<'_>) -> Outcome {
         "set" => return config_set(call, &settings),
         other => unreachable!("{other} is in the table"),
     }
-    let asked = |name: &str| {
-        (2..call.arguments.len())
-            .any(|at| glob::matches(&call.argument(at).to_ascii_lowercase(), name.as_bytes()))
-    };
-    let found: Vec<_> = settings.iter().filter(|(name, _)| asked(name)).collect();
+    let found: Vec<_> = settings.iter().filter(|(name, _)| is_asked(call, name)).collect();
     let mut reply = call.reply();
     reply.map(found.len());
     for (name, value) in found {
@@ -199,6 +200,12 @@ fn config(call: &mut Call<'_>) -> Outcome {
         reply.bulk(value.as_bytes());
     }
     Ok(None)
+}
+
+/// Returns `true` if an argument of CONFIG is a pattern that matches the parameter `name`.
+fn is_asked(call: &Call<'_>, name: &str) -> bool {
+    let mut patterns = call.arguments.iter().skip(2);
+    patterns.any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
 }
 
 /// Executes CONFIG SET, which never changes a setting. It succeeds only if every given parameter already has
@@ -232,10 +239,12 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
 fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
     let options = &call.node.options;
     let idle = options.idle_timeout.map_or(0, |timeout| timeout.as_secs());
+    let has_databases = is_asked(call, "databases") && call.allows_transactions();
+    let databases = if has_databases { options.databases } else { 1 };
     [
         ("appendfsync", "always".into()),
         ("appendonly", "yes".into()),
-        ("databases", "1".into()),
+        ("databases", databases.to_string()),
         ("maxclients", options.clients_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),

@@ -22,8 +22,8 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
     "incrby" 3 [write denyoom fast] (1 1 1) string "Increment an integer by a given amount." => incrby;
     "incrbyfloat" 3 [write denyoom fast] (1 1 1) string "Increment a floating-point number." => incrbyfloat;
     "mget" -2 [readonly fast] (1 -1 1) string "Read several values." => mget;
-    "mset" -3 [write denyoom] (1 -1 2) string "Atomically write several keys that share a tag." => mset;
-    "msetnx" -3 [write denyoom] (1 -1 2) string "Write several keys that share a tag if none of them exists."
+    "mset" -3 [write denyoom] (1 -1 2) string "Atomically write several keys." => mset;
+    "msetnx" -3 [write denyoom] (1 -1 2) string "Write several keys if none of them exists."
         => msetnx;
     "psetex" 4 [write denyoom] (1 1 1) string "Write a value with a time to live in milliseconds." => psetex;
     "set" -3 [write denyoom] (1 1 1) string "Write a value." => set;
@@ -120,11 +120,21 @@ fn mget(call: &mut Call<'_>) -> Outcome {
 /// of keys that exist.
 pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     let value_bytes_max = call.node.options.value_bytes_max;
-    let reading = Reading::new(&call.arguments, call.keys_by_group(), values, value_bytes_max);
-    let parts = reading
-        .queries()
-        .map(|(key, query)| call.encoded_part(key, Kind::Read, query));
-    let parts = parts.collect::<Result<_, _>>()?;
+    let is_atomic = call.is_atomic();
+    let groups = match is_atomic {
+        true => [(
+            call.node.service.group_of(call.argument(1)),
+            (1..call.arguments.len()).collect(),
+        )]
+        .into(),
+        false => call.keys_by_group(),
+    };
+    let reading = Reading::new(&call.arguments, groups, values, value_bytes_max);
+    let part = |(key, query)| match call.encoded_part(key, Kind::Read, query)? {
+        part if is_atomic => call.atomic(part, call.keys()),
+        part => Ok(part),
+    };
+    let parts = reading.queries().map(part).collect::<Result<_, _>>()?;
     Ok(Some(Work::Many(
         parts,
         Gather::new(Join::Reading(Box::new(reading))),
@@ -143,12 +153,11 @@ fn put_many(call: &Call<'_>, absent: bool, shape: Shape) -> Outcome {
     if call.arguments.len().is_multiple_of(2) {
         return Err(wrong_arity(call.spec.name));
     }
-    call.demand_together(call.argument(1), &call.spec.name.to_uppercase())?;
     let pairs = (1..call.arguments.len())
         .step_by(2)
         .map(|at| (Slice(call.argument(at)), Slice(call.argument(at + 1))))
         .collect();
-    call.write(StringCommand::PutMany { pairs, absent }, shape)
+    call.write_atomically(StringCommand::PutMany { pairs, absent }, shape)
 }
 
 fn incr(call: &mut Call<'_>) -> Outcome {

@@ -1,20 +1,25 @@
 //! The transaction commands: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
 //! Commands after MULTI are queued unchanged, and their handlers run at EXEC. The resulting requests are sent
-//! to the range as one `flotilla_kv::Command::Exec`, or as a `Command::Transaction` while some node does not
-//! support `Exec`. The transaction is therefore atomic, and takes effect once or not at all. Because a single
-//! range executes it, all its keys must share a tag, including the watched keys.
+//! as one `flotilla_kv::Command::Exec`, or as a `Command::Transaction` while some node does not support
+//! `Exec`. The transaction is therefore atomic, and takes effect once or not at all. If its keys are in several
+//! ranges, the service coordinates them. Until all nodes support that, the keys must share a tag.
 
-use super::call::{Call, Handler, Outcome, Queued, Transaction, Work, commands};
-use crate::fanout::gather::{ExecReply, Gather, Join, StepReply, Watch};
-use crate::fanout::part::Part;
+use super::call::{
+    Call, Handler, Outcome, Queued, TentativeSelect, Transaction, Work, commands, cross_range,
+};
+use super::plan::Plan;
+use crate::fanout::exec::Exec;
+use crate::fanout::gather::{Gather, Join};
+use crate::fanout::part::{Keys, Part};
+use crate::fanout::watch::Watch;
 use crate::limits::{EXEC_BYTES_MAX, PAYLOAD_BYTES_MAX, WATCHED_MAX};
-use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::reply::Refused;
 use crate::protocol::spec::Spec;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use flotilla_kv::feature_level::EXEC_LEVEL;
-use flotilla_kv::{Command, Query, Slice, Step, StringCommand};
-use flotilla_service::Kind;
+use flotilla_kv::{Command, Query, Slice, Step, StringCommand, Watched};
+use flotilla_service::{Kind, Target};
 use std::sync::Arc;
 
 /// The transaction commands and their handlers. The macro `commands!` explains the columns.
@@ -69,19 +74,23 @@ fn watch(call: &mut Call<'_>) -> Outcome {
         return Err("ERR WATCH inside MULTI is not allowed".into());
     }
     let first = call.session.watches.first().map(|watch| watch.keys[0].clone());
-    call.demand_together(first.as_deref().unwrap_or(call.argument(1)), TRANSACTION)?;
+    check_keys(call, first.as_deref().unwrap_or(call.argument(1)))?;
     let already: usize = call.session.watches.iter().map(|watch| watch.keys.len()).sum();
     if already + (call.arguments.len() - 1) > WATCHED_MAX {
         return Err(
             format!("ERR too many watched keys: the limit is {WATCHED_MAX}; run UNWATCH first").into(),
         );
     }
-    let keys: Vec<Slice<'_>> = call.arguments.iter().skip(1).map(Slice).collect();
-    let watch = Arc::new(Watch::new(&keys));
-    let query = Query::Versions { keys };
-    let part = call.read_part(&query)?;
-    call.session.watches.push(watch.clone());
-    Ok(Some(Work::Many(vec![part], Gather::new(Join::Watch(watch)))))
+    let (mut watches, mut parts) = (Vec::new(), Vec::new());
+    for places in call.keys_by_group().values() {
+        let keys = call.slices(places);
+        watches.push(Arc::new(Watch::new(&keys)));
+        // The service cannot divide this query, so it must be atomic in case a split separates its keys.
+        let part = call.read_part(&Query::Versions { keys })?;
+        parts.push(call.atomic(part, places.iter().map(|at| call.argument(*at)))?);
+    }
+    call.session.watches.extend(watches.iter().cloned());
+    Ok(Some(Work::Many(parts, Gather::new(Join::Watch(watches)))))
 }
 
 fn unwatch(call: &mut Call<'_>) -> Outcome {
@@ -90,26 +99,34 @@ fn unwatch(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// The words that name a transaction in a CROSSRANGE error.
-const TRANSACTION: &str = "a transaction";
+/// Returns a CROSSRANGE error if a key of the command does not share the tag of `first`, and some node does
+/// not support transactions across ranges.
+fn check_keys(call: &Call<'_>, first: &[u8]) -> Result<(), Refused> {
+    match call.key_apart_from(first) {
+        Some(other) if !call.allows_transactions() => Err(cross_range("a transaction", first, other)),
+        _ => Ok(()),
+    }
+}
 
-/// Adds a command to the open transaction and replies QUEUED. Returns an error if the command involves
-/// another range or makes the transaction too large.
+/// Adds a command to the open transaction and replies QUEUED. Returns an error if the command makes the
+/// transaction too large, or involves another range before all nodes are upgraded.
 pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     let spec = call.spec;
-    if spec.keys.0 == 0 && spec.is_about_data() {
+    if spec.is_about_all_keys() && !call.allows_transactions() {
         let name = spec.name.to_uppercase();
-        return Err(
-            format!("CROSSRANGE {name} involves all ranges, so it cannot be part of a transaction").into(),
-        );
+        return Err(format!(
+            "CROSSRANGE {name} involves all ranges, so it cannot be part of a transaction until all nodes are \
+             upgraded"
+        )
+        .into());
     }
     let transaction = call.session.transaction.as_ref().expect("a transaction is open");
     let key = transaction.key.clone();
     let key = key.or_else(|| spec.keys_of(&call.arguments).next().map(Bytes::copy_from_slice));
     if let Some(key) = &key {
-        call.demand_together(key, TRANSACTION)?;
+        check_keys(call, key)?;
     }
-    let queued = Queued::new(handler, call.arguments);
+    let queued = Queued::new(handler, call.arguments.iter());
     let transaction = call.session.transaction.as_mut().expect("a transaction is open");
     transaction.bytes += queued.bytes.len() + QUEUED_BYTES;
     if transaction.bytes > PAYLOAD_BYTES_MAX {
@@ -139,44 +156,83 @@ fn exec(call: &mut Call<'_>) -> Outcome {
                 .ok_or("EXECABORT a WATCH failed: nothing was changed")?,
         );
     }
-    let mut plan = Plan::default();
-    for queued in &transaction.queued {
+    let previous = call.session.database;
+    let mut exec =
+        prepare(call, &transaction.queued, watched).inspect_err(|_| call.session.select(previous))?;
+    let parts = exec.next_stage();
+    if parts.is_empty() {
+        exec.write(&mut call.reply());
+        return Ok(None);
+    }
+    if call.session.database != previous {
+        let was_executed = exec.was_executed.clone();
+        call.session.tentative = Some(TentativeSelect {
+            previous,
+            was_executed,
+        });
+    }
+    Ok(Some(Work::Exec(parts, Box::new(exec))))
+}
+
+/// Runs the handlers of the `queued` commands, and returns the state of an EXEC that has sent no request yet.
+fn prepare(call: &mut Call<'_>, queued: &[Queued], watched: Vec<Watched<'_>>) -> Result<Exec, Refused> {
+    let mut plan = Plan::new(!watched.is_empty());
+    for queued in queued {
         plan.add(call, queued)?;
     }
     if plan.parts.is_empty() && watched.is_empty() {
-        plan.replies.write(&mut call.reply());
-        return Ok(None);
+        return Ok(plan.into_exec(call.spec, None, None));
     }
-    let steps = plan.parts.iter().map(step_of).collect();
-    let part = if call.node.service.allows(EXEC_LEVEL) {
-        let bytes_max = EXEC_BYTES_MAX as u64;
-        call.write_part(Command::Exec {
-            watched,
-            steps,
-            bytes_max,
-        })?
-    } else {
-        // `Command::Transaction` takes effect even if its answers are too long, and then loses some of them.
-        // If the answers could be too long, first read the lengths of the values that the transaction would
-        // return.
-        let lengths: Vec<Bytes> = plan.parts.iter().flat_map(lengths_of).collect();
-        let is_short = lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX;
-        let transaction = call.write_part(Command::Transaction {
-            watched: watched.clone(),
-            steps,
-        })?;
-        if is_short {
-            transaction
-        } else {
-            plan.replies.held_back = Some(transaction);
-            let steps = lengths.iter().map(|query| Step::Read(Slice(query))).collect();
-            call.write_part(Command::Transaction { watched, steps })?
-        }
+    let (part, held_back) = match call.node.service.allows(EXEC_LEVEL) {
+        true => (exec_part(call, &plan.parts, watched)?, None),
+        false => older_parts(call, &plan.parts, watched)?,
     };
-    Ok(Some(Work::Many(
-        vec![part],
-        Gather::new(Join::Transaction(plan.replies)),
-    )))
+    Ok(plan.into_exec(call.spec, Some(part), held_back))
+}
+
+/// Returns the request that runs `parts` atomically unless one of the `watched` keys has changed.
+fn exec_part(call: &Call<'_>, parts: &[Part], watched: Vec<Watched<'_>>) -> Result<Part, Refused> {
+    let watched_keys: Vec<&[u8]> = watched.iter().map(|watched| watched.key.0).collect();
+    let exec = call.write_part(Command::Exec {
+        watched,
+        steps: parts.iter().map(step_of).collect(),
+        bytes_max: EXEC_BYTES_MAX as u64,
+    })?;
+    let routing_keys = parts.iter().map(|part| &part.routing_key()[..]);
+    let mut exec = call.atomic(exec, routing_keys.chain(watched_keys))?;
+    // The routing key of a step stands for all its keys only if they share a tag.
+    for part in parts.iter().filter(|part| matches!(part.target, Target::Keys(_))) {
+        exec.target = Target::Keys(exec.routing_key().clone());
+        if part.keys == Keys::Spanning {
+            exec.keys = Keys::Spanning;
+        }
+    }
+    Ok(exec)
+}
+
+/// Returns the first request of a transaction for nodes that do not support `Command::Exec`, and the request
+/// that is held back until the first is answered, if any.
+///
+/// `Command::Transaction` takes effect even if its answers are too long, and then loses some of them. If the
+/// answers could be too long, the first request reads the lengths of the values that it would return.
+fn older_parts(
+    call: &Call<'_>,
+    parts: &[Part],
+    watched: Vec<Watched<'_>>,
+) -> Result<(Part, Option<Part>), Refused> {
+    let lengths: Vec<Bytes> = parts.iter().flat_map(lengths_of).collect();
+    let transaction = call.write_part(Command::Transaction {
+        watched: watched.clone(),
+        steps: parts.iter().map(step_of).collect(),
+    })?;
+    if lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX {
+        return Ok((transaction, None));
+    }
+    let steps = lengths.iter().map(|query| Step::Read(Slice(query))).collect();
+    Ok((
+        call.write_part(Command::Transaction { watched, steps })?,
+        Some(transaction),
+    ))
 }
 
 /// Returns queries for the current lengths of the values that the request `part` would return as a step of a
@@ -209,58 +265,3 @@ fn step_of(part: &Part) -> Step<'_> {
         Kind::Write => Step::Write(Slice(&part.payload)),
     }
 }
-
-/// The requests that EXEC will send as the steps of one command, and the replies to build from their answers.
-#[derive(Default)]
-struct Plan {
-    parts: Vec<Part>,
-    replies: ExecReply,
-}
-
-impl Plan {
-    fn add(&mut self, call: &mut Call<'_>, queued: &Queued) -> Result<(), Refused> {
-        let mut out = BytesMut::new();
-        let outcome = queued.run(call, &mut out);
-        let reply = match outcome {
-            Ok(None) => StepReply::Ready(out.freeze()),
-            Ok(Some(Work::One(part, shape))) => {
-                self.parts.push(part);
-                StepReply::Shaped(&queued.handler.spec, shape)
-            }
-            Ok(Some(Work::Many(_, mut gather))) if queued.handler.spec.keys.0 == 0 => {
-                // The queued command is INFO. A transaction cannot query other ranges, so fail INFO's request
-                // for the key counts. The reply then omits the keyspace section.
-                let none = multiraft::Outcome::Refused(multiraft::Refusal::Stopping);
-                gather.take(0, none, &*call.node.service);
-                let protocol = call.session.protocol;
-                gather.write(
-                    &mut Reply {
-                        out: &mut out,
-                        protocol,
-                    },
-                    &queued.handler.spec,
-                );
-                StepReply::Ready(out.freeze())
-            }
-            Ok(Some(Work::Many(parts, gather))) => {
-                let [part] = <[Part; 1]>::try_from(parts).map_err(|_| CROSSED)?;
-                self.parts.push(part);
-                StepReply::Gathered(&queued.handler.spec, gather)
-            }
-            Err(refused) => {
-                out.clear();
-                let protocol = call.session.protocol;
-                Reply {
-                    out: &mut out,
-                    protocol,
-                }
-                .error(&refused.0);
-                StepReply::Ready(out.freeze())
-            }
-        };
-        self.replies.steps.push(reply);
-        Ok(())
-    }
-}
-
-const CROSSED: &str = "CROSSRANGE a command in the transaction involves several ranges: nothing was changed";

@@ -5,10 +5,14 @@
 //! therefore joined. Once all requests in flight are answered, the waiting ones are sent as the steps of one
 //! `flotilla_kv::Command::Exec`. The steps are executed in order, and each gets its own answer. If some node
 //! of the cluster does not support that command, the requests are sent individually.
+//!
+//! A read of several ranges may be repeated as a transaction after this group has answered its part. That
+//! part therefore stays outstanding until its whole command is complete. Later writes wait for it. Later
+//! reads are sent, but their answers are *parked*, and are discarded if the command is repeated.
 
 use crate::fanout::part::{Keys, Part};
 use crate::limits::{JOINED_ANSWER_BYTES_MAX, JOINED_BYTES_MAX, JOINED_MAX};
-use flotilla_kv::answer::{is_failed, parts};
+use flotilla_kv::answer::{is_failed, is_locked, parts};
 use flotilla_kv::{Command, Slice, Step};
 use flotilla_service::{Kind, Request, Target};
 use multiraft::{GroupId, Outcome, Refusal};
@@ -73,15 +77,43 @@ pub(crate) enum Ready {
     Joined(Vec<Waiting>),
 }
 
-/// An outstanding read, which has no usable answer yet.
+/// The fate of an answer to a read.
+pub(crate) enum Arrival {
+    /// The answer may be passed to the client.
+    Usable(Outcome),
+    /// The answer is kept until `GroupOrder::unpark` returns it.
+    Parked,
+    /// The answer is dropped, and `GroupOrder::again` will return its request.
+    Discarded,
+}
+
+/// An outstanding read, whose answer is missing or not final.
 struct Read {
     number: u64,
     keys: Keys,
     request: Request,
     answer_bytes: usize,
-    /// Whether this read was answered before an earlier read of the same key. The earlier read could return a
-    /// newer value, so this read is repeated after it.
-    is_early: bool,
+    progress: Progress,
+}
+
+/// The reason why a read is outstanding.
+#[derive(PartialEq, Eq)]
+enum Progress {
+    /// The read has not been answered.
+    InFlight,
+    /// The read was answered before an earlier read of the same key. The earlier read could return a newer
+    /// value, so this read is repeated after it.
+    Early,
+    /// The read has been answered, but its command waits for other ranges, and may read the keys again.
+    Provisional,
+    /// The read has been answered, but an earlier read of the same key is provisional or parked.
+    Parked(Outcome),
+}
+
+impl Read {
+    fn overlaps(&self, other: &Read) -> bool {
+        self.keys == other.keys || self.keys == Keys::Several || other.keys == Keys::Several
+    }
 }
 
 /// The outstanding and the waiting requests of one connection to one group.
@@ -92,6 +124,8 @@ pub(crate) struct GroupOrder {
     /// The number of entries in `reads` that were answered before an earlier read of the same key, and must
     /// be repeated.
     early: usize,
+    /// The number of entries in `reads` whose answers are parked.
+    parked: usize,
     /// The key hashes of the outstanding single-key writes.
     writes: Vec<u64>,
     /// Whether a write to several keys is outstanding.
@@ -106,7 +140,7 @@ impl GroupOrder {
             (Kind::Write, Keys::One(key)) => {
                 self.reads.is_empty() && !self.several && !self.writes.contains(&key)
             }
-            (Kind::Write, Keys::Several | Keys::Flushed) => self.is_idle(),
+            (Kind::Write, Keys::Several | Keys::Flushed | Keys::Spanning) => self.is_idle(),
         }
     }
 
@@ -122,10 +156,10 @@ impl GroupOrder {
                 keys,
                 request: next.request.clone(),
                 answer_bytes: next.claim.answer_bytes,
-                is_early: false,
+                progress: Progress::InFlight,
             }),
             (Kind::Write, Keys::One(key)) => self.writes.push(key),
-            (Kind::Write, Keys::Several | Keys::Flushed) => self.several = true,
+            (Kind::Write, Keys::Several | Keys::Flushed | Keys::Spanning) => self.several = true,
         }
     }
 
@@ -140,7 +174,7 @@ impl GroupOrder {
                 let at = self.writes.iter().position(|other| *other == key);
                 self.writes.swap_remove(at.expect("the write is outstanding"));
             }
-            (Kind::Write, Keys::Several | Keys::Flushed) => self.several = false,
+            (Kind::Write, Keys::Several | Keys::Flushed | Keys::Spanning) => self.several = false,
         }
     }
 
@@ -148,25 +182,78 @@ impl GroupOrder {
         self.reads.iter().position(|read| read.number == number)
     }
 
-    /// Returns `true` if an earlier read that may involve the same key as `reads[at]` is still outstanding.
-    fn is_behind(&self, at: usize) -> bool {
-        let keys = self.reads[at].keys;
-        let overlaps = |other: Keys| other == keys || keys == Keys::Several || other == Keys::Several;
-        let is_before = |read: &Read| overlaps(read.keys) && !read.is_early;
-        self.reads.range(..at).any(is_before)
+    /// Returns the progress of the outstanding reads before `reads[at]` that may involve the same key.
+    fn ahead(&self, at: usize) -> impl Iterator<Item = &Progress> {
+        let earlier = self.reads.range(..at);
+        let overlapping = earlier.filter(move |read| read.overlaps(&self.reads[at]));
+        overlapping.map(|read| &read.progress)
     }
 
-    /// Returns `true` if the answer that has arrived for read `number` may be passed to the client.
+    /// Returns the `outcome` that has arrived for read `number` if it may be passed to the client.
     ///
-    /// The answer is unusable while an earlier read of the same key is outstanding, for example because that
+    /// The answer is unusable while an earlier read of the same key has no answer, for example because that
     /// read was resent to a new leader. Otherwise the client could see a newer value followed by an older
-    /// one. In that case, the read is marked to be repeated.
-    pub(crate) fn is_in_turn(&mut self, number: u64) -> bool {
+    /// one. In that case, the read is marked to be repeated. The answer is parked if it is not yet known
+    /// whether the earlier read is repeated.
+    pub(crate) fn arrive(&mut self, number: u64, outcome: Outcome) -> Arrival {
         let at = self.position(number).expect("the read is outstanding");
-        let is_early = self.is_behind(at);
-        self.reads[at].is_early = is_early;
-        self.early += usize::from(is_early);
-        !is_early
+        if self.ahead(at).next().is_none() {
+            return Arrival::Usable(outcome);
+        }
+        if self
+            .ahead(at)
+            .any(|ahead| matches!(ahead, Progress::InFlight | Progress::Early))
+        {
+            self.reads[at].progress = Progress::Early;
+            self.early += 1;
+            return Arrival::Discarded;
+        }
+        self.reads[at].progress = Progress::Parked(outcome);
+        self.parked += 1;
+        Arrival::Parked
+    }
+
+    /// Records that read `number` is answered, but stays outstanding until its command is complete.
+    pub(crate) fn linger(&mut self, number: u64) {
+        let at = self.position(number).expect("the read is outstanding");
+        self.reads[at].progress = Progress::Provisional;
+    }
+
+    /// Returns `true` if the answer to some read is parked.
+    pub(crate) fn has_parked(&self) -> bool {
+        self.parked > 0
+    }
+
+    /// Removes and returns the first parked answer that no earlier read can invalidate, with the number of
+    /// its request.
+    pub(crate) fn unpark(&mut self) -> Option<(u64, Outcome)> {
+        let is_parked = |at: &usize| matches!(self.reads[*at].progress, Progress::Parked(_));
+        let at = (0..self.reads.len())
+            .filter(is_parked)
+            .find(|at| self.ahead(*at).next().is_none())?;
+        let read = &mut self.reads[at];
+        let Progress::Parked(outcome) = std::mem::replace(&mut read.progress, Progress::InFlight) else {
+            unreachable!("the read is parked");
+        };
+        self.parked -= 1;
+        Some((read.number, outcome))
+    }
+
+    /// Marks the parked reads after read `number` to be repeated, because that read's command reads again.
+    /// Returns the memory that was reserved for their answers, in bytes.
+    pub(crate) fn discard_parked(&mut self, number: u64) -> usize {
+        if self.parked == 0 {
+            return 0;
+        }
+        let mut bytes = 0;
+        for read in self.reads.iter_mut().skip_while(|read| read.number != number) {
+            if matches!(read.progress, Progress::Parked(_)) {
+                read.progress = Progress::Early;
+                (self.parked, self.early) = (self.parked - 1, self.early + 1);
+                bytes += read.answer_bytes;
+            }
+        }
+        bytes
     }
 
     /// Returns the reads that must be repeated because they were answered before an earlier read of the same
@@ -176,12 +263,13 @@ impl GroupOrder {
         if self.early == 0 {
             return Vec::new();
         }
-        let is_due = |at: &usize| self.reads[*at].is_early && !self.is_behind(*at);
+        let is_early = |progress: &Progress| *progress == Progress::Early;
+        let is_due = |at: &usize| is_early(&self.reads[*at].progress) && self.ahead(*at).all(is_early);
         let due: Vec<usize> = (0..self.reads.len()).filter(is_due).collect();
         self.early -= due.len();
         let ask = |at| {
             let read: &mut Read = &mut self.reads[at];
-            read.is_early = false;
+            read.progress = Progress::InFlight;
             (read.number, read.request.clone(), read.answer_bytes)
         };
         due.into_iter().map(ask).collect()
@@ -281,7 +369,7 @@ impl Joined {
 
     /// Returns the one request that combines all members. It is addressed to the group instead of a key. If
     /// one of the keys has moved to another group, the whole request has no effect, and its members are then
-    /// routed individually.
+    /// routed individually. The service therefore never divides it, even if a member must be atomic.
     pub(crate) fn request(&self) -> Request {
         let command = Command::Exec {
             watched: Vec::new(),
@@ -301,6 +389,11 @@ impl Joined {
     pub(crate) fn part(self, outcome: Outcome) -> (Vec<(Waiting, Outcome)>, Vec<Waiting>) {
         let count = self.members.len();
         let outcomes = match outcome {
+            // The members have used up their timeout. If they were resent individually, each one on the locked
+            // key would wait for another timeout.
+            Outcome::Answered(answer) if is_locked(&answer) => {
+                vec![Outcome::Answered(answer); count]
+            }
             Outcome::Answered(answer) if is_failed(&answer) => return (Vec::new(), self.members),
             Outcome::Answered(answer) => match parts(answer).filter(|parts| parts.len() == count) {
                 Some(parts) => parts.into_iter().map(Outcome::Answered).collect(),

@@ -17,6 +17,9 @@
 //! Requests to different groups do not wait for each other. Requests that had to wait are joined into one log
 //! entry (see `group_order`), so the throughput of a pipeline is limited by the log, whichever keys it uses.
 //!
+//! A transaction over several ranges waits for all earlier commands, and all later commands wait for it. With
+//! `resp.strict`, other commands are ordered across keys and groups too (see `lane`).
+//!
 //! The group of a key is looked up once, when its command starts. If keys have moved between groups since the
 //! outstanding commands started, the next command waits until all of them are answered. Otherwise two
 //! commands on one key could overtake each other.
@@ -28,17 +31,15 @@
 //! first. If no request is in flight and the next reply is still incomplete, the first waiting request is
 //! sent anyway, because the connection would otherwise deadlock.
 
-use super::group_order::{Claim, GroupOrder, Joined, Ready, Waiting};
+use super::group_order::{Arrival, Claim, GroupOrder, Joined, Ready, Waiting};
+use super::lane::Lane;
+use super::slot::{ReplyFormat, Sequel, Slot};
 use crate::commands::call::Work;
-use crate::fanout::gather::Gather;
-use crate::fanout::part::{Next, Part};
-use crate::limits::{OUTPUT_BYTES_SOFT, PARTS_BITS, PARTS_MAX, PIPELINE_BYTES_MAX, PIPELINE_COMMANDS_MAX};
-use crate::protocol::reply::{Protocol, Reply};
-use crate::protocol::shape::{Shape, refusal_text, unreadable_text, write_answer};
-use crate::protocol::spec::Spec;
+use crate::fanout::part::Part;
+use crate::limits::{OUTPUT_BYTES_SOFT, PARTS_BITS, PIPELINE_BYTES_MAX, PIPELINE_COMMANDS_MAX};
+use crate::node::Node;
 use crate::room::Share;
 use bytes::{Bytes, BytesMut};
-use flotilla_kv::Answer;
 use flotilla_kv::feature_level::EXEC_LEVEL;
 use flotilla_kv::growth::growth;
 use flotilla_service::{Caller, Kind, Request, Service, Source};
@@ -47,17 +48,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings that determine how the reply to a command is written.
-#[derive(Clone, Copy)]
-pub(crate) struct ReplyFormat {
-    /// The command that is being replied to.
-    pub(crate) spec: &'static Spec,
-    /// The protocol version of the reply.
-    pub(crate) protocol: Protocol,
-    /// Whether CLIENT REPLY suppresses the reply.
-    pub(crate) silent: bool,
-}
-
 /// The commands of one connection whose replies have not been written yet. Each command has one `Slot`, which
 /// collects its answers.
 pub(crate) struct Pipeline {
@@ -65,6 +55,8 @@ pub(crate) struct Pipeline {
     client: Arc<dyn Caller>,
     sink: Arc<dyn AnswerSink>,
     timeout: Duration,
+    /// Whether commands on different keys keep their order (`resp.strict`).
+    is_strict: bool,
     slots: VecDeque<Slot>,
     /// The sequence number of the oldest command whose reply has not been written, which is the first in
     /// `slots`.
@@ -76,9 +68,13 @@ pub(crate) struct Pipeline {
     /// The version of the route table (`Service::layout`) when the outstanding commands started. `None` if
     /// the table changed while a command was being routed.
     layout: Option<u64>,
-    /// The commands that wait because they were routed with a different version of the route table than the
-    /// outstanding commands.
+    /// The properties that all outstanding commands share.
+    lane: Lane,
+    /// The commands that wait for all outstanding commands, because of their lane or because they were routed
+    /// with a different version of the route table.
     held: VecDeque<Held>,
+    /// The groups in which a read has ended, so that a parked answer may have become usable.
+    unblocked: Vec<GroupId>,
     /// The total payload size of the unanswered requests, in bytes.
     bytes: usize,
     /// The requests that are not sent yet because there is no memory for their answers, keyed by request
@@ -105,62 +101,25 @@ struct Held {
     number: u64,
     parts: Vec<Part>,
     layout: Option<u64>,
-}
-
-struct Slot {
-    format: ReplyFormat,
-    state: State,
-}
-
-enum State {
-    Ready(Bytes),
-    One(Claim, Shape),
-    Answered(Shape, Outcome),
-    Many(Box<Many>),
-}
-
-struct Many {
-    parts: Vec<Claim>,
-    outstanding: usize,
-    gather: Gather,
-}
-
-impl Many {
-    fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> (Claim, Option<Part>) {
-        let part = part_of(number);
-        let claim = self.parts[part];
-        match self.gather.take(part, outcome, service) {
-            Next::Done => {
-                self.outstanding -= 1;
-                (claim, None)
-            }
-            Next::More(next) => {
-                self.parts[part] = Claim::of(&next);
-                (claim, Some(next))
-            }
-        }
-    }
+    lane: Lane,
 }
 
 impl Pipeline {
-    pub(crate) fn new(
-        service: Arc<dyn Service>,
-        client: Arc<dyn Caller>,
-        sink: Arc<dyn AnswerSink>,
-        timeout: Duration,
-        share: Share,
-    ) -> Pipeline {
+    pub(crate) fn new(node: &Node, client: Arc<dyn Caller>, sink: Arc<dyn AnswerSink>) -> Pipeline {
         Pipeline {
-            service,
+            service: node.service.clone(),
             client,
             sink,
-            timeout,
+            timeout: node.options.request_timeout,
+            is_strict: node.options.strict,
             slots: VecDeque::new(),
             first: 0,
             orders: BTreeMap::new(),
             joined: BTreeMap::new(),
             layout: None,
+            lane: Lane::default(),
             held: VecDeque::new(),
+            unblocked: Vec::new(),
             bytes: 0,
             waiting: BTreeMap::new(),
             under_way: 0,
@@ -169,7 +128,7 @@ impl Pipeline {
             kept: 0,
             unsent: 0,
             incomplete: 0,
-            share,
+            share: Share::new(node.room.clone()),
         }
     }
 
@@ -216,8 +175,7 @@ impl Pipeline {
 
     /// Queues a reply that is already encoded.
     pub(crate) fn reply(&mut self, format: ReplyFormat, reply: Bytes) {
-        let state = State::Ready(reply);
-        self.add(Slot { format, state });
+        self.add(Slot::ready(format, reply));
     }
 
     fn add(&mut self, slot: Slot) {
@@ -230,50 +188,46 @@ impl Pipeline {
     /// of the route table (`Service::layout`) from before the command was routed.
     pub(crate) fn push(&mut self, format: ReplyFormat, work: Work, layout: u64) {
         let number = (self.first + self.slots.len() as u64) << PARTS_BITS;
-        let (state, parts) = match work {
-            Work::One(part, shape) => (State::One(Claim::of(&part), shape), vec![part]),
-            Work::Many(mut parts, mut gather) => {
-                assert!(parts.len() <= PARTS_MAX, "{} parts", parts.len());
-                gather.cut(&mut parts);
-                let many = Many {
-                    parts: parts.iter().map(Claim::of).collect(),
-                    outstanding: parts.len(),
-                    gather,
-                };
-                (State::Many(Box::new(many)), parts)
-            }
+        let lane = Lane::of(&work, self.is_strict);
+        let (slot, parts) = Slot::new(format, work, &*self.service);
+        self.add(slot);
+        self.bytes += payload_bytes(&parts);
+        let held = Held {
+            number,
+            parts,
+            layout: (self.service.layout() == layout).then_some(layout),
+            lane,
         };
-        self.add(Slot { format, state });
-        self.bytes += parts.iter().map(|part| part.payload.len()).sum::<usize>();
-        let layout = (self.service.layout() == layout).then_some(layout);
-        if self.may_send(layout) && self.held.is_empty() {
-            self.send_all(number, parts, layout);
-        } else {
-            self.held.push_back(Held {
-                number,
-                parts,
-                layout,
-            });
+        match self.lane_with(&held) {
+            Some(lane) if self.held.is_empty() => self.start(held, lane),
+            _ => self.held.push_back(held),
         }
     }
 
-    /// Returns `true` if a command that was routed with version `layout` of the route table may be sent while
-    /// the earlier commands are outstanding.
-    fn may_send(&self, layout: Option<u64>) -> bool {
-        self.orders.is_empty() || (layout.is_some() && layout == self.layout)
+    /// Returns the lane that `held` shares with the outstanding commands, or `None` if it must wait for them.
+    fn lane_with(&self, held: &Held) -> Option<Lane> {
+        if self.orders.is_empty() {
+            return Some(held.lane);
+        }
+        let is_routed_alike = held.layout.is_some() && held.layout == self.layout;
+        self.lane.shared_with(held.lane).filter(|_| is_routed_alike)
     }
 
-    fn send_all(&mut self, number: u64, parts: Vec<Part>, layout: Option<u64>) {
-        self.layout = layout;
-        for (at, part) in parts.into_iter().enumerate() {
-            self.send(number | at as u64, part);
+    fn start(&mut self, held: Held, lane: Lane) {
+        (self.layout, self.lane) = (held.layout, lane);
+        self.send_all(held.number, held.parts);
+    }
+
+    fn send_all(&mut self, first: u64, parts: Vec<Part>) {
+        for (number, part) in (first..).zip(parts) {
+            self.send(number, part);
         }
     }
 
     fn send_held(&mut self) {
-        while self.held.front().is_some_and(|held| self.may_send(held.layout)) {
+        while let Some(lane) = self.held.front().and_then(|held| self.lane_with(held)) {
             let held = self.held.pop_front().expect("there is a front");
-            self.send_all(held.number, held.parts, held.layout);
+            self.start(held, lane);
         }
     }
 
@@ -282,35 +236,68 @@ impl Pipeline {
         self.under_way -= 1;
         match self.joined.remove(&number) {
             Some(joined) => self.on_joined(number, joined, outcome),
-            None if !self.is_in_turn(number, &outcome) => {}
-            None => {
-                let (claim, next) = self.fill(number, outcome);
-                self.expected -= claim.answer_bytes;
-                match next {
-                    Some(next) => self.go_on_with(number, &claim, next),
-                    None => self.finished(number, &claim),
-                }
+            None => self.on_single(number, outcome),
+        }
+        while let Some(group) = self.unblocked.pop() {
+            while let Some((number, outcome)) = self.orders.get_mut(&group).and_then(GroupOrder::unpark) {
+                self.on_usable(number, outcome);
             }
         }
+        self.send_held();
         self.submit_waiting();
     }
 
-    /// Returns `true` if the outcome can be used, and `false` if the request is a read that must be repeated.
-    /// See `GroupOrder::is_in_turn`.
-    fn is_in_turn(&mut self, number: u64, outcome: &Outcome) -> bool {
+    fn order(&mut self, group: GroupId) -> &mut GroupOrder {
+        let order = self.orders.get_mut(&group);
+        order.expect("a group with outstanding requests has an entry")
+    }
+
+    /// Handles the outcome of a request that was not joined. The answer to a read may be unusable, or not yet
+    /// usable. See `GroupOrder::arrive`.
+    fn on_single(&mut self, number: u64, outcome: Outcome) {
         let claim = self.slots[self.position(number)].claim(number);
         if claim.kind == Kind::Write || !matches!(outcome, Outcome::Answered(_)) {
-            return true;
+            return self.on_usable(number, outcome);
         }
-        let order = self
-            .orders
-            .get_mut(&claim.group)
-            .expect("a group with outstanding requests has an entry");
-        let is_in_turn = order.is_in_turn(number);
-        if !is_in_turn {
-            self.expected -= claim.answer_bytes;
+        match self.order(claim.group).arrive(number, outcome) {
+            Arrival::Usable(outcome) => self.on_usable(number, outcome),
+            Arrival::Parked => {}
+            Arrival::Discarded => self.expected -= claim.answer_bytes,
         }
-        is_in_turn
+    }
+
+    /// Passes the outcome of request `number` to its command, and sends that command's next requests.
+    fn on_usable(&mut self, number: u64, outcome: Outcome) {
+        let at = self.position(number);
+        let claim = self.slots[at].claim(number);
+        self.expected -= claim.answer_bytes;
+        match self.fill(number, outcome) {
+            Sequel::Request(next) => self.go_on_with(number, &claim, next),
+            Sequel::Stage(parts) => {
+                self.leave(number, &claim);
+                self.bytes += payload_bytes(&parts);
+                self.send_all(first_of(number), parts);
+            }
+            Sequel::None => match self.slots[at].provisional() {
+                None => self.leave(number, &claim),
+                Some(_) if !self.slots[at].is_complete() => self.order(claim.group).linger(number),
+                Some((reading, claims)) => {
+                    let (is_repeated, claims) = (reading.is_repeated(), claims.to_vec());
+                    self.leave_all(first_of(number), &claims, is_repeated);
+                }
+            },
+        }
+    }
+
+    /// Ends all requests of a read over several ranges. If the read was repeated, it may have seen newer
+    /// values than the later reads whose answers are parked, so those are repeated too.
+    fn leave_all(&mut self, first: u64, claims: &[Claim], is_repeated: bool) {
+        for (number, claim) in (first..).zip(claims) {
+            if is_repeated {
+                self.expected -= self.order(claim.group).discard_parked(number);
+            }
+            self.leave(number, claim);
+        }
     }
 
     /// Handles the outcome of a request that combines several pipelined requests. Each of those either gets
@@ -323,12 +310,8 @@ impl Pipeline {
             self.bytes -= member.claim.bytes;
             self.fill(member.number, outcome);
         }
-        let order = self
-            .orders
-            .get_mut(&claim.group)
-            .expect("a group with outstanding requests has an entry");
-        order.put_back(again);
-        self.finished(number, &claim);
+        self.order(claim.group).put_back(again);
+        self.leave(number, &claim);
     }
 
     /// Returns the index in `slots` of the command that request `number` belongs to.
@@ -339,9 +322,8 @@ impl Pipeline {
         usize::try_from(at).expect("slots are few")
     }
 
-    /// Stores the outcome of request `number` with its command. Returns the request's ordering properties,
-    /// and the follow-up request if the command needs one.
-    fn fill(&mut self, number: u64, outcome: Outcome) -> (Claim, Option<Part>) {
+    /// Stores the outcome of request `number` with its command. Returns the requests that follow it.
+    fn fill(&mut self, number: u64, outcome: Outcome) -> Sequel {
         let at = self.position(number);
         let slot = &mut self.slots[at];
         let length = match &outcome {
@@ -350,10 +332,10 @@ impl Pipeline {
         };
         self.usual = length.max(self.usual - self.usual / 16);
         self.kept -= slot.kept();
-        let filled = slot.on_answer(number, outcome, &*self.service);
+        let sequel = slot.on_answer(number, outcome, &*self.service);
         self.kept += slot.kept();
         self.incomplete -= usize::from(slot.is_complete());
-        filled
+        sequel
     }
 
     /// Sends `next`, the follow-up to the answered request `number`. If both have the same group, kind and
@@ -364,16 +346,14 @@ impl Pipeline {
         if (following.group, following.kind, following.keys) == (claim.group, claim.kind, claim.keys) {
             self.bytes -= claim.bytes;
             let request = self.request(next);
-            let order = self
-                .orders
-                .get_mut(&claim.group)
-                .expect("a group with outstanding requests has an entry");
+            let order = self.order(claim.group);
             order.replace(number, &request, following.answer_bytes);
+            let discarded = order.discard_parked(number);
+            self.expected -= discarded;
             self.submit(number, request, following.answer_bytes);
         } else {
             self.leave(number, claim);
             self.send(number, next);
-            self.send_held();
         }
     }
 
@@ -412,17 +392,12 @@ impl Pipeline {
             request: self.request(part),
             // The group is `GroupId::META` if the key's range is not known yet. Such a request is never
             // combined with others, and is routed on its own later.
-            joins: self.is_whole(number) && claim.group != GroupId::META,
+            joins: self.slots[self.position(number)].is_whole() && claim.group != GroupId::META,
         };
         let order = self.orders.entry(claim.group).or_default();
         if let Some(ready) = order.take(waiting) {
             self.submit(number, ready.request, claim.answer_bytes);
         }
-    }
-
-    /// Returns `true` if request `number` is the only request of its command.
-    fn is_whole(&self, number: u64) -> bool {
-        matches!(self.slots[self.position(number)].state, State::One(..))
     }
 
     /// Submits a request to the service, or queues it until there is memory for its answer.
@@ -463,12 +438,6 @@ impl Pipeline {
         }
     }
 
-    /// Completes an answered request, and sends the requests and commands that were waiting for it.
-    fn finished(&mut self, number: u64, claim: &Claim) {
-        self.leave(number, claim);
-        self.send_held();
-    }
-
     /// Removes an answered request from the order of its group, and sends that group's requests that can
     /// proceed.
     fn leave(&mut self, number: u64, claim: &Claim) {
@@ -478,6 +447,9 @@ impl Pipeline {
             .get_mut(&claim.group)
             .expect("the request was counted");
         order.leave(number, claim);
+        if order.has_parked() {
+            self.unblocked.push(claim.group);
+        }
         let again = order.again();
         let service = &self.service;
         let ready = order.next(self.usual, || service.allows(EXEC_LEVEL));
@@ -504,74 +476,11 @@ impl Pipeline {
     }
 }
 
-/// Returns the index of request `number` among the requests of its command.
-fn part_of(number: u64) -> usize {
-    usize::try_from(number).expect("64 bits") & (PARTS_MAX - 1)
+/// Returns the number of the first request of the command to which request `number` belongs.
+fn first_of(number: u64) -> u64 {
+    number >> PARTS_BITS << PARTS_BITS
 }
 
-/// The memory that a pending command uses in addition to its answers, in bytes.
-const SLOT_BYTES: usize = size_of::<Slot>();
-
-impl Slot {
-    /// Returns the memory that this pending command and its answers use, in bytes.
-    fn kept(&self) -> usize {
-        SLOT_BYTES
-            + match &self.state {
-                State::Ready(bytes) | State::Answered(_, Outcome::Answered(bytes)) => bytes.len(),
-                State::Many(many) => many.gather.kept(),
-                State::One(..) | State::Answered(..) => 0,
-            }
-    }
-
-    /// Returns the ordering properties of the outstanding request `number`.
-    fn claim(&self, number: u64) -> Claim {
-        match &self.state {
-            State::One(claim, _) => *claim,
-            State::Many(many) => many.parts[part_of(number)],
-            State::Ready(_) | State::Answered(..) => panic!("request {number} was answered twice"),
-        }
-    }
-
-    /// Stores the outcome of request `number`. Returns that request's ordering properties, and the follow-up
-    /// request if the command needs one.
-    fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> (Claim, Option<Part>) {
-        if let State::Many(many) = &mut self.state {
-            return many.on_answer(number, outcome, service);
-        }
-        match std::mem::replace(&mut self.state, State::Ready(Bytes::new())) {
-            State::One(claim, shape) => {
-                self.state = State::Answered(shape, outcome);
-                (claim, None)
-            }
-            _ => panic!("request {number} was answered twice"),
-        }
-    }
-
-    fn is_complete(&self) -> bool {
-        match &self.state {
-            State::Ready(_) | State::Answered(..) => true,
-            State::One(..) => false,
-            State::Many(many) => many.outstanding == 0,
-        }
-    }
-
-    fn write(self, out: &mut BytesMut) {
-        if self.format.silent {
-            return;
-        }
-        let mut reply = Reply {
-            out,
-            protocol: self.format.protocol,
-        };
-        match self.state {
-            State::Ready(bytes) => reply.out.extend_from_slice(&bytes),
-            State::Answered(shape, Outcome::Answered(bytes)) => match Answer::decode(bytes) {
-                Some(answer) => write_answer(&mut reply, self.format.spec, &shape, &answer),
-                None => reply.error(unreadable_text(self.format.spec)),
-            },
-            State::Answered(_, other) => reply.error(refusal_text(&other)),
-            State::Many(many) => many.gather.write(&mut reply, self.format.spec),
-            State::One(..) => unreachable!("only complete slots are written"),
-        }
-    }
+fn payload_bytes(parts: &[Part]) -> usize {
+    parts.iter().map(|part| part.payload.len()).sum()
 }

@@ -4,18 +4,19 @@
 //! buffer in order. `connection.rs` handles the socket and the timeouts, and the `commands` module implements
 //! the commands.
 
-use super::pipeline::{Pipeline, ReplyFormat};
+use super::pipeline::Pipeline;
+use super::slot::ReplyFormat;
 use crate::commands::call::{
-    self, Call, Database, Handler, Replies, SessionState, as_c_string, check_length, wrong_arity,
+    self, Call, Handler, Replies, SessionState, as_c_string, check_length, wrong_arity,
 };
 use crate::commands::table::{self, COMMANDS};
 use crate::commands::transaction::{is_done_at_once, queue};
+use crate::database::Database;
 use crate::limits::{KEPT_BUFFER_BYTES, OUTPUT_BYTES_SOFT};
 use crate::node::{Client, Node};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::spec::Spec;
-use crate::room::Share;
 use bytes::{Buf, BytesMut};
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
@@ -47,7 +48,8 @@ impl Session {
             protocol: Protocol::Two,
             authenticated: node.options.password.is_none(),
             was_authenticated: false,
-            database: Database::Zero,
+            database: Some(Database::ZERO),
+            tentative: None,
             replies: Replies::On,
             closing: false,
             client,
@@ -55,13 +57,7 @@ impl Session {
             watches: Vec::new(),
         };
         Session {
-            pipeline: Pipeline::new(
-                node.service.clone(),
-                state.client.clone(),
-                sink,
-                node.options.request_timeout,
-                Share::new(node.room.clone()),
-            ),
+            pipeline: Pipeline::new(&node, state.client.clone(), sink),
             node,
             state,
             decoder: Decoder::default(),
@@ -135,6 +131,7 @@ impl Session {
     /// Executes as many buffered commands as possible, sends their requests, and writes the completed replies
     /// to `out`.
     pub(crate) fn advance(&mut self) {
+        self.state.settle_select();
         self.pipeline.drain(&mut self.out);
         let mut input = std::mem::take(&mut self.input);
         while self.wants_input() {
@@ -217,15 +214,13 @@ impl Session {
             spec,
             arguments,
             out,
+            is_queued: false,
         };
         let is_queued = call.session.transaction.is_some() && !is_done_at_once(spec);
         let outcome = check(&call).and_then(|()| match is_queued && !spec.name.is_empty() {
             true => queue(&mut call, handler),
-            false => (handler.run)(&mut call),
+            false => call.run(handler),
         });
-        if outcome.is_ok() {
-            sample(&call);
-        }
         let work = outcome.unwrap_or_else(|refused| {
             call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
             call.out.truncate(start);
@@ -311,21 +306,6 @@ fn check(call: &Call<'_>) -> Result<(), Refused> {
     check_length("key", longest, call.node.options.key_bytes_max)?;
     let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
     check_length("argument", longest, call.node.options.value_bytes_max)
-}
-
-/// Records one of the command's keys in the hot-key statistics, if the sampler selects this command.
-fn sample(call: &Call<'_>) {
-    let (top, keys) = (&call.node.options.top, || call.spec.keys_of(&call.arguments));
-    if let Some(key) = top
-        .draw()
-        .and_then(|drawn| keys().nth(drawn.checked_rem(keys().count())?))
-    {
-        top.note(
-            key,
-            call.spec.flags.contains(&"write"),
-            call.session.client.clone(),
-        );
-    }
 }
 
 /// Returns the input buffer for the next read. A large buffer is replaced with a new one once it is empty.

@@ -1,156 +1,161 @@
-//! Counts the keys in all ranges, for DBSIZE and for the keyspace section of INFO.
+//! Counts the keys of a database, for DBSIZE and INFO.
 //!
-//! If a range does not answer, INFO omits that section.
+//! A range knows how many keys it holds, but not in which databases they are. If only a part of a range
+//! belongs to the database, the gateway has the range count the keys of that part. If they are many, and the
+//! rest of the range has few, it subtracts the rest from the range's total instead. So DBSIZE stays cheap
+//! unless two large databases share a range.
 
-use super::part::{Next, Part, count_part, read_part, weigh_part};
-use crate::limits::EXPIRING_STEPS_MAX;
+use super::part::{Next, Part, count_part, weigh_part};
+use crate::database::{Database, piece_of};
 use crate::protocol::reply::Reply;
-use flotilla_kv::{Answer, Expiring, Failure, Query, Slice};
+use bytes::Bytes;
+use flotilla_kv::{Answer, Failure};
 use flotilla_service::RangeRoute;
-use std::fmt::Write;
+use std::slice;
 
-/// The state of a count of the keys in all ranges.
+/// The number of keys up to which a database's part of a range is always counted directly. A subtraction
+/// takes several requests, so concurrent writes to other databases can make its result slightly wrong.
+const DIRECT_KEYS_MAX: u32 = 1024;
+
+/// The state of a count of one database's keys in one range.
+pub(crate) struct Tally {
+    range: RangeRoute,
+    /// The parts of the range that belong to the database and are not counted yet.
+    own: Vec<RangeRoute>,
+    /// The parts of the range that belong to other databases and are not counted yet.
+    others: Vec<RangeRoute>,
+    stage: Stage,
+    /// The number of the database's keys that are counted so far.
+    pub(crate) keys: u64,
+    /// The number of other databases' keys that are counted so far.
+    other_keys: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Counts the first keys of the database, which may be all.
+    First,
+    /// Counts the first keys of the other databases, which may be all.
+    Others,
+    /// Reads the range's number of keys.
+    Total,
+    /// Counts the remaining keys of the database page by page.
+    Pages,
+}
+
+/// Returns the number at index `at` of the answer to a `Weigh` or `Expiring` query.
+pub(crate) fn number_at(values: &[Option<Bytes>], at: usize) -> u64 {
+    let bytes = values.get(at).and_then(|value| value.as_deref()?.try_into().ok());
+    bytes.map_or(0, u64::from_le_bytes)
+}
+
+impl Tally {
+    /// Returns the state of a new count, or `None` if no part of `range` belongs to `database`.
+    pub(crate) fn new(range: &RangeRoute, database: Database) -> Option<Tally> {
+        let own = database.pieces(slice::from_ref(range));
+        let mut others = Vec::new();
+        let mut start = Some(&range.start);
+        for piece in &own {
+            others.extend(start.and_then(|start| piece_of(range, start, Some(&piece.start))));
+            start = piece.end.as_ref();
+        }
+        others.extend(start.and_then(|start| piece_of(range, start, None)));
+        (!own.is_empty()).then(|| Tally {
+            range: range.clone(),
+            stage: if others.is_empty() {
+                Stage::Total
+            } else {
+                Stage::First
+            },
+            own,
+            others,
+            keys: 0,
+            other_keys: 0,
+        })
+    }
+
+    /// Returns the next request of an incomplete count.
+    pub(crate) fn part(&self) -> Part {
+        match self.stage {
+            Stage::First => weigh_part(&self.own[0], DIRECT_KEYS_MAX),
+            Stage::Others => weigh_part(&self.others[0], u32::MAX),
+            Stage::Total => count_part(&self.range),
+            Stage::Pages => weigh_part(&self.own[0], u32::MAX),
+        }
+    }
+
+    /// Handles the answer to the latest request, and returns the next request, if any.
+    pub(crate) fn take(&mut self, answer: Answer) -> Next {
+        let weight = match answer {
+            Answer::Integer(total) => {
+                self.keys = self
+                    .keys
+                    .max(total.cast_unsigned().saturating_sub(self.other_keys));
+                return Next::Done;
+            }
+            Answer::Values(weight) => weight,
+            other => unreachable!("{other:?}"),
+        };
+        let (keys, pieces) = match self.stage {
+            Stage::Others => (&mut self.other_keys, &mut self.others),
+            _ => (&mut self.keys, &mut self.own),
+        };
+        *keys += number_at(&weight, 0);
+        let next = weight.get(2).cloned().flatten();
+        match &next {
+            Some(next) => pieces[0].start = next.clone(),
+            None => drop(pieces.remove(0)),
+        }
+        self.stage = match (self.stage, next) {
+            _ if self.own.is_empty() => return Next::Done,
+            (Stage::First, Some(_)) => Stage::Others,
+            (Stage::Others, Some(_)) => Stage::Pages,
+            (Stage::Others, None) if self.others.is_empty() => Stage::Total,
+            (stage, _) => stage,
+        };
+        Next::More(self.part())
+    }
+
+    /// Returns a fallback request after the latest one failed with `failure`, or `None` if there is no
+    /// fallback.
+    pub(crate) fn instead(&mut self, failure: Failure) -> Option<Part> {
+        // After a split, the range does not know its number of keys yet, so count them page by page.
+        (failure == Failure::AnswerTooLong).then(|| {
+            self.stage = Stage::Pages;
+            self.part()
+        })
+    }
+}
+
+/// The state of one DBSIZE command.
 pub(crate) struct Count {
-    /// The ranges to count, indexed by the number of the request (`Part`) that counts each.
-    ranges: Vec<RangeRoute>,
-    /// The number of keys counted so far.
-    keys: u64,
+    /// The count in each range, indexed by the number of its request (`Part`).
+    tallies: Vec<Tally>,
 }
 
 impl Count {
-    pub(crate) fn new(ranges: Vec<RangeRoute>) -> Count {
-        Count { ranges, keys: 0 }
-    }
-
-    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
-        match answer {
-            Answer::Integer(number) => self.keys += number.cast_unsigned(),
-            Answer::Values(weight) => {
-                let number = weight
-                    .first()
-                    .and_then(|number| number.as_deref()?.try_into().ok());
-                self.keys += number.map_or(0, u64::from_le_bytes);
-                if let Some(Some(next)) = weight.get(2) {
-                    return Next::More(weigh_part(&self.ranges[part], next));
-                }
-            }
-            other => unreachable!("{other:?}"),
-        }
-        Next::Done
-    }
-
-    /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
-    /// there is no fallback.
-    pub(crate) fn instead(&self, part: usize, failure: Failure) -> Option<Part> {
-        let range = &self.ranges[part];
-        // After a split, the range does not know its number of keys yet, so count them page by page.
-        (failure == Failure::AnswerTooLong).then(|| weigh_part(range, &range.start))
-    }
-
-    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
-        reply.integer(self.keys.cast_signed());
-    }
-}
-
-/// The state of an INFO command that includes the keyspace section. It sends two requests to each range. The
-/// first half of the requests count all keys, and the second half count the keys that have an expiry time.
-pub(crate) struct Info {
-    text: String,
-    ranges: Vec<RangeRoute>,
-    count: Count,
-    expiring: u64,
-    /// The sum of the remaining times to live of the counted keys, in milliseconds.
-    left: u64,
-    steps: Vec<u32>,
-    /// Whether all ranges could count their expiring keys. Older nodes do not support that query.
-    tells_expiring: bool,
-    /// Whether some range failed to answer.
-    is_incomplete: bool,
-}
-
-impl Info {
-    pub(crate) fn new(text: String, ranges: Vec<RangeRoute>) -> (Info, Vec<Part>) {
-        let counts = ranges.iter().map(count_part);
-        let parts = counts
-            .chain(ranges.iter().map(|range| expiring_part(range, b"")))
+    /// Returns the state of a new DBSIZE command, and the first request to each range of `database`.
+    pub(crate) fn new(database: Database, ranges: &[RangeRoute]) -> (Count, Vec<Part>) {
+        let tallies: Vec<Tally> = ranges
+            .iter()
+            .filter_map(|range| Tally::new(range, database))
             .collect();
-        let info = Info {
-            text,
-            count: Count::new(ranges.clone()),
-            expiring: 0,
-            left: 0,
-            steps: vec![0; ranges.len()],
-            tells_expiring: true,
-            is_incomplete: false,
-            ranges,
-        };
-        (info, parts)
+        let parts = tallies.iter().map(Tally::part).collect();
+        (Count { tallies }, parts)
     }
 
     pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
-        let Some(range) = part.checked_sub(self.ranges.len()) else {
-            return self.count.take(part, answer);
-        };
-        let Answer::Values(values) = answer else {
-            return Next::Done;
-        };
-        let number = |at: usize| Some(u64::from_le_bytes(values.get(at)?.as_deref()?.try_into().ok()?));
-        self.expiring += number(0).unwrap_or(0);
-        self.left = self.left.saturating_add(number(1).unwrap_or(0));
-        self.steps[range] += 1;
-        match values.get(2) {
-            Some(Some(next)) if self.steps[range] < EXPIRING_STEPS_MAX => {
-                Next::More(expiring_part(&self.ranges[range], next))
-            }
-            _ => Next::Done,
-        }
+        self.tallies[part].take(answer)
     }
 
     /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
     /// there is no fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
-        let Some(range) = part.checked_sub(self.ranges.len()) else {
-            return self.count.instead(part, failure);
-        };
-        // The range cannot count expiring keys. Send it a cheap query instead, whose answer is ignored, so
-        // that the command can complete.
-        self.tells_expiring = false;
-        let key = &self.ranges[range].start;
-        Some(read_part(
-            self.ranges[range].group,
-            key,
-            &Query::Length { key: Slice(key) },
-        ))
+        self.tallies[part].instead(failure)
     }
 
-    pub(crate) fn give_up(&mut self) {
-        self.is_incomplete = true;
-    }
-
-    pub(crate) fn write(self, reply: &mut Reply<'_>) {
-        let keys = self.count.keys;
-        let mut text = self.text;
-        if !self.is_incomplete {
-            let between = if text.is_empty() { "" } else { "\r\n" };
-            let _ = write!(text, "{between}# Keyspace\r\n");
-        }
-        if !self.is_incomplete && keys > 0 {
-            let _ = write!(text, "db0:keys={keys}");
-            if self.tells_expiring {
-                let average = self.left.checked_div(self.expiring).unwrap_or(0);
-                let _ = write!(text, ",expires={},avg_ttl={average}", self.expiring);
-            }
-            text.push_str("\r\n");
-        }
-        reply.verbatim(&text);
-    }
-}
-
-fn expiring_part(range: &RangeRoute, from: &[u8]) -> Part {
-    let (key, from) = (Slice(&range.start), Slice(from));
-    let part = count_part(range);
-    Part {
-        payload: Expiring { key, from }.encode(),
-        ..part
+    pub(crate) fn write(&self, reply: &mut Reply<'_>) {
+        let keys: u64 = self.tallies.iter().map(|tally| tally.keys).sum();
+        reply.integer(keys.cast_signed());
     }
 }

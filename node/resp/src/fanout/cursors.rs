@@ -8,6 +8,7 @@
 //! restarts at the beginning of the range. A scan may therefore return a key twice, but it does not miss any.
 
 use super::part::{Next, Part, range_of, scan_part};
+use crate::database::{Database, user_key};
 use crate::limits::{CURSOR_BYTES_MAX, CURSORS_MAX, TRAILS_LOOKED_AT_MAX, TRAILS_MAX};
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
@@ -186,7 +187,8 @@ impl Search {
         } else {
             SCAN_EXAMINED_MAX
         };
-        scan_part(&self.range, start, None, examine)
+        // A scan of database 0 has no end, so it finds the key in whichever database it is.
+        scan_part(&self.range, Database::ZERO, start, None, examine)
     }
 
     /// Searches `page` for the key whose hash the cursor holds. Returns the key at which the scan continues,
@@ -228,7 +230,8 @@ pub(crate) struct ScanStep {
     /// The search for the key that the client's cursor stands for. `None` once the key at which the scan
     /// continues is known.
     search: Option<Search>,
-    /// The glob pattern given with MATCH.
+    database: Database,
+    /// The glob pattern given with MATCH, for stored keys.
     pattern: Option<Bytes>,
     /// The number of keys to examine, given with COUNT.
     examine: u32,
@@ -246,6 +249,7 @@ pub(crate) struct ScanStep {
 impl ScanStep {
     /// Returns the state of a new SCAN command, and its first request.
     pub(crate) fn new(
+        database: Database,
         cursor: u64,
         pattern: Option<Bytes>,
         examine: u32,
@@ -264,6 +268,7 @@ impl ScanStep {
         let mut step = ScanStep {
             cursors: cursors.clone(),
             search,
+            database,
             pattern,
             examine,
             layout,
@@ -278,14 +283,27 @@ impl ScanStep {
         (step, part)
     }
 
-    fn part(&mut self, start: &[u8], service: &dyn Service) -> Part {
-        self.range = range_of(service, start);
-        scan_part(&self.range, start, self.pattern.as_deref(), self.examine)
+    /// Returns the request for the page at `start`. A position outside the database, which comes from a
+    /// restart or from another database's cursor, is moved into it.
+    fn part(&mut self, start: &Bytes, service: &dyn Service) -> Part {
+        let start = self
+            .database
+            .resume(start)
+            .unwrap_or_else(|| self.database.start());
+        self.range = range_of(service, &start);
+        scan_part(
+            &self.range,
+            self.database,
+            &start,
+            self.pattern.as_deref(),
+            self.examine,
+        )
     }
 
     /// Handles one page of keys from the range. If the page reaches the end of its range without a key to
-    /// return, the scan continues in the next range.
-    pub(crate) fn take(&mut self, page: Page, service: &dyn Service) -> Next {
+    /// return, the scan continues in the next range. It also continues behind the keys of other databases,
+    /// because a cursor must stand for a key or a border that other nodes can find.
+    pub(crate) fn take(&mut self, mut page: Page, service: &dyn Service) -> Next {
         if let Some(search) = &mut self.search {
             let Some(start) = search.take(page, &self.cursors) else {
                 return Next::More(search.part());
@@ -293,10 +311,11 @@ impl ScanStep {
             self.search = None;
             return Next::More(self.part(&start, service));
         }
-        self.keys = page.rows.into_iter().map(|(key, _)| key).collect();
+        let has_skipped = self.database.clip(&mut page);
+        self.keys.extend(page.rows.into_iter().map(|(key, _)| key));
         let Some(next) = page.next else { return Next::Done };
         let is_through = Some(&next) == self.range.end.as_ref() && service.layout() == self.layout;
-        if self.keys.is_empty() && is_through {
+        if has_skipped || (self.keys.is_empty() && is_through) {
             return Next::More(self.part(&next, service));
         }
         self.cursor = self.cursors.number(service.group_of(&next), next);
@@ -311,7 +330,7 @@ impl ScanStep {
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         reply.array(2);
         reply.bulk(self.cursor.to_string().as_bytes());
-        reply.keys(&self.keys);
+        reply.keys(self.keys.iter().map(|key| user_key(key)));
     }
 }
 

@@ -5,6 +5,7 @@
 //! and picks a key from the last page that it read.
 
 use super::part::{Next, Part, range_of, scan_part};
+use crate::database::{Database, user_key};
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
@@ -18,6 +19,7 @@ const JUMPS: u32 = 3;
 
 /// The state of one RANDOMKEY command.
 pub(crate) struct Draw {
+    database: Database,
     range: RangeRoute,
     /// The keys that the last non-empty scan returned. RANDOMKEY picks its result from them.
     keys: Vec<Bytes>,
@@ -33,12 +35,14 @@ fn drawn(end: usize) -> usize {
 }
 
 impl Draw {
-    /// Picks a random range. Returns the state of the command and its first request.
-    pub(crate) fn new(service: &dyn Service) -> (Draw, Part) {
-        let mut ranges = service.ranges();
+    /// Picks a random range of `database`. Returns the state of the command and its first request.
+    pub(crate) fn new(database: Database, service: &dyn Service) -> (Draw, Part) {
+        let mut ranges = database.pieces(&service.ranges());
+        ranges.dedup_by_key(|range| range.group);
         let range = ranges.swap_remove(drawn(ranges.len()));
-        let part = scan_part(&range, &range.start, None, KEYS);
+        let part = scan_part(&range, database, &range.start, None, KEYS);
         let draw = Draw {
+            database,
             range,
             keys: Vec::new(),
             jumps: JUMPS,
@@ -47,14 +51,15 @@ impl Draw {
         (draw, part)
     }
 
-    pub(crate) fn take(&mut self, page: Page, service: &dyn Service) -> Next {
+    pub(crate) fn take(&mut self, mut page: Page, service: &dyn Service) -> Next {
+        self.database.clip(&mut page);
         if let Some((last, _)) = page.rows.last() {
-            let start = beyond(last);
+            let start = Bytes::copy_from_slice(&self.database.position(&beyond(user_key(last))));
             self.keys = page.rows.into_iter().map(|(key, _)| key).collect();
             self.jumps -= 1;
             let is_here = self.range.end.as_ref().is_none_or(|end| start < *end);
             return match self.jumps > 0 && page.next.is_some() && is_here {
-                true => Next::More(scan_part(&self.range, &start, None, KEYS)),
+                true => Next::More(scan_part(&self.range, self.database, &start, None, KEYS)),
                 false => Next::Done,
             };
         }
@@ -64,16 +69,16 @@ impl Draw {
             None if self.has_wrapped => return Next::Done,
             None => {
                 self.has_wrapped = true;
-                Bytes::new()
+                self.database.start()
             }
         };
         self.range = range_of(service, &start);
-        Next::More(scan_part(&self.range, &start, None, KEYS))
+        Next::More(scan_part(&self.range, self.database, &start, None, KEYS))
     }
 
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match self.keys.get(drawn(self.keys.len())) {
-            Some(key) => reply.bulk(key),
+            Some(key) => reply.bulk(user_key(key)),
             None => reply.null(),
         }
     }

@@ -1,4 +1,5 @@
-//! Implements FLUSHALL. Each range is emptied in steps that list some keys and then delete them by name.
+//! Implements FLUSHALL and FLUSHDB. Each range, or its part that belongs to the database, is emptied in steps
+//! that list some keys and then delete them by name.
 //!
 //! A deletion takes disk space until the store merges it away, and the store reserves that space according to
 //! the size of the log entry. `KeyCommand::FlushSpan` deletes thousands of keys with an entry of a few bytes,

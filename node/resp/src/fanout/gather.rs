@@ -3,40 +3,40 @@
 //! A command that involves several ranges has one part for each range. A part can take several steps. Each
 //! step continues at a key, and is routed to the range that holds this key at that time. Each step is atomic,
 //! but the whole command is not.
-//!
-//! WATCH and EXEC also use this module. They involve only one range, but its answer covers several keys or
-//! commands.
 
-use super::counts::{Count, Info};
+use super::counts::Count;
 use super::cursors::ScanStep;
 use super::draw::Draw;
 use super::flush::Flush;
+use super::keyspace::Info;
 use super::part::{Next, Part, keys_part, read_part};
 use super::reading::{Reading, TOO_LONG};
-use crate::limits::{EXEC_BYTES_MAX, GATHERED_BYTES_MAX, WALK_BYTES_SOFT};
+use super::watch::Watch;
+use crate::database::{Database, user_key};
+use crate::limits::{GATHERED_BYTES_MAX, WALK_BYTES_SOFT};
 use crate::protocol::reply::{Refused, Reply};
-use crate::protocol::shape::{Shape, failure_text, refusal_text, too_long, unreadable_text, write_answer};
+use crate::protocol::shape::{failure_text, refusal_text, unreadable_text};
 use crate::protocol::spec::Spec;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::LOOKED_KEYS_MAX;
-use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice, Watched};
+use flotilla_kv::{Answer, Command, Failure, KeyCommand, Query, Scan, Slice};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
-use multiraft::Outcome;
-use std::sync::{Arc, OnceLock};
+use multiraft::{Outcome, Refusal};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The command-specific state that combines the answers to all requests of one command.
 pub(crate) enum Join {
-    /// The sum of the integer answers, for DEL and EXISTS.
+    /// The sum of the integer answers, for DEL.
     Sum(i64),
-    /// The state of an MGET, or of an EXISTS with many keys.
+    /// The state of an MGET, or of an EXISTS that may need several requests.
     Reading(Box<Reading>),
     /// The state of a DBSIZE command.
     Count(Count),
     /// The state of a KEYS command.
     Keys {
-        /// The glob pattern that keys must match.
+        /// The glob pattern that stored keys must match.
         pattern: Bytes,
         /// The ranges to scan, indexed by the number of the request (`Part`) that scans each.
         ranges: Vec<RangeRoute>,
@@ -53,14 +53,13 @@ pub(crate) enum Join {
     Draw(Draw),
     /// The state of a FLOTILLA.SCAN command.
     Walk(Box<Walk>),
-    /// The keys of a WATCH command. The answer provides their versions.
-    Watch(Arc<Watch>),
-    /// The replies to the commands of an EXEC.
-    Transaction(ExecReply),
+    /// The keys of a WATCH command, indexed by the number of the request that reads their versions.
+    Watch(Vec<Arc<Watch>>),
 }
 
 /// The state of one FLOTILLA.SCAN command.
 pub(crate) struct Walk {
+    pub(crate) database: Database,
     /// The exclusive end of the scan. `None` means the end of the key space.
     pub(crate) end: Option<Bytes>,
     /// The maximum number of keys to return.
@@ -96,6 +95,18 @@ enum Problem {
     Other(&'static str),
 }
 
+impl Problem {
+    /// Returns `true` if the request exceeded one of the limits of a transaction.
+    fn is_limit(&self) -> bool {
+        use Failure::{AnswerTooLong, TooManyKeys, TooManyRanges, TooMuch};
+        matches!(
+            self,
+            Problem::Failed(AnswerTooLong | TooManyKeys | TooManyRanges | TooMuch)
+                | Problem::Refused(Outcome::Refused(Refusal::TooLarge))
+        )
+    }
+}
+
 /// The error for a write that failed in some ranges after it may have taken effect in others.
 const PARTLY: &str = "UNKNOWN the command may have taken effect in only some ranges: check which keys remain before you \
      retry it";
@@ -113,11 +124,19 @@ impl Gather {
 
     /// Divides large reads and deletes into several smaller requests. This is called only outside
     /// transactions, because a command in a transaction must be a single request.
-    pub(crate) fn cut(&mut self, parts: &mut Vec<Part>) {
+    pub(crate) fn cut(&mut self, parts: &mut Vec<Part>, service: &dyn Service) {
         match &mut self.join {
-            Join::Reading(reading) => reading.cut(parts),
+            Join::Reading(reading) => reading.cut(parts, service),
             Join::Sum(_) => *parts = std::mem::take(parts).into_iter().flat_map(cut_delete).collect(),
             _ => {}
+        }
+    }
+
+    /// Returns the state of the command if it is an MGET or an EXISTS.
+    pub(crate) fn reading(&self) -> Option<&Reading> {
+        match &self.join {
+            Join::Reading(reading) => Some(reading),
+            _ => None,
         }
     }
 
@@ -167,7 +186,7 @@ impl Gather {
         self.is_begun |= !matches!((&self.join, &answer), (Join::Flush(_), Answer::Page(_)));
         match (&mut self.join, answer) {
             _ if self.error.is_some() => Next::Done,
-            (Join::Reading(reading), Answer::Values(values)) => match reading.take(part, values) {
+            (Join::Reading(reading), Answer::Values(values)) => match reading.take(part, values, service) {
                 Ok(next) => next.map_or(Next::Done, Next::More),
                 Err(text) => self.fail(Problem::Other(text)),
             },
@@ -193,29 +212,39 @@ impl Gather {
     }
 
     fn fail(&mut self, problem: Problem) -> Next {
+        // A read that is too large to be repeated as a transaction keeps the values that it already has.
+        if problem.is_limit() && self.reading().is_some_and(Reading::is_repeated) {
+            return Next::Done;
+        }
         self.join.forget();
         self.error.get_or_insert(problem);
         Next::Done
     }
 
-    /// Writes the command's reply, or the first error that occurred.
-    pub(crate) fn write(self, reply: &mut Reply<'_>, spec: &Spec) {
-        let error: Refused = match self.error {
-            None => return self.join.write(reply),
-            Some(_) if matches!(self.join, Join::Info(_)) => return self.join.write(reply),
+    /// Returns the text of the first error that occurred, if the command `spec` has failed.
+    pub(crate) fn error(&self, spec: &Spec) -> Option<Refused> {
+        Some(match self.error.as_ref()? {
+            _ if matches!(self.join, Join::Info(_)) => return None,
             // Some ranges may have applied the write, so the error must not claim that nothing was changed,
             // whatever the reason for the rejection.
-            Some(Problem::Refused(Outcome::Refused(_)) | Problem::Failed(_))
+            Problem::Refused(Outcome::Refused(_)) | Problem::Failed(_)
                 if self.is_begun && spec.flags.contains(&"write") =>
             {
                 PARTLY.into()
             }
-            Some(Problem::Refused(outcome)) => refusal_text(&outcome).into(),
-            Some(Problem::Failed(failure)) => failure_text(failure, spec),
-            Some(Problem::Unreadable) => unreadable_text(spec).into(),
-            Some(Problem::Other(text)) => text.into(),
-        };
-        reply.error(&error.0);
+            Problem::Refused(outcome) => refusal_text(outcome).into(),
+            Problem::Failed(failure) => failure_text(*failure, spec),
+            Problem::Unreadable => unreadable_text(spec).into(),
+            Problem::Other(text) => (*text).into(),
+        })
+    }
+
+    /// Writes the command's reply, or the first error that occurred.
+    pub(crate) fn write(self, reply: &mut Reply<'_>, spec: &Spec) {
+        match self.error(spec) {
+            None => self.join.write(reply),
+            Some(error) => reply.error(&error.0),
+        }
     }
 }
 
@@ -242,9 +271,7 @@ impl Join {
             (Join::Walk(walk), Answer::Page(page)) => return walk.take(page, service),
             (Join::Scan(step), Answer::Page(page)) => return step.take(page, service),
             (Join::Draw(draw), Answer::Page(page)) => return draw.take(page, service),
-            (Join::Watch(watch), Answer::Values(versions)) => watch.settle(Some(versions)),
-            (Join::Transaction(replies), Answer::Many(answers)) => return replies.take(answers, service),
-            (Join::Transaction(replies), Answer::Nil) => replies.void(),
+            (Join::Watch(watches), Answer::Values(versions)) => watches[part].settle(Some(versions)),
             (_, other) => unreachable!("{other:?}"),
         }
         Next::Done
@@ -266,15 +293,10 @@ impl Join {
         match self {
             Join::Keys { keys, .. } => *keys = Vec::new(),
             Join::Reading(reading) => reading.forget(),
-            Join::Watch(watch) => watch.settle(None),
+            Join::Watch(watches) => watches.iter().for_each(|watch| watch.settle(None)),
             Join::Walk(walk) => walk.rows = Vec::new(),
             Join::Info(info) => info.give_up(),
-            Join::Sum(_)
-            | Join::Count(_)
-            | Join::Flush(..)
-            | Join::Scan(_)
-            | Join::Draw(_)
-            | Join::Transaction(_) => {}
+            Join::Sum(_) | Join::Count(_) | Join::Flush(..) | Join::Scan(_) | Join::Draw(_) => {}
         }
     }
 
@@ -282,12 +304,11 @@ impl Join {
         match self {
             Join::Sum(sum) => reply.integer(sum),
             Join::Flush(..) | Join::Watch(_) => reply.ok(),
-            Join::Transaction(replies) => replies.write(reply),
             Join::Reading(reading) => reading.write(reply),
             Join::Count(count) => count.write(reply),
             Join::Keys { mut keys, .. } => {
                 keys.sort_unstable();
-                reply.keys(&keys);
+                reply.keys(keys.iter().map(|key| user_key(key)));
             }
             Join::Walk(walk) => walk.write(reply),
             Join::Scan(step) => step.write(reply),
@@ -300,11 +321,14 @@ impl Join {
 impl Walk {
     /// Adds one page of keys to the result of FLOTILLA.SCAN. Requests another page unless the scan is
     /// complete or has reached a limit, or the route table has changed.
-    fn take(&mut self, page: Page, service: &dyn Service) -> Next {
+    fn take(&mut self, mut page: Page, service: &dyn Service) -> Next {
+        self.database.clip(&mut page);
         let size = |(key, value): &(Bytes, Option<Bytes>)| key.len() + value.as_ref().map_or(0, Bytes::len);
         self.bytes += page.rows.iter().map(size).sum::<usize>();
         self.rows.extend(page.rows);
-        self.next = page.next;
+        self.next = page
+            .next
+            .filter(|next| self.end.as_ref().is_none_or(|end| next < end));
         let is_full = self.rows.len() >= self.limit as usize || self.bytes >= WALK_BYTES_SOFT;
         if self.next.is_none() || is_full || service.layout() != self.layout {
             return Next::Done;
@@ -328,12 +352,12 @@ impl Walk {
     fn write(self, reply: &mut Reply<'_>) {
         reply.array(2);
         match &self.next {
-            Some(next) => reply.bulk(next),
+            Some(next) => reply.bulk(user_key(next)),
             None => reply.null(),
         }
         reply.array(self.rows.len() << usize::from(self.values));
         for (key, value) in &self.rows {
-            reply.bulk(key);
+            reply.bulk(user_key(key));
             value.iter().for_each(|value| reply.bulk(value));
         }
     }
@@ -354,122 +378,4 @@ fn cut_delete(part: Part) -> Vec<Part> {
         ..part.clone()
     };
     keys.chunks(LOOKED_KEYS_MAX).map(of_some).collect()
-}
-
-/// The keys of one WATCH command, and the versions that it read.
-pub(crate) struct Watch {
-    pub(crate) keys: Vec<Bytes>,
-    /// The version of each key. The cell is empty until the range answers, and holds `None` if the request
-    /// failed.
-    versions: OnceLock<Option<Vec<Option<u64>>>>,
-}
-
-impl Watch {
-    pub(crate) fn new(keys: &[Slice<'_>]) -> Watch {
-        Watch {
-            keys: keys.iter().map(|key| Bytes::copy_from_slice(key.0)).collect(),
-            versions: OnceLock::new(),
-        }
-    }
-
-    /// Returns `true` once the request for the versions has been answered or has failed.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.versions.get().is_some()
-    }
-
-    /// Stores the versions from the range's answer. `None` means that the request failed.
-    pub(crate) fn settle(&self, values: Option<Vec<Option<Bytes>>>) {
-        let version =
-            |bytes: Bytes| u64::from_le_bytes(bytes[..].try_into().expect("a version has eight bytes"));
-        let versions = values.map(|values| values.into_iter().map(|value| value.map(version)).collect());
-        self.versions.get_or_init(|| versions);
-    }
-
-    pub(crate) fn watched(&self) -> Option<impl Iterator<Item = Watched<'_>>> {
-        let versions = self.versions.get()?.as_ref()?;
-        let pairs = self.keys.iter().zip(versions);
-        Some(pairs.map(|(key, version)| Watched {
-            key: Slice(key),
-            version: *version,
-        }))
-    }
-}
-
-/// The state from which the reply to EXEC is built.
-#[derive(Default)]
-pub(crate) struct ExecReply {
-    pub(crate) steps: Vec<StepReply>,
-    /// Whether the transaction was aborted because a watched key had changed.
-    is_void: bool,
-    /// The transaction's request, which is held back while the gateway queries the lengths of the values that
-    /// it would return.
-    pub(crate) held_back: Option<Part>,
-    /// Whether the transaction was not sent because its replies would be too long.
-    is_too_long: bool,
-}
-
-/// The reply to one queued command of a transaction, or the state needed to build it.
-pub(crate) enum StepReply {
-    Ready(Bytes),
-    Shaped(&'static Spec, Shape),
-    Answered(&'static Spec, Shape, Answer),
-    Gathered(&'static Spec, Gather),
-}
-
-impl ExecReply {
-    /// Records that the transaction was aborted because a watched key had changed.
-    pub(crate) fn void(&mut self) {
-        self.is_void = true;
-    }
-
-    /// Assigns `answers` to the transaction's queued commands in order. If the transaction has not been sent
-    /// yet (`held_back`), the answers are instead the lengths of the values that it would return, and it is
-    /// sent if their sum is within `EXEC_BYTES_MAX`.
-    pub(crate) fn take(&mut self, answers: Vec<Answer>, service: &dyn Service) -> Next {
-        if let Some(transaction) = self.held_back.take() {
-            const AROUND_BYTES: u64 = 16;
-            let length = |answer: &Answer| match answer {
-                Answer::Integer(length) => length.unsigned_abs() + AROUND_BYTES,
-                _ => AROUND_BYTES,
-            };
-            self.is_too_long = answers.iter().map(length).sum::<u64>() > EXEC_BYTES_MAX as u64;
-            return match self.is_too_long {
-                true => Next::Done,
-                false => Next::More(transaction),
-            };
-        }
-        let mut answers = answers.into_iter();
-        let mut next = || answers.next().expect("each step has one answer");
-        for step in &mut self.steps {
-            match step {
-                StepReply::Ready(_) => {}
-                StepReply::Shaped(spec, shape) => *step = StepReply::Answered(spec, shape.clone(), next()),
-                StepReply::Gathered(_, gather) => {
-                    // One answer completes the command, because commands that need several requests cannot be
-                    // queued in a transaction.
-                    gather.take_answer(0, next(), service);
-                }
-                StepReply::Answered(..) => unreachable!("answers come once"),
-            }
-        }
-        Next::Done
-    }
-
-    pub(crate) fn write(self, reply: &mut Reply<'_>) {
-        if self.is_void {
-            return reply.null_array();
-        }
-        if self.is_too_long {
-            return reply.error(too_long());
-        }
-        reply.array(self.steps.len());
-        for step in self.steps {
-            match step {
-                StepReply::Ready(bytes) => reply.out.extend_from_slice(&bytes),
-                StepReply::Answered(spec, shape, answer) => write_answer(reply, spec, &shape, &answer),
-                StepReply::Gathered(spec, gather) => gather.write(reply, spec),
-                StepReply::Shaped(..) => unreachable!("written once all steps are answered"),
-            }
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! Defines `Part`, a single request to one range, and builds the requests that count or scan a range.
 
+use crate::database::Database;
 use crate::limits::EXEC_BYTES;
 use bytes::Bytes;
 use flotilla_kv::info::AnswerSize;
@@ -27,6 +28,16 @@ pub(crate) struct Part {
     pub(crate) keys: Keys,
 }
 
+impl Part {
+    /// Returns the key by which the service routes the request.
+    pub(crate) fn routing_key(&self) -> &Bytes {
+        match &self.target {
+            Target::Key(key) | Target::Keys(key) => key,
+            Target::Group(_) => unreachable!("only joined requests are addressed to a group"),
+        }
+    }
+}
+
 /// The keys of a request, in as much detail as the ordering of a pipeline needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys {
@@ -37,6 +48,9 @@ pub(crate) enum Keys {
     /// All keys of the group, for a request of FLUSHALL. The request is ordered as a write even if it only
     /// reads.
     Flushed,
+    /// Keys in several groups, for a transaction. Its command waits for all earlier commands of the
+    /// connection, and all later commands wait for it.
+    Spanning,
 }
 
 impl Keys {
@@ -65,14 +79,14 @@ pub(crate) fn count_part(range: &RangeRoute) -> Part {
     read_part(range.group, &range.start, &query)
 }
 
-/// Returns a request that counts one batch of the keys of `range`, beginning at `start`.
-pub(crate) fn weigh_part(range: &RangeRoute, start: &[u8]) -> Part {
+/// Returns a request that counts up to `keys` keys from the start of `range`.
+pub(crate) fn weigh_part(range: &RangeRoute, keys: u32) -> Part {
     let query = Query::Weigh {
-        start: Slice(start),
+        start: Slice(&range.start),
         end: range.end.as_deref().map(Slice),
-        keys: u32::MAX,
+        keys,
     };
-    read_part(range.group, start, &query)
+    read_part(range.group, &range.start, &query)
 }
 
 /// Returns a request for the next page of keys in `range` that match `pattern`, beginning at `start`.
@@ -88,11 +102,18 @@ pub(crate) fn keys_part(range: &RangeRoute, start: &[u8], pattern: &[u8]) -> Par
 }
 
 /// Returns a request that examines up to `examine` keys of `range`, beginning at `start`, and returns those
-/// that match `pattern`.
-pub(crate) fn scan_part(range: &RangeRoute, start: &[u8], pattern: Option<&[u8]>, examine: u32) -> Part {
+/// that match `pattern`. The page ends with `database`, and must be passed to `Database::clip`.
+pub(crate) fn scan_part(
+    range: &RangeRoute,
+    database: Database,
+    start: &[u8],
+    pattern: Option<&[u8]>,
+    examine: u32,
+) -> Part {
+    let end = database.end();
     let query = Query::Scan(Scan {
         start: Slice(start),
-        end: None,
+        end: end.as_deref().map(Slice),
         pattern: pattern.map(Slice),
         examine,
         values: false,

@@ -1,4 +1,4 @@
-//! Implements MGET, and EXISTS with many keys, by reading the keys of each range in batches
+//! Implements MGET, and EXISTS with several keys, by reading the keys of each range in batches
 //! (`flotilla_kv::MultiGet`).
 //!
 //! # Consistency
@@ -9,23 +9,33 @@
 //! round and the previous one.
 //!
 //! Keys that share a tag always get this guarantee, or the command fails. Other keys that keep changing are
-//! reread only once, so each has a value that it held at some time during the command. This is acceptable
-//! because a split could put such keys into different ranges at any time.
+//! reread only once, so each has a value that it held at some time during the command.
+//!
+//! A command that needs several requests could see half of a transaction. Its requests are therefore *dated*:
+//! each answer says how long ago a transaction across ranges may have changed its keys. If that happened while
+//! the command was reading several ranges, the command is *repeated* as a transaction, unless it exceeds the
+//! limits of one. It is also repeated if keys kept changing, because a transaction within one range leaves no
+//! date.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
-//! transaction, and if the range's leader does not support `MultiGet`.
+//! transaction, with `resp.strict`, and if the range's leader does not support `MultiGet`.
 
 use super::part::{Keys, Part};
-use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, ROUNDS_MAX};
+use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, PAYLOAD_BYTES_MAX, ROUNDS_MAX};
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
-use flotilla_kv::limits::{GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX};
+use flotilla_kv::feature_level::TRANSACTION_LEVEL;
+use flotilla_kv::limits::{
+    GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX,
+};
+use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
 use flotilla_kv::{MultiGet, Query, Slice, tag};
-use flotilla_service::{Kind, Target};
+use flotilla_service::{Kind, Service, Target};
 use multiraft::GroupId;
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 /// The state of one MGET or EXISTS command that reads its keys in batches.
 pub(crate) struct Reading {
@@ -42,6 +52,24 @@ pub(crate) struct Reading {
     reply_bytes: usize,
     /// The size of the values read so far in bytes, counting each value once.
     kept_bytes: usize,
+    /// The time before the command's first request.
+    started: Instant,
+    /// The number of ranges whose keys have not all been read.
+    unfinished: usize,
+    /// Whether the requests for batches are dated.
+    is_dated: bool,
+    transactions: Transactions,
+}
+
+/// The effect that concurrent transactions have had on a `Reading`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Transactions {
+    /// No transaction has changed a key during the command.
+    Absent,
+    /// A transaction may have changed a key during the command.
+    Suspected,
+    /// The keys are read again, as a transaction.
+    Repeated,
 }
 
 /// The progress of reading the command's keys from one range.
@@ -63,6 +91,8 @@ struct Course {
     /// The indexes of the keys whose versions the current pass has found to be changed since their values
     /// were read.
     changed: Vec<u32>,
+    /// Whether some keys kept changing and were not reread, so that the values may be from different times.
+    is_blurred: bool,
 }
 
 /// One key to read, and its result.
@@ -117,6 +147,10 @@ impl Reading {
             value_bytes_max,
             reply_bytes: 0,
             kept_bytes: 0,
+            started: Instant::now(),
+            unfinished: groups.len(),
+            is_dated: false,
+            transactions: Transactions::Absent,
         };
         for (group, mut places) in groups {
             places.sort_unstable_by_key(|at| arguments.get(*at));
@@ -133,22 +167,37 @@ impl Reading {
     /// Returns, for each range, a key to route by and a query that reads all its keys at once.
     pub(crate) fn queries(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
         let courses = self.courses.iter();
-        courses.map(|course| (course.name(0), course.whole(self.values)))
+        courses.map(|course| (course.name(0), whole(course.names().collect(), self.values)))
     }
 
-    /// Replaces each request that reads all keys of a range at once with a request for the first batch.
-    pub(crate) fn cut(&mut self, parts: &mut [Part]) {
+    /// Replaces each request that reads all keys of a range at once with a request for the first batch. A
+    /// request that must be atomic is not replaced.
+    pub(crate) fn cut(&mut self, parts: &mut [Part], service: &dyn Service) {
+        if matches!(parts[0].target, Target::Keys(_)) {
+            return;
+        }
+        self.is_dated = parts.len() > 1 && service.allows(TRANSACTION_LEVEL);
         for (at, part) in parts.iter_mut().enumerate() {
             self.courses[at].begin(Pass::Read);
             *part = self.look(at);
         }
     }
 
+    /// Returns `true` if a range that has answered may be read again, because the command may be repeated.
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.is_dated && self.courses.len() > 1
+    }
+
+    /// Returns `true` once the command is repeated as a transaction.
+    pub(crate) fn is_repeated(&self) -> bool {
+        self.transactions == Transactions::Repeated
+    }
+
     /// Returns a request that reads all keys of the range with index `course` at once, as a fallback for a
     /// leader that does not support `MultiGet`. Returns `None` if the request that failed already read all
     /// keys at once.
     pub(crate) fn ask_for_all(&mut self, course: usize) -> Option<Part> {
-        if self.courses[course].pass == Pass::Whole {
+        if self.courses[course].pass == Pass::Whole || self.is_repeated() {
             return None;
         }
         self.courses[course].begin(Pass::Whole);
@@ -156,12 +205,77 @@ impl Reading {
     }
 
     /// Handles an answer from the range with index `course`. Returns the next request to that range, or
-    /// `None` if all its keys have been read.
+    /// `None` if all its keys have been read. The last range to finish continues with the repetition, if one
+    /// is needed.
     pub(crate) fn take(
         &mut self,
         course: usize,
-        answers: Vec<Option<Bytes>>,
+        mut answers: Vec<Option<Bytes>>,
+        service: &dyn Service,
     ) -> Result<Option<Part>, &'static str> {
+        if self.is_repeated() {
+            return self.take_repeated(answers).map(|()| None);
+        }
+        if self.is_dated && self.courses[course].pass != Pass::Whole {
+            let age = take_age(&mut answers).ok_or(NO_ANSWER)?;
+            if may_be_partial(age, self.started.elapsed()) {
+                self.transactions = Transactions::Suspected;
+            }
+        }
+        self.store(course, answers)?;
+        let now = &mut self.courses[course];
+        if now.done < now.todo.len() || now.next_pass()? {
+            // The other ranges of a command have requests in flight, so their form must not change.
+            self.is_dated |= self.courses.len() == 1 && service.allows(TRANSACTION_LEVEL);
+            return Ok(Some(self.look(course)));
+        }
+        self.unfinished -= 1;
+        Ok(self.repeat(course))
+    }
+
+    /// Returns the request that reads all keys as a transaction, if all ranges have answered and the command
+    /// may have seen half of one. The request takes the place of those to the range with index `course`.
+    fn repeat(&mut self, course: usize) -> Option<Part> {
+        if self.unfinished > 0 || !self.is_dated {
+            return None;
+        }
+        let is_torn = self.transactions == Transactions::Suspected && self.courses.len() > 1;
+        if !is_torn && !self.courses.iter().any(|course| course.is_blurred) {
+            return None;
+        }
+        let keys: Vec<Slice<'_>> = self.courses.iter().flat_map(Course::names).collect();
+        let fits = keys.len() <= TRANSACTION_KEYS_MAX
+            && self.courses.len() <= TRANSACTION_RANGES_MAX
+            && self.kept_bytes <= GET_AT_ONCE_BYTES_MAX;
+        let payload = fits.then(|| whole(keys, self.values));
+        let payload = payload.filter(|payload| payload.len() <= PAYLOAD_BYTES_MAX)?;
+        self.transactions = Transactions::Repeated;
+        Some(Part {
+            group: self.courses[course].group,
+            target: Target::Keys(Bytes::copy_from_slice(self.courses[0].name(0))),
+            kind: Kind::Read,
+            payload,
+            answer_bytes: if self.values { GET_AT_ONCE_BYTES_MAX } else { 0 },
+            keys: Keys::Several,
+        })
+    }
+
+    /// Replaces the values of all ranges with the answer to the repetition.
+    fn take_repeated(&mut self, answers: Vec<Option<Bytes>>) -> Result<(), &'static str> {
+        if answers.len() != self.courses.iter().map(|course| course.keys.len()).sum() {
+            return Err(NO_ANSWER);
+        }
+        let mut answers = answers.into_iter();
+        for at in 0..self.courses.len() {
+            self.courses[at].begin(Pass::Whole);
+            let count = self.courses[at].keys.len();
+            self.store(at, answers.by_ref().take(count).collect())?;
+        }
+        Ok(())
+    }
+
+    /// Records `answers` for the next keys of the current pass over the range with index `course`.
+    fn store(&mut self, course: usize, answers: Vec<Option<Bytes>>) -> Result<(), &'static str> {
         let now = &mut self.courses[course];
         if answers.is_empty() || answers.len() > now.todo.len() - now.done {
             return Err(NO_ANSWER);
@@ -189,8 +303,7 @@ impl Reading {
         if self.reply_bytes > GATHERED_BYTES_MAX {
             return Err(TOO_LONG);
         }
-        let goes_on = now.done < now.todo.len() || now.next_pass()?;
-        Ok(goes_on.then(|| self.look(course)))
+        Ok(())
     }
 
     /// Returns the next request to the range with index `at` in `courses`.
@@ -217,7 +330,8 @@ impl Reading {
                 (true, _) => (LOOK_BYTES_MAX + self.value_bytes_max).min(keys.len() * self.value_bytes_max),
             },
             payload: match course.pass {
-                Pass::Whole => course.whole(self.values),
+                Pass::Whole => whole(course.names().collect(), self.values),
+                _ if self.is_dated => MultiGet { keys, values }.encode_dated(),
                 Pass::Read | Pass::Check => MultiGet { keys, values }.encode(),
             },
             keys: Keys::Several,
@@ -265,6 +379,15 @@ impl Reading {
     }
 }
 
+/// Returns a query for all `keys` at once. It reads their values if `values` is set, and only their versions
+/// otherwise.
+fn whole(keys: Vec<Slice<'_>>, values: bool) -> Bytes {
+    match values {
+        true => Query::GetMany { keys }.encode(),
+        false => Query::Versions { keys }.encode(),
+    }
+}
+
 /// The approximate RESP overhead for each value in a reply, in bytes.
 const VALUE_FRAME_BYTES: usize = 8;
 
@@ -280,6 +403,7 @@ impl Course {
             looks: 0,
             rounds: 0,
             changed: Vec::new(),
+            is_blurred: false,
         }
     }
 
@@ -307,16 +431,8 @@ impl Course {
         &self.names[start..self.keys[key as usize].end]
     }
 
-    /// Returns a query for all keys at once. It reads their values if `values` is set, and only their
-    /// versions otherwise.
-    fn whole(&self, values: bool) -> Bytes {
-        let keys = (0..self.keys.len() as u32)
-            .map(|key| Slice(self.name(key)))
-            .collect();
-        match values {
-            true => Query::GetMany { keys }.encode(),
-            false => Query::Versions { keys }.encode(),
-        }
+    fn names(&self) -> impl Iterator<Item = Slice<'_>> {
+        (0..self.keys.len() as u32).map(|key| Slice(self.name(key)))
     }
 
     /// Starts a new pass over all keys.
@@ -337,6 +453,7 @@ impl Course {
                 self.rounds += 1;
                 let mut changed = std::mem::take(&mut self.changed);
                 if self.rounds > 1 {
+                    self.is_blurred = changed.iter().any(|key| !self.has_kin(*key));
                     changed.retain(|key| self.has_kin(*key));
                 }
                 if changed.is_empty() {

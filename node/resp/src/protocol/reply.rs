@@ -1,6 +1,6 @@
 //! Encodes replies in RESP2 or RESP3.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use flotilla_kv::number::Text;
 use std::borrow::Cow;
 
@@ -97,9 +97,9 @@ impl Reply<'_> {
     }
 
     /// Writes `keys` as an array of bulk strings.
-    pub(crate) fn keys(&mut self, keys: &[Bytes]) {
+    pub(crate) fn keys<'k>(&mut self, keys: impl ExactSizeIterator<Item = &'k [u8]>) {
         self.array(keys.len());
-        keys.iter().for_each(|key| self.bulk(key));
+        keys.for_each(|key| self.bulk(key));
     }
 
     /// Writes the header of a set, which is an array in RESP2. The caller must then write `length` elements.

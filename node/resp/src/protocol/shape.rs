@@ -20,6 +20,8 @@ pub(crate) enum Shape {
     Ok,
     /// Replies with the answer's integer, or with an error if the key does not exist.
     Existing,
+    /// Replies with the answer's integer, or with 0 if the key does not exist.
+    ExistingOrZero,
     /// Replies OK, or with an error if the key does not exist.
     ExistingOk,
     /// Replies with the name of the value's type, as TYPE does.
@@ -58,6 +60,7 @@ pub(crate) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, an
         (_, Answer::Failed(failure)) => reply.error(&failure_text(*failure, spec).0),
         (Shape::Flag, answer) => reply.integer(i64::from(*answer == Answer::Done)),
         (Shape::Existing | Shape::ExistingOk, Answer::Nil) => reply.error("ERR no such key"),
+        (Shape::ExistingOrZero, Answer::Nil) => reply.integer(0),
         (Shape::Ok | Shape::ExistingOk, _) => reply.ok(),
         (Shape::TypeName, answer) => reply.simple(if exists(answer) { "string" } else { "none" }),
         (Shape::ErrorIfPresent(error), answer) if exists(answer) => reply.error(error),
@@ -151,7 +154,10 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
             let limit = COMBINE_BYTES_MAX >> 20;
             format!("ERR the source values of BITOP exceed {limit} MiB in total: nothing was changed").into()
         }
-        Failure::TooMuch if spec.name == "exec" => format!("EXECABORT {failure}").into(),
+        Failure::TooMuch | Failure::TooManyKeys | Failure::TooManyRanges if spec.name == "exec" => {
+            format!("EXECABORT {failure}").into()
+        }
+        Failure::Locked => format!("TRYAGAIN {failure}").into(),
         // The command was a step of a `Command::Transaction`, the older format that takes effect even if its
         // answers are too long.
         Failure::AnswerTooLong if spec.flags.contains(&"write") => {

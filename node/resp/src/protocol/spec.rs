@@ -1,6 +1,8 @@
 //! The static description of a command: its arity, its flags and the positions of its keys.
 
 use super::codec::Arguments;
+use std::iter::StepBy;
+use std::ops::Range;
 
 /// The static description of one command, as COMMAND INFO reports it.
 pub(crate) struct Spec {
@@ -29,22 +31,31 @@ impl Spec {
 
     /// Returns the keys among `arguments`. The number of arguments must already have been checked.
     pub(crate) fn keys_of<'a>(&self, arguments: &Arguments<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let arguments = *arguments;
+        self.key_places(arguments.len()).map(move |at| arguments.get(at))
+    }
+
+    /// Returns the indexes of the keys among `count` arguments.
+    pub(crate) fn key_places(&self, count: usize) -> StepBy<Range<usize>> {
         let (first, last, step) = self.keys;
         let end = match usize::try_from(last) {
             Ok(0) => 0,
             Ok(last) => last + 1,
             // A negative index means that the keys extend to the last or the second-to-last argument.
-            Err(_) => arguments.len(),
+            Err(_) => count,
         };
         // A HELP subcommand has no key, so it has fewer arguments than `last` implies.
-        let end = end.min(arguments.len());
-        let arguments = *arguments;
-        (first..end).step_by(step.max(1)).map(move |at| arguments.get(at))
+        (first..end.min(count)).step_by(step.max(1))
     }
 
     /// Returns `true` if the command reads or writes keys.
     pub(crate) fn is_about_data(&self) -> bool {
         self.keys.0 != 0 || self.flags.contains(&"readonly") || self.flags.contains(&"write")
+    }
+
+    /// Returns `true` if the command reads or writes keys without naming them, as KEYS and FLUSHDB do.
+    pub(crate) fn is_about_all_keys(&self) -> bool {
+        self.keys.0 == 0 && self.is_about_data()
     }
 
     /// Returns the command's ACL categories, with the names that ACL CAT uses.

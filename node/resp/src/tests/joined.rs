@@ -121,7 +121,7 @@ fn whatever_is_joined_replies_as_if_it_had_gone_alone() {
         let mut input = String::new();
         for _ in 0..draws.below(60) + 2 {
             let (one, other) = (key(&mut draws), key(&mut draws));
-            input += &match draws.below(9) {
+            input += &match draws.below(13) {
                 0 => format!("SET {one} {}\n", draws.below(100)),
                 1 => format!("GET {one}\n"),
                 2 => format!("INCR {one}\n"),
@@ -130,6 +130,10 @@ fn whatever_is_joined_replies_as_if_it_had_gone_alone() {
                 5 => format!("MGET {one} {other}\n"),
                 6 => "MSET {t}c 1 {t}d 2\n".to_owned(),
                 7 => format!("SET {one} 5 PX 0\n"),
+                8 => format!("MSET {one} 7 {other} 8\n"),
+                9 => format!("MULTI\nINCR {one}\nMGET {one} {other}\nDBSIZE\nEXEC\n"),
+                10 => format!("EXISTS {one} {other}\n"),
+                11 => format!("MOVE {one} 1\nSELECT {}\n", draws.below(2)),
                 _ => "PING\n".to_owned(),
             };
         }
@@ -145,5 +149,45 @@ fn whatever_is_joined_replies_as_if_it_had_gone_alone() {
             replies += &rig.release(at);
         }
         assert_eq!(replies, wanted, "seed {seed}:\n{input}");
+        assert_eq!(rig.turn(), "");
+        assert_eq!(rig.session.held(), 0, "seed {seed}: memory is still reserved");
+    }
+}
+
+#[test]
+fn pipelined_reads_see_whole_transactions_in_order() {
+    for seed in 0..200 {
+        let mut draws = Draws(seed);
+        let mut rig = held();
+        rig.service.write_atomically(&[("a", "0"), ("z", "0")]);
+        let commands: Vec<&str> = (0..8)
+            .map(|_| ["GET a\n", "MGET a z\n"][draws.below(2) as usize])
+            .collect();
+        let (mut replies, mut counter) = (rig.send(&commands.concat()), 0);
+        while !rig.service.held().is_empty() {
+            if draws.below(3) == 0 {
+                counter += 1;
+                let value = counter.to_string();
+                rig.service.write_atomically(&[("a", &value), ("z", &value)]);
+            }
+            let at = draws.below(rig.service.held().len() as u64) as usize;
+            replies += &rig.release(at);
+        }
+        let mut values = replies.lines().filter_map(|line| line.parse::<u32>().ok());
+        let mut latest = 0;
+        for command in commands {
+            let value = values.next().expect("a reply to each command");
+            assert!(value >= latest, "seed {seed}: {replies}");
+            assert!(
+                command == "GET a\n" || values.next() == Some(value),
+                "seed {seed}: {replies}"
+            );
+            latest = value;
+        }
+        assert_eq!(
+            (rig.turn(), rig.session.held()),
+            (String::new(), 0),
+            "seed {seed}"
+        );
     }
 }

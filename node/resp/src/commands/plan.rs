@@ -1,0 +1,178 @@
+//! Arranges the queued commands of a transaction into the stages of an EXEC (see `fanout::exec`).
+//!
+//! A command that involves all ranges runs before or after the atomic part, so it changes places with some
+//! steps. That is correct unless it *conflicts* with one of them: both use the same database, and at least
+//! one of them writes. The command runs first if nothing earlier conflicts with it, and last otherwise. If a
+//! later step then conflicts with it too, no place is correct, and the transaction is rejected.
+//!
+//! Watched keys conflict with every flush, because a flush must not run if one of them has changed.
+
+use super::call::{Call, Queued, Work};
+use crate::database::Database;
+use crate::fanout::exec::{Exec, Stage, StepReply};
+use crate::fanout::gather::Gather;
+use crate::fanout::part::Part;
+use crate::limits::EXEC_SEPARATE_MAX;
+use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::spec::Spec;
+use bytes::BytesMut;
+use flotilla_service::Kind;
+use multiraft::{Outcome, Refusal};
+use std::collections::BTreeSet;
+
+/// The way in which a command uses the keys of a database.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Access {
+    /// The database, or `None` if the command may use several.
+    database: Option<Database>,
+    is_write: bool,
+}
+
+impl Access {
+    fn of(call: &Call<'_>, spec: &Spec, is_write: bool) -> Access {
+        let uses_several = matches!(spec.name, "copy" | "flushall" | "move");
+        Access {
+            database: (!uses_several).then_some(call.database()),
+            is_write,
+        }
+    }
+
+    fn conflicts_with(self, other: Access) -> bool {
+        let are_apart = self
+            .database
+            .zip(other.database)
+            .is_some_and(|(one, other)| one != other);
+        !are_apart && (self.is_write || other.is_write)
+    }
+}
+
+/// The requests of a transaction's commands, and the replies to build from their answers.
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// The steps of the atomic part.
+    pub(crate) parts: Vec<Part>,
+    replies: Vec<StepReply>,
+    /// The separate commands that run before the atomic part.
+    before: Vec<Stage>,
+    /// The separate commands that run after the atomic part.
+    after: Vec<(Stage, &'static Spec, Access)>,
+    /// The accesses of the atomic part and of the commands after it.
+    accesses: BTreeSet<Access>,
+}
+
+impl Plan {
+    pub(crate) fn new(has_watches: bool) -> Plan {
+        let watches = has_watches.then_some(Access {
+            database: None,
+            is_write: false,
+        });
+        Plan {
+            accesses: watches.into_iter().collect(),
+            ..Plan::default()
+        }
+    }
+
+    /// Runs the handler of the next command, and adds its requests. Returns an error if the transaction cannot
+    /// be executed.
+    pub(crate) fn add(&mut self, call: &mut Call<'_>, queued: &Queued) -> Result<(), Refused> {
+        let (spec, mut out) = (&queued.handler.spec, BytesMut::new());
+        let reply = match queued.run(call, &mut out) {
+            Ok(None) => StepReply::Ready(out.freeze()),
+            Ok(Some(Work::One(part, shape))) => {
+                self.add_step(call, spec, part)?;
+                StepReply::Shaped(spec, shape)
+            }
+            Ok(Some(Work::Many(parts, gather))) if spec.is_about_all_keys() => {
+                self.add_separate(call, spec, parts)?;
+                StepReply::Separate(spec, gather)
+            }
+            Ok(Some(Work::Many(_, gather))) if spec.name == "info" => info_without_counts(call, spec, gather),
+            Ok(Some(Work::Many(parts, gather))) => {
+                let [part] = <[Part; 1]>::try_from(parts).expect("a queued command is one request");
+                self.add_step(call, spec, part)?;
+                StepReply::Gathered(spec, gather)
+            }
+            Ok(Some(Work::Exec(..))) => unreachable!("EXEC is never queued"),
+            Err(refused) => StepReply::Failed(refused),
+        };
+        self.replies.push(reply);
+        Ok(())
+    }
+
+    fn add_step(&mut self, call: &Call<'_>, spec: &Spec, part: Part) -> Result<(), Refused> {
+        let access = Access::of(call, spec, part.kind == Kind::Write);
+        if let Some((_, separate, _)) = self
+            .after
+            .iter()
+            .find(|(.., other)| access.conflicts_with(*other))
+        {
+            let [separate, step] = [separate.name, spec.name].map(str::to_uppercase);
+            return Err(format!(
+                "EXECABORT {separate} involves all ranges, so it can run only at the start or the end of a \
+                 transaction, but here it must follow an earlier command or WATCH and precede {step}: nothing \
+                 was changed"
+            )
+            .into());
+        }
+        self.accesses.insert(access);
+        self.parts.push(part);
+        Ok(())
+    }
+
+    fn add_separate(
+        &mut self,
+        call: &Call<'_>,
+        spec: &'static Spec,
+        parts: Vec<Part>,
+    ) -> Result<(), Refused> {
+        if self.before.len() + self.after.len() == EXEC_SEPARATE_MAX {
+            return Err(format!(
+                "EXECABORT a transaction may have at most {EXEC_SEPARATE_MAX} commands that involve all ranges: \
+                 nothing was changed"
+            )
+            .into());
+        }
+        let access = Access::of(call, spec, spec.flags.contains(&"write"));
+        let separate = Some(self.replies.len());
+        let stage = Stage { separate, parts };
+        if self.accesses.iter().any(|other| access.conflicts_with(*other)) {
+            self.accesses.insert(access);
+            self.after.push((stage, spec, access));
+        } else {
+            self.before.push(stage);
+        }
+        Ok(())
+    }
+
+    /// Returns the state of the EXEC `spec`. `atomic` is the request of the atomic part, if there is one.
+    /// `Exec::new` explains `held_back`.
+    pub(crate) fn into_exec(
+        self,
+        spec: &'static Spec,
+        atomic: Option<Part>,
+        held_back: Option<Part>,
+    ) -> Exec {
+        let atomic = atomic.map(|part| Stage {
+            separate: None,
+            parts: vec![part],
+        });
+        let after = self.after.into_iter().map(|(stage, ..)| stage);
+        let stages = self.before.into_iter().chain(atomic).chain(after).collect();
+        Exec::new(spec, self.replies, stages, held_back)
+    }
+}
+
+/// Returns the reply to a queued INFO. Its request for the key counts is failed, so the reply omits the
+/// keyspace section, and INFO is valid at any place of a transaction.
+fn info_without_counts(call: &Call<'_>, spec: &Spec, mut gather: Gather) -> StepReply {
+    gather.take(0, Outcome::Refused(Refusal::Stopping), &*call.node.service);
+    let (mut out, protocol) = (BytesMut::new(), call.session.protocol);
+    gather.write(
+        &mut Reply {
+            out: &mut out,
+            protocol,
+        },
+        spec,
+    );
+    StepReply::Ready(out.freeze())
+}

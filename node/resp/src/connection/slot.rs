@@ -1,0 +1,214 @@
+//! Collects the answers to one pending command of a pipeline, and writes its reply.
+
+use super::group_order::Claim;
+use crate::commands::call::Work;
+use crate::fanout::exec::Exec;
+use crate::fanout::gather::Gather;
+use crate::fanout::part::{Next, Part};
+use crate::fanout::reading::Reading;
+use crate::limits::PARTS_MAX;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::protocol::shape::{Shape, refusal_text, unreadable_text, write_answer};
+use crate::protocol::spec::Spec;
+use bytes::{Bytes, BytesMut};
+use flotilla_kv::Answer;
+use flotilla_service::Service;
+use multiraft::Outcome;
+
+/// The settings that determine how the reply to a command is written.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplyFormat {
+    /// The command that is being replied to.
+    pub(crate) spec: &'static Spec,
+    /// The protocol version of the reply.
+    pub(crate) protocol: Protocol,
+    /// Whether CLIENT REPLY suppresses the reply.
+    pub(crate) silent: bool,
+}
+
+/// A command whose reply has not been written.
+pub(crate) struct Slot {
+    pub(crate) format: ReplyFormat,
+    state: State,
+}
+
+enum State {
+    Ready(Bytes),
+    One(Claim, Shape),
+    Answered(Shape, Outcome),
+    Many(Box<Many>),
+}
+
+/// A command with several requests, or with several steps.
+struct Many {
+    /// The claim of the latest request of each part.
+    parts: Vec<Claim>,
+    /// The number of parts that are not complete.
+    outstanding: usize,
+    collector: Collector,
+}
+
+enum Collector {
+    Gather(Box<Gather>),
+    Exec(Box<Exec>),
+}
+
+/// The requests that follow an answer.
+pub(crate) enum Sequel {
+    /// The answered part is complete.
+    None,
+    /// The answered part continues with this request.
+    Request(Part),
+    /// All parts of an EXEC's stage are complete, and the next stage has these parts.
+    Stage(Vec<Part>),
+}
+
+impl Many {
+    fn begin(&mut self, parts: &[Part]) {
+        assert!(parts.len() <= PARTS_MAX, "{} parts", parts.len());
+        self.parts = parts.iter().map(Claim::of).collect();
+        self.outstanding = parts.len();
+    }
+
+    fn on_answer(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Sequel {
+        let next = match &mut self.collector {
+            Collector::Gather(gather) => gather.take(part, outcome, service),
+            Collector::Exec(exec) => exec.take(part, outcome, service),
+        };
+        if let Next::More(next) = next {
+            self.parts[part] = Claim::of(&next);
+            return Sequel::Request(next);
+        }
+        self.outstanding -= 1;
+        let stage = match &mut self.collector {
+            Collector::Exec(exec) if self.outstanding == 0 => exec.next_stage(),
+            _ => Vec::new(),
+        };
+        if stage.is_empty() {
+            return Sequel::None;
+        }
+        self.begin(&stage);
+        Sequel::Stage(stage)
+    }
+}
+
+/// Returns the index of request `number` among the requests of its command.
+fn part_of(number: u64) -> usize {
+    usize::try_from(number).expect("64 bits") & (PARTS_MAX - 1)
+}
+
+/// The memory that a pending command uses in addition to its answers, in bytes.
+const SLOT_BYTES: usize = size_of::<Slot>();
+
+impl Slot {
+    /// Returns the slot of a command whose reply is already encoded.
+    pub(crate) fn ready(format: ReplyFormat, reply: Bytes) -> Slot {
+        let state = State::Ready(reply);
+        Slot { format, state }
+    }
+
+    /// Returns the slot of a command that needs `work`, and the first requests of that command.
+    pub(crate) fn new(format: ReplyFormat, work: Work, service: &dyn Service) -> (Slot, Vec<Part>) {
+        let (parts, collector) = match work {
+            Work::One(part, shape) => {
+                let state = State::One(Claim::of(&part), shape);
+                return (Slot { format, state }, vec![part]);
+            }
+            Work::Many(mut parts, mut gather) => {
+                gather.cut(&mut parts, service);
+                (parts, Collector::Gather(Box::new(gather)))
+            }
+            Work::Exec(parts, exec) => (parts, Collector::Exec(exec)),
+        };
+        let mut many = Box::new(Many {
+            parts: Vec::new(),
+            outstanding: 0,
+            collector,
+        });
+        many.begin(&parts);
+        let state = State::Many(many);
+        (Slot { format, state }, parts)
+    }
+
+    /// Returns the memory that this pending command and its answers use, in bytes.
+    pub(crate) fn kept(&self) -> usize {
+        SLOT_BYTES
+            + match &self.state {
+                State::Ready(bytes) | State::Answered(_, Outcome::Answered(bytes)) => bytes.len(),
+                State::Many(many) => match &many.collector {
+                    Collector::Gather(gather) => gather.kept(),
+                    Collector::Exec(exec) => exec.kept(),
+                },
+                State::One(..) | State::Answered(..) => 0,
+            }
+    }
+
+    /// Returns the ordering properties of the outstanding request `number`.
+    pub(crate) fn claim(&self, number: u64) -> Claim {
+        match &self.state {
+            State::One(claim, _) => *claim,
+            State::Many(many) => many.parts[part_of(number)],
+            State::Ready(_) | State::Answered(..) => panic!("request {number} was answered twice"),
+        }
+    }
+
+    /// Returns `true` if the command has only one request, which has not been answered.
+    pub(crate) fn is_whole(&self) -> bool {
+        matches!(self.state, State::One(..))
+    }
+
+    /// Returns the state and the claims of a read that may be repeated after some of its ranges have answered.
+    pub(crate) fn provisional(&self) -> Option<(&Reading, &[Claim])> {
+        let State::Many(many) = &self.state else {
+            return None;
+        };
+        let Collector::Gather(gather) = &many.collector else {
+            return None;
+        };
+        let reading = gather.reading().filter(|reading| reading.is_provisional())?;
+        Some((reading, &many.parts))
+    }
+
+    /// Stores the outcome of request `number`, and returns the requests that follow it.
+    pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> Sequel {
+        if let State::Many(many) = &mut self.state {
+            return many.on_answer(part_of(number), outcome, service);
+        }
+        match std::mem::replace(&mut self.state, State::Ready(Bytes::new())) {
+            State::One(_, shape) => self.state = State::Answered(shape, outcome),
+            _ => panic!("request {number} was answered twice"),
+        }
+        Sequel::None
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        match &self.state {
+            State::Ready(_) | State::Answered(..) => true,
+            State::One(..) => false,
+            State::Many(many) => many.outstanding == 0,
+        }
+    }
+
+    pub(crate) fn write(self, out: &mut BytesMut) {
+        if self.format.silent {
+            return;
+        }
+        let mut reply = Reply {
+            out,
+            protocol: self.format.protocol,
+        };
+        match self.state {
+            State::Ready(bytes) => reply.out.extend_from_slice(&bytes),
+            State::Answered(shape, Outcome::Answered(bytes)) => match Answer::decode(bytes) {
+                Some(answer) => write_answer(&mut reply, self.format.spec, &shape, &answer),
+                None => reply.error(unreadable_text(self.format.spec)),
+            },
+            State::Answered(_, other) => reply.error(refusal_text(&other)),
+            State::Many(many) => match many.collector {
+                Collector::Gather(gather) => gather.write(&mut reply, self.format.spec),
+                Collector::Exec(exec) => exec.write(&mut reply),
+            },
+            State::One(..) => unreachable!("only complete slots are written"),
+        }
+    }
+}

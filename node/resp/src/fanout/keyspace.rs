@@ -1,0 +1,213 @@
+//! Implements the keyspace section of INFO, which has a line for each database that holds keys.
+//!
+//! The gateway first finds the databases in a range, by skipping from one key to the start of the next
+//! database. For each of them, it then counts all keys, and the keys that have an expiry time. If a range
+//! does not answer, INFO omits the section.
+
+use super::counts::{Tally, number_at};
+use super::part::{Next, Part, count_part, read_part};
+use crate::database::{Database, piece_of};
+use crate::limits::EXPIRING_STEPS_MAX;
+use crate::protocol::reply::Reply;
+use bytes::Bytes;
+use flotilla_kv::answer::Page;
+use flotilla_kv::{Answer, Expiring, Failure, Query, Scan, Slice, database};
+use flotilla_service::RangeRoute;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+/// The number of keys that one request examines in order to find a key that has not expired.
+const SOUGHT_KEYS: u32 = 16;
+
+/// The state of an INFO command that includes the keyspace section.
+pub(crate) struct Info {
+    text: String,
+    /// The progress in each range, indexed by the number of its request (`Part`).
+    surveys: Vec<Survey>,
+    lines: BTreeMap<Database, Line>,
+    /// Whether all ranges could count their expiring keys. Older nodes do not support that query.
+    tells_expiring: bool,
+    /// Whether some range failed to answer.
+    is_incomplete: bool,
+}
+
+/// The numbers of one database.
+#[derive(Default)]
+struct Line {
+    keys: u64,
+    expiring: u64,
+    /// The sum of the remaining times to live of the expiring keys, in milliseconds.
+    left: u64,
+}
+
+/// The progress in one range.
+struct Survey {
+    range: RangeRoute,
+    /// The databases that have been found in the range, and are not counted yet.
+    databases: Vec<Database>,
+    /// Whether a database other than 0 has been found.
+    has_numbered: bool,
+    step: Step,
+}
+
+enum Step {
+    /// Looks for the next database.
+    Find,
+    /// Counts the keys of a database.
+    Count(Database, Tally),
+    /// Counts the expiring keys of a database. The number is that of the requests so far.
+    Expiring(Database, u32),
+}
+
+impl Info {
+    /// Returns the state of a new INFO command whose other sections are `text`, and its first requests.
+    pub(crate) fn new(text: String, ranges: Vec<RangeRoute>) -> (Info, Vec<Part>) {
+        let (surveys, parts) = ranges.into_iter().map(Survey::new).unzip();
+        let info = Info {
+            text,
+            surveys,
+            lines: BTreeMap::new(),
+            tells_expiring: true,
+            is_incomplete: false,
+        };
+        (info, parts)
+    }
+
+    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
+        let survey = &mut self.surveys[part];
+        let next = match (&mut survey.step, answer) {
+            (Step::Find, Answer::Page(page)) => survey.find(page),
+            (Step::Count(database, tally), answer) => match (*database, tally.take(answer)) {
+                (_, Next::More(next)) => Some(next),
+                (_, Next::Done) if tally.keys == 0 => None,
+                (database, Next::Done) => {
+                    self.lines.entry(database).or_default().keys += tally.keys;
+                    Some(survey.count_expiring(database, 1, b""))
+                }
+            },
+            (&mut Step::Expiring(database, steps), Answer::Values(values)) => {
+                let line = self.lines.entry(database).or_default();
+                line.expiring += number_at(&values, 0);
+                line.left = line.left.saturating_add(number_at(&values, 1));
+                let next = values
+                    .get(2)
+                    .cloned()
+                    .flatten()
+                    .filter(|_| steps < EXPIRING_STEPS_MAX);
+                next.map(|next| survey.count_expiring(database, steps + 1, &next))
+            }
+            _ => None,
+        };
+        next.or_else(|| survey.count_next())
+            .map_or(Next::Done, Next::More)
+    }
+
+    /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
+    /// there is no fallback.
+    pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
+        let Survey { range, step, .. } = &mut self.surveys[part];
+        match step {
+            Step::Count(_, tally) => tally.instead(failure),
+            // The range cannot count expiring keys. Send it a cheap query instead, whose answer is ignored, so
+            // that the command can complete.
+            Step::Expiring(..) if failure == Failure::Undecodable => {
+                self.tells_expiring = false;
+                let key = Slice(&range.start);
+                Some(read_part(range.group, key.0, &Query::Length { key }))
+            }
+            Step::Find | Step::Expiring(..) => None,
+        }
+    }
+
+    pub(crate) fn give_up(&mut self) {
+        self.is_incomplete = true;
+    }
+
+    pub(crate) fn write(self, reply: &mut Reply<'_>) {
+        let mut text = self.text;
+        if self.is_incomplete {
+            return reply.verbatim(&text);
+        }
+        let between = if text.is_empty() { "" } else { "\r\n" };
+        let _ = write!(text, "{between}# Keyspace\r\n");
+        for (Database(number), line) in self.lines {
+            let _ = write!(text, "db{number}:keys={}", line.keys);
+            if self.tells_expiring {
+                let average = line.left.checked_div(line.expiring).unwrap_or(0);
+                let _ = write!(text, ",expires={},avg_ttl={average}", line.expiring);
+            }
+            text.push_str("\r\n");
+        }
+        reply.verbatim(&text);
+    }
+}
+
+impl Survey {
+    /// Returns the state of a new survey of `range`, and its first request.
+    fn new(range: RangeRoute) -> (Survey, Part) {
+        let mut survey = Survey {
+            step: Step::Find,
+            range,
+            databases: vec![Database::ZERO],
+            has_numbered: false,
+        };
+        let part = survey
+            .find_from(&database::numbered().0)
+            .or_else(|| survey.count_next());
+        // A range may lie in a reserved span that no database uses. Its count is then ignored.
+        let part = part.unwrap_or_else(|| count_part(&survey.range));
+        (survey, part)
+    }
+
+    /// Records the database of the first key in `page`. Returns the request that looks for the next
+    /// database, or `None` if the range has no other.
+    fn find(&mut self, page: Page) -> Option<Part> {
+        let found = page.rows.first().map(|(key, _)| Database(database::split(key).0));
+        let Some(database) = found.filter(|database| *database != Database::ZERO) else {
+            return self.find_from(&page.next?);
+        };
+        self.databases.push(database);
+        self.has_numbered = true;
+        self.find_from(&database.end()?)
+    }
+
+    /// Returns the request for the range's first key of a numbered database from `start` onwards, or `None`
+    /// if there can be none.
+    fn find_from(&self, start: &Bytes) -> Option<Part> {
+        let rest = piece_of(&self.range, start, Some(&database::numbered().1))?;
+        let scan = Scan {
+            start: Slice(&rest.start),
+            end: rest.end.as_deref().map(Slice),
+            examine: SOUGHT_KEYS,
+            ..Scan::default()
+        };
+        Some(read_part(rest.group, &rest.start, &Query::Scan(scan)))
+    }
+
+    /// Returns the first request that counts the next database, or `None` if all are counted.
+    fn count_next(&mut self) -> Option<Part> {
+        loop {
+            let database = self.databases.pop()?;
+            if let Some(tally) = Tally::new(&self.range, database) {
+                let part = tally.part();
+                self.step = Step::Count(database, tally);
+                return Some(part);
+            }
+        }
+    }
+
+    /// Returns request number `steps` for the expiring keys of `database`, which continues at `from`.
+    fn count_expiring(&mut self, database: Database, steps: u32, from: &[u8]) -> Part {
+        self.step = Step::Expiring(database, steps);
+        let expiring = Expiring {
+            key: Slice(&self.range.start),
+            from: Slice(from),
+            // Older nodes cannot decode this field, but they cannot be in a cluster with several databases.
+            database: self.has_numbered.then_some(database.0),
+        };
+        Part {
+            payload: expiring.encode(),
+            ..count_part(&self.range)
+        }
+    }
+}

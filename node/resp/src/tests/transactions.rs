@@ -1,0 +1,234 @@
+//! Tests commands and transactions whose keys are in several ranges: their replies, their errors, and their
+//! order in a pipeline.
+
+use super::*;
+use crate::limits::EXEC_SEPARATE_MAX;
+use flotilla_kv::{Answer, Failure};
+
+fn rig() -> Rig {
+    Rig::new(RespOptions {
+        allow_flush: true,
+        ..RespOptions::default()
+    })
+}
+
+fn failed(failure: Failure) -> Outcome {
+    Outcome::Answered(Answer::Failed(failure).encode())
+}
+
+#[test]
+fn atomic_commands_accept_any_keys() {
+    rig().expect(&[
+        ("MSET a 1 z 2", "+OK"),
+        ("MSETNX b 1 z 3", ":0"),
+        ("RENAME a y", "+OK"),
+        ("RENAMENX y b", ":1"),
+        ("COPY b x", ":1"),
+        ("BITOP OR c b z", ":1"),
+        ("MGET a b c x y z", "*6 $-1 $1 1 $1 3 $1 1 $-1 $1 2"),
+    ]);
+}
+
+#[test]
+fn a_transaction_over_several_ranges_is_one_request() {
+    let mut rig = rig();
+    rig.send("MULTI\nSET a 1\nINCR z\nMGET z a z\nEXISTS a q z\nDEL a z\n");
+    rig.service.hold();
+    rig.send("EXEC\n");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Write)]);
+    assert_eq!(words(&rig.release(0)), "*5 +OK :1 *3 $1 1 $1 1 $1 1 :2 :2");
+}
+
+#[test]
+fn a_step_with_keys_in_several_ranges_makes_the_whole_transaction_span_them() {
+    assert_eq!(rig().exec("MSET a 1 z 2"), "*1 +OK");
+}
+
+#[test]
+fn watched_keys_may_be_in_any_range() {
+    let mut rig = rig();
+    rig.send("SET z 0\nWATCH a z\n");
+    assert_eq!(rig.exec("SET b 1"), "*1 +OK");
+    for key in ["a", "z"] {
+        rig.send("WATCH a z\n");
+        rig.service.write(key, "1");
+        assert_eq!(rig.exec("SET b 2"), "*-1");
+    }
+    rig.expect(&[("GET b", "$1 1")]);
+}
+
+#[test]
+fn keys_without_a_common_tag_stay_atomic_when_a_split_separates_them() {
+    let mut rig = rig();
+    rig.service.hold();
+    rig.send("SET a 0\nMSET a 1 c 1\nMSET a 2 c 2\nMGET a c\n");
+    rig.release(0);
+    assert_eq!(rig.service.held().len(), 1, "keys of one range are joined");
+    rig.service.split(b"b");
+    assert_eq!(words(&rig.finish()), "+OK +OK *2 $1 2 $1 2");
+}
+
+#[test]
+fn a_command_over_several_ranges_runs_alone() {
+    let mut rig = rig();
+    rig.service.split(b"x");
+    rig.service.hold();
+    rig.send("SET y 1\nMSET a 1 n 1\nGET y\nSET b 1\n");
+    assert_eq!(rig.service.held(), [(GroupId(4), Kind::Write)]);
+    rig.release(0);
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Write)]);
+    rig.release(0);
+    assert_eq!(rig.service.held().len(), 2);
+}
+
+#[test]
+fn commands_on_all_keys_run_at_the_start_or_the_end_of_a_transaction() {
+    let mut rig = rig();
+    rig.send("MSET a 1 z 1\n");
+    let commands = "DBSIZE\nFLUSHDB\nSET b 1\nSET y 1\nKEYS *\nGET b\nFLUSHALL\nRANDOMKEY";
+    assert_eq!(rig.exec(commands), "*8 :2 +OK +OK +OK *2 $1 b $1 y $1 1 +OK $-1");
+    assert_eq!(rig.exec("GET a\nSCAN 0\nSET a 1"), "*3 $-1 *2 $1 0 *0 +OK");
+    assert_eq!(rig.exec("DBSIZE"), "*1 :1");
+    let commands = "SET b 1\nSELECT 1\nFLUSHDB\nSET c 1";
+    assert_eq!(
+        rig.exec(commands),
+        "*4 +OK +OK +OK +OK",
+        "other databases do not matter"
+    );
+}
+
+#[test]
+fn a_transaction_that_cannot_keep_its_order_changes_nothing() {
+    let mut rig = rig();
+    rig.send("SET k 1\n");
+    let many = "DBSIZE\n".repeat(EXEC_SEPARATE_MAX) + "FLUSHALL";
+    for (before, commands, error) in [
+        ("", "SET a 1\nFLUSHDB\nSET b 1", "FLUSHDB involves all ranges"),
+        ("", "GET k\nFLUSHDB\nGET k", "FLUSHDB involves all ranges"),
+        (
+            "",
+            "FLUSHDB\nSET a 1\nDBSIZE\nSET b 1",
+            "DBSIZE involves all ranges",
+        ),
+        ("WATCH k\n", "FLUSHALL\nSET a 1", "FLUSHALL involves all ranges"),
+        ("", &many, "a transaction may have at most 256"),
+    ] {
+        rig.send(before);
+        let reply = rig.exec(commands);
+        assert!(reply.starts_with(&format!("-EXECABORT {error}")), "{reply}");
+        rig.expect(&[("KEYS *", "*1 $1 k")]);
+    }
+    rig.send("WATCH k\nSET k 2\n");
+    assert_eq!(rig.exec("FLUSHDB"), "*-1");
+    rig.expect(&[("DBSIZE", ":1")]);
+}
+
+#[test]
+fn a_transaction_invites_a_retry_only_if_nothing_happened() {
+    let overloaded = Outcome::Refused(Refusal::Overloaded);
+    for (commands, served, error) in [
+        ("DBSIZE\nSET a 1", 0, "-TRYAGAIN "),
+        ("SET a 1\nFLUSHALL", 0, "-TRYAGAIN "),
+        ("FLUSHALL\nSET a 1", 4, "-UNKNOWN the transaction failed after"),
+        (
+            "SET a 1\nDBSIZE",
+            1,
+            "*2 +OK -ERR the transaction took effect, but its DBSIZE",
+        ),
+    ] {
+        let mut rig = rig();
+        rig.service.hold();
+        rig.send(&format!("MULTI\n{commands}\nEXEC\n"));
+        (0..served).for_each(|_| assert_eq!(rig.release(0), ""));
+        rig.service.refuse(0, overloaded.clone());
+        let reply = words(&(rig.turn() + &rig.finish()));
+        assert!(reply.starts_with(error), "{commands}: {reply}");
+    }
+}
+
+#[test]
+fn locks_and_limits_are_named() {
+    for (command, failure, start, limit) in [
+        ("GET a", Failure::Locked, "-TRYAGAIN ", "transaction"),
+        ("MSET a 1 z 1", Failure::TooManyRanges, "-ERR ", "256"),
+        (
+            "MULTI\nGET a\nGET z\nEXEC",
+            Failure::TooManyKeys,
+            "-EXECABORT ",
+            "536",
+        ),
+    ] {
+        let mut rig = rig();
+        rig.service.hold();
+        rig.send(&format!("{command}\n"));
+        rig.service.refuse(0, failed(failure));
+        let reply = rig.turn();
+        assert!(reply.starts_with(start) && reply.contains(limit), "{reply}");
+    }
+}
+
+#[test]
+fn joined_commands_wait_for_a_lock_only_once() {
+    let mut rig = rig();
+    rig.service.hold();
+    rig.send(&"INCR a\n".repeat(4));
+    rig.release(0);
+    rig.service.refuse(0, failed(Failure::Locked));
+    assert_eq!(rig.turn().matches("-TRYAGAIN ").count(), 3);
+}
+
+/// Starts `MGET a z`, followed by `later`, and runs a transaction on both keys after `a` has been read.
+fn interrupted(later: &str) -> Rig {
+    let mut rig = rig();
+    rig.send("SET a 1\nSET z 1\n");
+    rig.service.hold();
+    rig.send(&format!("MGET a z\n{later}"));
+    while let Some(at) = rig.service.held().iter().position(|(group, _)| *group == LEFT) {
+        assert_eq!(rig.release(at), "");
+    }
+    rig.service.write_atomically(&[("a", "2"), ("z", "2")]);
+    rig
+}
+
+#[test]
+fn a_read_that_saw_half_a_transaction_is_repeated_in_its_place() {
+    let mut rig = interrupted("GET a\nMGET a z\nSET a 3\n");
+    assert_eq!(words(&rig.finish()), "*2 $1 2 $1 2 $1 2 *2 $1 2 $1 2 +OK");
+}
+
+#[test]
+fn a_read_that_is_too_large_to_repeat_keeps_its_values() {
+    let mut rig = interrupted("");
+    assert_eq!(rig.release(0), "");
+    rig.service.refuse(0, failed(Failure::TooManyRanges));
+    assert_eq!(words(&rig.turn()), "*2 $1 1 $1 2");
+}
+
+#[test]
+fn pipelined_reads_of_several_ranges_are_sent_once_and_together() {
+    let mut rig = rig();
+    rig.service.hold();
+    rig.send(&"EXISTS a z\n".repeat(3));
+    assert_eq!(rig.service.held().len(), 6);
+    let replies: String = [0, 1, 2, 0, 0, 0].map(|at| rig.release(at)).concat();
+    assert_eq!(words(&replies), ":0 :0 :0");
+    assert_eq!(rig.service.held(), []);
+}
+
+#[test]
+fn strict_mode_orders_all_writes_and_makes_every_command_atomic() {
+    let mut rig = Rig::new(RespOptions {
+        strict: true,
+        ..RespOptions::default()
+    });
+    rig.service.hold();
+    rig.send("SET a 1\nSET b 1\nGET b\nSET z 1\nMGET a z\nEXISTS a z\nDEL a z\n");
+    let mut replies = Vec::new();
+    while !rig.service.held().is_empty() {
+        assert_eq!(rig.service.held().len(), 1);
+        replies.push(words(&rig.release(0)));
+    }
+    assert_eq!(replies, ["+OK", "+OK $1 1", "+OK", "*2 $1 1 $1 1", ":2", ":2"]);
+    rig.send("GET a\nGET z\n");
+    assert_eq!(rig.service.held().len(), 2, "a read does not wait for a read");
+}
