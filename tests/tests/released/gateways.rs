@@ -145,6 +145,14 @@ fn first_line(mut stream: &TcpStream, command: &str) -> String {
     line.trim_end_matches(['\r', '\n']).to_owned()
 }
 
+/// The errors of requests that an upgraded cluster serves: keys without a common tag, and other databases. The
+/// tests of `flotilla-resp` check that they remain until all nodes are upgraded.
+const LIFTED: [&str; 3] = [
+    "CROSSRANGE ",
+    "ERR DB index is out of range",
+    "ERR this connection chose another database",
+];
+
 fn missing_errors(release: Release, port: u16) -> Vec<String> {
     let lines = release
         .section("Redis protocol")
@@ -160,7 +168,8 @@ fn missing_errors(release: Release, port: u16) -> Vec<String> {
         // may also have been added.
         let promised = format!("-{}", error.split(": {user7}").next().unwrap_or(error));
         let has_come = error.starts_with("ERR unknown command") && !now.starts_with("-ERR unknown command");
-        let is_lost = !has_come && !now.starts_with(&promised);
+        let is_lifted = LIFTED.iter().any(|lifted| error.starts_with(lifted)) && !now.starts_with('-');
+        let is_lost = !has_come && !is_lifted && !now.starts_with(&promised);
         is_lost.then(|| format!("`{command}` -> `{error}`\n    now `{now}`"))
     };
     pairs.filter_map(complaint).collect()

@@ -531,7 +531,7 @@ pub(crate) fn check_length(what: &str, length: usize, length_max: usize) -> Resu
 }
 
 /// Returns the error for two keys that one command or transaction cannot access until all nodes are upgraded.
-/// `whose` names the command or transaction. Tests in `tests/released` check the start of the text.
+/// `whose` names the command or transaction. The start of the text is that of release 0.1.1.
 pub(crate) fn cross_range(whose: &str, first: &[u8], other: &[u8]) -> Refused {
     let [first, other] = [first, other].map(|key| as_c_string(key, SHOWN_KEY_MAX));
     let parts: [&[u8]; 7] = [
