@@ -10,9 +10,10 @@
 //! Each of these modules uses only the ones before it:
 //!
 //! 1. `protocol` parses commands and writes replies.
-//! 2. `fanout` spreads one command over several ranges or steps, and combines the answers.
-//! 3. `commands` has one file for each family of commands.
-//! 4. `connection` serves a socket, and keeps the commands of a pipeline in order.
+//! 2. `database` maps the keys of the selected database to stored keys.
+//! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
+//! 4. `commands` has one file for each family of commands.
+//! 5. `connection` serves a socket, and keeps the commands of a pipeline in order.
 
 mod commands;
 mod connection;
