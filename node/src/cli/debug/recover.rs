@@ -32,6 +32,10 @@
 //!
 //! Writes that only the lost nodes had are gone. Entries at the end of a surviving log take effect, even if
 //! no client got a reply.
+//!
+//! The running nodes resolve the intents and commit records that remain. They find a transaction's other ranges
+//! by key, and a range that has lost the commit record reports the transaction as aborted, so it can be half
+//! done. A range that the recovery splits has its intents and records deleted first, because they never move.
 
 use super::{LogDirectory, open};
 use crate::cli::output::{self, Format, KeyFormat};
@@ -157,7 +161,8 @@ fn checked_plan(infos: &[Info], lost: Option<BTreeSet<u64>>, drop_merged: bool) 
 
 /// Prints the plan's warnings on stderr.
 fn warn(plan: &Plan, keys: KeyFormat) {
-    for warning in render::warnings(plan, keys) {
+    let warnings = render::warnings(plan, keys).into_iter();
+    for warning in warnings.chain(render::transaction_warning(plan)) {
         output::remark(&warning);
     }
 }

@@ -343,6 +343,7 @@ impl<'a> Writer<'a> {
         });
         for parts in parts.collect::<Vec<_>>().rchunks(PARTS_MAX) {
             tail.finish_repair();
+            tail.release_locks();
             let (generation, before) = (tail.replay.range.generation, tail.replay.children.len());
             let parts = parts.to_vec();
             tail.command(Split { generation, parts }.encode());
@@ -519,6 +520,16 @@ impl Tail {
     fn finish_repair(&mut self) {
         while self.replay.repairs.is_unfinished() {
             self.command(repair_step());
+        }
+    }
+
+    /// Deletes the range's intents and commit records, because the range would reject a split otherwise.
+    ///
+    /// Only an outdated replica is split. It has missed the entries that ended these transactions, so their
+    /// results in this range are among its lost writes.
+    fn release_locks(&mut self) {
+        for release in self.replay.releases() {
+            self.command(release);
         }
     }
 

@@ -27,7 +27,18 @@ pub(super) fn plan(plan: &Plan, keys: KeyFormat) -> String {
     text.extend(range_remarks(plan));
     text.extend(cluster_remarks(plan));
     text.extend(warnings(plan, keys));
+    text.extend(transaction_warning(plan));
     text.join("\n")
+}
+
+/// Returns a warning if the plan may lose the part of a transaction that one range held.
+pub(super) fn transaction_warning(plan: &Plan) -> Option<String> {
+    let is_trimmed = plan.items.iter().any(|item| item.trim_id.is_some());
+    (is_trimmed || !plan.losses.is_empty()).then(|| {
+        "Warning: a transaction across ranges can be half done after the recovery. It loses its changes in the ranges that miss \
+         writes, and may lose others if such a range held its commit record. Check the data that must agree across keys."
+            .to_owned()
+    })
 }
 
 fn row(plan: &Plan, item: &Item, keys: KeyFormat) -> Vec<String> {

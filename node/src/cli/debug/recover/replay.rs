@@ -1,16 +1,23 @@
 //! Computes a range's bounds and merge state from its log, without a running node. The logic mirrors the
 //! node's state machine in `node/src/apply.rs`.
 //!
-//! The replay ignores user data, unless the range's clock is being repaired. Such a range rejects splits and
-//! merges until the repair has visited all keys, so the replay must then apply every command to find the
-//! entry at which the repair completes.
+//! The replay ignores user data, except in two cases in which the data decides whether the range rejects a
+//! split or a merge. It then applies every command.
+//!
+//! * A repair of the range's clock blocks them until it has visited all keys.
+//! * A transaction blocks them until its entries end its intent. They name the intent by a number from the
+//!   range's version counter, which every write advances.
 
 use super::span::Range;
 use crate::exit::{Code, Failure};
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::split::rows_of;
-use crate::kv::{self, Applier, Command, Inherited, StringCommand};
+use crate::kv::txn::Place;
+use crate::kv::txn::locks::Locks;
+use crate::kv::txn::protocol::{Message, Resolve, is_message};
+use crate::kv::{self, Applier, Command, Inherited, Slice, StringCommand};
 use crate::meta::descriptor::RangeDescriptor;
+use crate::range_ops::drain::needs_drain;
 use crate::range_ops::merge::is_merge;
 use crate::range_ops::merge::steps::{Frozen, Merging, Neighbour, is_taking};
 use crate::range_ops::split::{NewRange, Split, is_split};
@@ -19,15 +26,18 @@ use multiraft::{Entry, EntryId, GroupId, Index, Membership, Payload, Restored, R
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The rows in which a range records its merges and clock repairs, or all of its rows if [`needs_data`] says so.
+/// The rows in which a range records its merges, clock repairs and locks, or all of its rows if [`needs_data`] says so.
 pub(super) type MergeRows = BTreeMap<Bytes, Bytes>;
 
-/// Returns `true` if the replay needs all rows of the range, because a clock repair is unfinished at the last
-/// checkpoint or starts after it.
+/// Returns `true` if the replay needs all rows of the range, because a clock repair or a transaction is
+/// unfinished at the last checkpoint or starts after it.
 pub(super) fn needs_data(found: &RestoredGroup, rows: &MergeRows) -> bool {
-    let is_repair = |entry: &Entry| matches!(&entry.payload, Payload::Command(_, payload) if Repair::decode(payload).is_some());
-    found.group != GroupId::META
-        && (Repairs::load(rows).is_unfinished() || unapplied(&found.restored).any(is_repair))
+    let starts_one = |entry: &Entry| match &entry.payload {
+        Payload::Command(_, payload) => Repair::decode(payload).is_some() || is_message(payload),
+        _ => false,
+    };
+    let is_unfinished = || Repairs::load(rows).is_unfinished() || !Locks::load(rows).is_empty();
+    found.group != GroupId::META && (is_unfinished() || unapplied(&found.restored).any(starts_one))
 }
 
 /// Returns the command that makes a clock repair take its next step. It changes nothing at other times.
@@ -47,6 +57,7 @@ pub(super) struct Replay {
     pub(super) children: Vec<(Index, NewRange)>,
     pub(super) absorbs: Vec<Absorb>,
     pub(super) repairs: Repairs,
+    locks: Locks,
     /// Whether `rows` holds all rows of the range, in which case commands are applied to them.
     has_data: bool,
     /// The initial rows of each range that was split off. Only filled if `has_data` is set.
@@ -72,6 +83,7 @@ impl Replay {
             range: range.map_err(|error| Failure::new(Code::Corruption, error.to_string()))?,
             members: membership_at(restored, restored.applied).clone(),
             repairs: Repairs::load(&rows),
+            locks: Locks::load(&rows),
             has_data,
             child_rows: BTreeMap::new(),
             rows,
@@ -103,10 +115,28 @@ impl Replay {
         Frozen::load(&self.rows)
     }
 
+    /// Returns the commands that delete the range's intents and commit records, without installing any change.
+    pub(super) fn releases(&self) -> Vec<Bytes> {
+        let intents = self.locks.intents().map(|intent| {
+            Message::Resolve(Resolve {
+                attempt: intent.attempt,
+                key: Slice(&intent.keys[0]),
+                number: None,
+                changes: Vec::new(),
+            })
+        });
+        let records = self.locks.records().map(|(attempt, home)| Message::Forget {
+            attempt,
+            home: Slice(home),
+        });
+        intents.chain(records).map(|message| message.encode()).collect()
+    }
+
     /// Applies a command entry, handling clock repairs in the same way as `apply/clock_repairs.rs`.
     fn command(&mut self, index: Index, stamp: Stamp, payload: &[u8]) {
+        let must_drain = !self.locks.is_empty() && needs_drain(payload, self.range.generation);
         if let Some(repair) = Repair::decode(payload) {
-            if self.frozen().is_none() && !is_taking(&self.rows) {
+            if !must_drain && self.frozen().is_none() && !is_taking(&self.rows) {
                 self.repairs
                     .begin((&mut self.rows, self.range.span()), stamp, repair);
             }
@@ -118,6 +148,9 @@ impl Replay {
         } else {
             let time = self.repairs.time(stamp);
             self.apply_to_data(time, payload);
+            if must_drain {
+                return;
+            }
             if is_split(payload) && self.frozen().is_none() {
                 self.split(index, payload);
             } else if is_merge(payload) {
@@ -126,12 +159,18 @@ impl Replay {
         }
     }
 
-    /// Applies a command to the data. Any other payload only advances the clock.
+    /// Applies a command or an entry of a transaction to the data. Any other payload only advances the clock.
     fn apply_to_data(&mut self, time: Stamp, payload: &[u8]) {
         if self.has_data && self.frozen().is_none() {
             let mut applier = Applier::begin_within(&mut self.rows, self.range.span());
-            applier.command(time, payload);
+            let place = Place {
+                group: self.range.group.0,
+                generation: self.range.generation,
+            };
+            applier.command_with(&mut self.locks, place, time, payload);
             applier.finish();
+            // Only a running node publishes the updates.
+            self.locks.take_updates();
         }
     }
 

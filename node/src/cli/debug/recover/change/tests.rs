@@ -3,6 +3,9 @@
 use super::super::plan::{End, Verdict};
 use super::super::span::Span;
 use super::*;
+use crate::kv::StringCommand;
+use crate::kv::clock_repair::Repair;
+use crate::kv::txn::protocol::{Attempt, Commit, Lock, Message, Resolve};
 
 const GROUP: GroupId = GroupId(7);
 
@@ -205,4 +208,109 @@ fn a_deleted_range_stays_until_the_start_if_a_child_needs_its_replay() {
             .nodes
             .contains_key(&ReplicaId(2))
     );
+}
+
+/// Returns a replica whose log has a put, and then the given entries of a transaction on the key `k`. The put
+/// takes version 1, so the intent gets the number 2.
+fn with_transaction(steps: &[&str]) -> RestoredGroup {
+    let (key, value) = (Slice(b"k"), Slice(b""));
+    let attempt = Attempt {
+        node: 1,
+        incarnation: 1,
+        number: 1,
+    };
+    let resolve = Resolve {
+        attempt,
+        key,
+        number: Some(2),
+        changes: Vec::new(),
+    };
+    let encode = |step: &&str| match *step {
+        "put" => StringCommand::Put { key, value }.encode(),
+        "lock" => Message::Lock(Lock {
+            attempt,
+            home: key,
+            keys: vec![(key, false)],
+            as_home: None,
+            grows: false,
+            waits: false,
+            age_us: 0,
+            extent: (key, key),
+        })
+        .encode(),
+        "commit" => Message::Commit(Commit {
+            home: resolve.clone(),
+            others: Vec::new(),
+            kept: None,
+        })
+        .encode(),
+        "forget" => Message::Forget { attempt, home: key }.encode(),
+        "freeze" => Merge::Freeze {
+            generation: 1,
+            into: 2,
+        }
+        .encode(),
+        "repair" => Repair {
+            shift_ms: 9,
+            time: 10,
+        }
+        .encode(),
+        "split" => Split {
+            generation: 1,
+            parts: vec![Part {
+                start: Slice(b"m"),
+                group: 90,
+            }],
+        }
+        .encode(),
+        other => panic!("unknown step {other}"),
+    };
+    let entry = |(command, index)| Entry {
+        id: EntryId::new(3, index),
+        payload: Payload::Command(Stamp(1), command),
+    };
+    let mut found = found(1);
+    found.restored.entries = ["put"]
+        .iter()
+        .chain(steps)
+        .map(encode)
+        .zip(1..)
+        .map(entry)
+        .collect();
+    found.restored.commit = Index(1);
+    found
+}
+
+fn replayed(found: &RestoredGroup) -> Replay {
+    Replay::of(found, MergeRows::new(), Index(u64::MAX)).unwrap()
+}
+
+#[test]
+fn the_replay_rejects_splits_freezes_and_repairs_until_a_transaction_has_ended() {
+    let effects = |before: &[&str]| {
+        let after = |step| replayed(&with_transaction(&[before, &[step]].concat()));
+        [
+            !after("split").children.is_empty(),
+            after("freeze").frozen().is_some(),
+            crate::kv::clock(&after("repair").rows) == Stamp(10),
+        ]
+    };
+    assert_eq!(effects(&["lock"]), [false; 3]);
+    assert_eq!(effects(&["lock", "commit"]), [false; 3]);
+    assert_eq!(effects(&["lock", "commit", "forget"]), [true; 3]);
+}
+
+#[test]
+fn intents_and_records_are_deleted_only_if_the_range_is_trimmed() {
+    for steps in [&["lock"][..], &["lock", "commit"]] {
+        let recovered = |plan: &Plan| {
+            let batch = changed(plan, 1, &[with_transaction(steps)], &[]).unwrap().batch;
+            let replay = replayed(&after(with_transaction(steps), &batch));
+            (replay.range.end.clone(), replay.releases().len())
+        };
+        let mut plan = plan();
+        assert_eq!(recovered(&plan), (None, 1));
+        (plan.items[0].range, plan.items[0].trim_id) = (Some(range("", Some("c"), 1)), Some(500));
+        assert_eq!(recovered(&plan), (Some("c".into()), 0));
+    }
 }

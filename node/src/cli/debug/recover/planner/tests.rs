@@ -798,4 +798,5 @@ fn the_plan_does_not_claim_that_only_the_last_writes_are_missing() {
         "{text}"
     );
     assert!(text.contains("If any node remains besides 1,"), "{text}");
+    assert!(text.contains("can be half done"), "{text}");
 }
