@@ -23,6 +23,7 @@ pub use crate::meta::fuzzing::{
 };
 pub use crate::options::fuzzing::{config, config_seeds};
 pub use crate::placement::health::fuzzing::{health_facts, health_facts_seeds};
+pub use crate::placement::usage::fuzzing::{usage, usage_seeds};
 pub use crate::range_ops::audit::fuzzing::{audit, audit_seeds};
 pub use crate::range_ops::split::fuzzing::{split, split_seeds};
 pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};

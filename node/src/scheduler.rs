@@ -49,7 +49,7 @@ impl Scheduler {
             begun.forget_old(Instant::now());
             self.gatherer.usage.notes.moved(begun.counts());
             if self.view.leads(GroupId::META).is_none() {
-                begun.forget_cold();
+                begun.forget_merges();
                 leads_since = None;
                 continue;
             }

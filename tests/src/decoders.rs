@@ -119,6 +119,7 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::health_facts,
         flotilla::fuzzing::health_facts_seeds,
     ),
+    target("usage", flotilla::fuzzing::usage, flotilla::fuzzing::usage_seeds),
     target("recovery_info", RecoveryFiles::info, RecoveryFiles::info_seeds),
     Target {
         // Memory use is not bounded by the input, because a short recovery plan may ask for many log entries,

@@ -2,15 +2,19 @@
 //! range.
 //!
 //! The result is only used for statistics. If a request names several keys, one of them represents the
-//! request.
+//! request. A write also has an *extent*, from the least to the greatest of the keys that it accesses atomically.
+//! A border within the extent turns the write into a transaction over several ranges, so splits avoid it.
 
-use crate::command::Command;
+use crate::command::{Command, Decoded};
 use crate::encoding::Slice;
 use crate::info::{Access, Keys, NamedKeys};
 use crate::keyspace::span::Span;
+use crate::limits::JOINED_ANSWER_BYTES_MAX;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
+use crate::txn::protocol::Message;
+use crate::types::keys::KeyCommand;
 use bytes::Bytes;
 
 /// The key, or the span of keys, that represents one request in a load sample.
@@ -20,6 +24,8 @@ pub struct Touched<'a> {
     pub first: &'a [u8],
     /// The exclusive end of the accessed span, or `None` if the request counts only against `first`.
     pub end: Option<&'a [u8]>,
+    /// The least and the greatest key that a write accesses atomically, or `None` for a read.
+    pub extent: Option<(&'a [u8], &'a [u8])>,
 }
 
 /// An owned copy of a [`Touched`], stored as a load sample.
@@ -29,6 +35,8 @@ pub struct Touch {
     pub first: Bytes,
     /// The exclusive end of the accessed span. See [`Touched::end`].
     pub end: Option<Bytes>,
+    /// The least and the greatest key of a write. See [`Touched::extent`].
+    pub extent: Option<(Bytes, Bytes)>,
     /// The position of the request in the sequence of requests that were offered for sampling.
     pub number: u64,
 }
@@ -39,6 +47,9 @@ impl<'a> Touched<'a> {
         Touch {
             first: Bytes::copy_from_slice(self.first),
             end: self.end.map(Bytes::copy_from_slice),
+            extent: self
+                .extent
+                .map(|(least, greatest)| (Bytes::copy_from_slice(least), Bytes::copy_from_slice(greatest))),
             number,
         }
     }
@@ -55,20 +66,42 @@ impl<'a> Touched<'a> {
         }
     }
 
-    /// Returns the keys of an encoded command. The random number `draw` selects one key if there are several.
+    /// Returns the keys of an encoded command or `Lock`. The random number `draw` selects one key if there are several.
     pub fn by_command(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
-        Touched::by_keys(Command::decode(payload).ok()?.info().keys, draw)
+        // A transaction across ranges counts once in each of its ranges, by the first of its entries there.
+        if let Some(Message::Lock(lock)) = Message::decode(payload) {
+            let (drawn, _) = lock.keys.get(index(draw, lock.keys.len())?)?;
+            let extent = Some((lock.extent.0.0, lock.extent.1.0));
+            return Some(Touched {
+                extent,
+                ..key(drawn.0)
+            });
+        }
+        let command = Command::decode(payload).ok()?;
+        let keys = command.info().keys;
+        let touched = Touched::by_keys(keys, draw)?;
+        let extent = match &command {
+            // The commands of a joined pipeline are independent, so only the drawn one counts.
+            Command::Exec { bytes_max, .. } if *bytes_max == JOINED_ANSWER_BYTES_MAX as u64 => {
+                return Some(touched);
+            }
+            // The gateway divides a `DEL` among the ranges of its keys, without a transaction.
+            Command::Key(KeyCommand::Delete { .. }) => None,
+            _ => extent(keys),
+        };
+        let extent = extent.or(Some((touched.first, touched.first)));
+        Some(Touched { extent, ..touched })
     }
 
     fn by_keys(keys: Keys<'_, 'a>, draw: u64) -> Option<Touched<'a>> {
         match keys {
-            // Such keys share a tag, so the first one represents all of them.
+            // The first key routes the command, so it represents the others.
             Keys::Named(NamedKeys::OneAndList((first, _), _)) => Some(key(first.0)),
             Keys::Named(keys) => Some(key(keys.get(index(draw, keys.count())?)?.0.0)),
             // A scan without an end reads only one page, so it counts against its start key.
             Keys::Within(Span { start, end })
             | Keys::Exactly(Span { start, end })
-            | Keys::From(Span { start, end }) => Some(Touched { first: start, end }),
+            | Keys::From(Span { start, end }) => Some(Touched { end, ..key(start) }),
             Keys::Steps(_, steps) => {
                 let rest = draw.checked_div(steps.len() as u64)?;
                 match steps.get(index(draw, steps.len())?)? {
@@ -82,7 +115,30 @@ impl<'a> Touched<'a> {
 }
 
 fn key(first: &[u8]) -> Touched<'_> {
-    Touched { first, end: None }
+    Touched {
+        first,
+        end: None,
+        extent: None,
+    }
+}
+
+/// Returns the least and the greatest of the named keys, including those of nested commands.
+fn extent<'a>(keys: Keys<'_, 'a>) -> Option<(&'a [u8], &'a [u8])> {
+    let join =
+        |one: (&'a [u8], &'a [u8]), other: (&'a [u8], &'a [u8])| (one.0.min(other.0), one.1.max(other.1));
+    match keys {
+        Keys::Named(keys) => keys.iter().map(|(key, _)| (key.0, key.0)).reduce(join),
+        Keys::Steps(watched, steps) => {
+            let steps = steps.iter().filter_map(|step| match step.decode().ok()? {
+                Decoded::Write(command) => extent(command.info().keys),
+                Decoded::Read(query) => extent(query.info().keys),
+            });
+            let watched = watched.iter().map(|watched| (watched.key.0, watched.key.0));
+            watched.chain(steps).reduce(join)
+        }
+        Keys::Once(_, command) => extent(Command::decode_once(command).ok()?.info().keys),
+        Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => None,
+    }
 }
 
 fn index(draw: u64, length: usize) -> Option<usize> {
@@ -92,8 +148,13 @@ fn index(draw: u64, length: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::KeyCommand;
-    use crate::StringCommand;
+    use crate::txn::protocol::{Attempt, Lock};
+    use crate::{StringCommand, Watched};
+
+    fn write<'a>(first: &'a [u8], least: &'a [u8], greatest: &'a [u8]) -> Option<Touched<'a>> {
+        let extent = Some((least, greatest));
+        Some(Touched { extent, ..key(first) })
+    }
 
     #[test]
     fn one_of_several_keys_stands_for_all_and_a_span_for_itself() {
@@ -102,13 +163,14 @@ mod tests {
         let delete = KeyCommand::Delete { keys }.encode();
         for (draw, wanted) in [(0, b"a"), (4, b"b"), (5, b"c")] {
             assert_eq!(Touched::by_query(&many, draw), Some(key(wanted)));
-            assert_eq!(Touched::by_command(&delete, draw), Some(key(wanted)));
+            assert_eq!(Touched::by_command(&delete, draw), write(wanted, wanted, wanted));
         }
         let (start, end) = (Slice(b"a"), Some(Slice(b"x")));
         let flush = KeyCommand::FlushSpan { start, end }.encode();
         let whole = Some(Touched {
             first: b"a",
             end: Some(b"x"),
+            extent: Some((b"a", b"a")),
         });
         assert_eq!(Touched::by_command(&flush, 1), whole);
         let (get, put) = (
@@ -121,10 +183,63 @@ mod tests {
             bytes_max: 1,
         };
         for (draw, wanted) in [(0, b"a"), (1, b"b"), (2, b"a")] {
-            assert_eq!(Touched::by_command(&exec.encode(), draw), Some(key(wanted)));
+            assert_eq!(
+                Touched::by_command(&exec.encode(), draw),
+                write(wanted, b"a", b"b")
+            );
         }
         let nothing = StringCommand::Batch { operations: vec![] }.encode();
         assert_eq!(Touched::by_command(&nothing, 1), None);
         assert_eq!(Touched::by_query(b"garbage", 1), None);
+    }
+
+    #[test]
+    fn an_atomic_write_spans_its_keys_but_a_joined_pipeline_does_not() {
+        let pairs = [b"m", b"c", b"p"].map(|key| (Slice(key), Slice(b""))).to_vec();
+        let many = StringCommand::PutMany { pairs, absent: false }.encode();
+        assert_eq!(Touched::by_command(&many, 0), write(b"m", b"c", b"p"));
+        let take = StringCommand::Take { key: Slice(b"x") }.encode();
+        let exec = |watched, bytes_max| {
+            let steps = vec![Step::Write(Slice(&many)), Step::Write(Slice(&take))];
+            Command::Exec {
+                watched,
+                steps,
+                bytes_max,
+            }
+            .encode()
+        };
+        let watched = vec![Watched {
+            key: Slice(b"a"),
+            version: None,
+        }];
+        assert_eq!(Touched::by_command(&exec(watched, 1), 1), write(b"x", b"a", b"x"));
+        let joined = exec(Vec::new(), JOINED_ANSWER_BYTES_MAX as u64);
+        assert_eq!(Touched::by_command(&joined, 0), write(b"m", b"c", b"p"));
+        assert_eq!(Touched::by_command(&joined, 1), write(b"x", b"x", b"x"));
+    }
+
+    #[test]
+    fn a_lock_spans_its_whole_transaction_and_later_entries_do_not_count() {
+        let attempt = Attempt {
+            node: 1,
+            incarnation: 1,
+            number: 1,
+        };
+        let home = Slice(b"a");
+        let lock = Message::Lock(Lock {
+            attempt,
+            home,
+            keys: vec![(Slice(b"m"), false)],
+            as_home: None,
+            grows: false,
+            waits: false,
+            age_us: 0,
+            extent: (home, Slice(b"z")),
+        });
+        assert_eq!(Touched::by_command(&lock.encode(), 7), write(b"m", b"a", b"z"));
+        assert_eq!(
+            Touched::by_command(&Message::Forget { attempt, home }.encode(), 7),
+            None
+        );
     }
 }

@@ -3,6 +3,7 @@
 //! Nodes send these types to the command line with postcard, so the order of the fields is part of the wire
 //! format.
 
+use crate::usage::BorderWaits;
 use flotilla_meta::fault::{self, Fault};
 use flotilla_meta::{NodeState, Operation, Settings};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,13 @@ pub struct ClusterState {
     /// is not serialized with the other fields.
     #[serde(skip)]
     pub facts: Option<std::sync::Arc<crate::health::Facts>>,
+    /// The lock waits that the leaders reported, by range. Only the scheduler needs them, so they are not
+    /// serialized.
+    #[serde(skip)]
+    pub border_waits: BTreeMap<u64, BorderWaits>,
+    /// The option `split.bytes` of the node that collected the state. It is not serialized.
+    #[serde(skip)]
+    pub split_bytes: u64,
 }
 
 /// The value of [`Node::unfit`] for a node whose link is up but which did not answer. This happens because a

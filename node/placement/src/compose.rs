@@ -76,6 +76,7 @@ pub fn add_usage(
 ) {
     for (node, usage) in told {
         cluster_state.held.insert(node.0, usage.replicas);
+        cluster_state.border_waits.extend(usage.border_waits);
         for used in usage.led {
             usual.entry(used.range).or_default().follow(used, now);
         }

@@ -42,6 +42,7 @@
 
 pub mod cluster_state;
 pub mod compose;
+pub mod contention;
 pub mod explain;
 mod forecast;
 pub mod health;

@@ -8,6 +8,7 @@
 //! same range map and the same operations.
 
 use crate::cluster_state::{ClusterState, Health, Rest};
+use crate::contention::Contention;
 use crate::merge::{Cold, count};
 use crate::plan::{Blocked, plan};
 use crate::{orders, words};
@@ -72,6 +73,7 @@ pub struct PlannerMemory {
     /// For each leaving node, the time since which the range map has listed no replica on it.
     emptied: BTreeMap<u64, Instant>,
     cold: Cold,
+    contention: Contention,
 }
 
 impl PlannerMemory {
@@ -86,10 +88,10 @@ impl PlannerMemory {
         self.blocked.retain(|_, time| now - *time < LATELY);
     }
 
-    /// Forgets which ranges were idle long enough to be merged, because only the leader of the meta group
-    /// keeps observing them.
-    pub fn forget_cold(&mut self) {
-        self.cold = Cold::default();
+    /// Forgets which ranges were idle or contended long enough to be merged, because only the leader of the
+    /// meta group keeps observing them.
+    pub fn forget_merges(&mut self) {
+        (self.cold, self.contention) = Default::default();
     }
 
     /// Returns how often each range was moved within the last hour.
@@ -202,8 +204,11 @@ impl<M: MetaGroup> Planner<M> {
         for entry in begun.newly_blocked(&plan.blocked, now) {
             self.client.order(&entry).await?;
         }
+        begun.contention.observe(&cluster_state, now);
         if plan.steps.is_empty() {
-            plan.steps.extend(begun.cold.next(&cluster_state, now));
+            let contended = begun.contention.next(&cluster_state);
+            plan.steps
+                .extend(contended.or_else(|| begun.cold.next(&cluster_state, now)));
         }
         for (number, planned) in plan.steps.into_iter().enumerate() {
             let (group, kind) = (planned.group, planned.kind);

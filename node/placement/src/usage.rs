@@ -23,6 +23,37 @@ pub struct Usage {
     /// The number of rebalancing moves, by range, that the node started within the last hour while it led the
     /// meta group.
     pub moves: BTreeMap<u64, u32>,
+    /// The lock waits of the ranges that the node leads, by range. Ranges without any are omitted. This field is
+    /// serialized after the others (see [`Usage::encode`]).
+    #[serde(skip)]
+    pub border_waits: BTreeMap<u64, BorderWaits>,
+}
+
+impl Usage {
+    /// Serializes the report. Newer fields follow the original format, because older nodes ignore trailing bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_stdvec(&(self, &self.border_waits)).expect("plain data always has a byte form")
+    }
+
+    /// Decodes the report of a node of any version. Returns `None` if the bytes are invalid.
+    pub fn decode(bytes: &[u8]) -> Option<Usage> {
+        let (mut usage, rest): (Usage, _) = postcard::take_from_bytes(bytes).ok()?;
+        if !rest.is_empty() {
+            usage.border_waits = postcard::from_bytes(rest).ok()?;
+        }
+        Some(usage)
+    }
+}
+
+/// Running counts of the transactions that waited for a lock in a range, by the border that they cross.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BorderWaits {
+    /// The node that counted the waits while it led the range.
+    pub node: u64,
+    /// The waits of transactions that have a key before the range.
+    pub start: u64,
+    /// The waits of transactions that have a key after the range.
+    pub end: u64,
 }
 
 /// The size, the load and the learners of a range, as reported by its leader.
@@ -61,6 +92,9 @@ impl AverageUsage {
     }
 }
 
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,5 +114,25 @@ mod tests {
         assert_eq!((2..900).map(|second| follow(second, 10)).last(), Some(10));
         assert_eq!(follow(900, 70), 11);
         assert_eq!(follow(2000, 5000), 5000);
+    }
+
+    #[test]
+    fn nodes_with_and_without_lock_waits_read_each_others_reports() {
+        let old = Usage {
+            replicas: 7,
+            ..Usage::default()
+        };
+        let (node, start, end) = (1, 2, 3);
+        let new = Usage {
+            border_waits: BTreeMap::from([(5, BorderWaits { node, start, end })]),
+            ..old.clone()
+        };
+        assert_eq!(Usage::decode(&new.encode()), Some(new.clone()));
+        assert_eq!(postcard::from_bytes(&new.encode()).as_ref(), Ok(&old));
+        assert_eq!(
+            Usage::decode(&[0, 7, 0, 0]),
+            Some(old),
+            "the bytes of release 0.1.1"
+        );
     }
 }

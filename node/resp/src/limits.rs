@@ -28,7 +28,7 @@ pub(crate) const JOINED_MAX: usize = PIPELINE_COMMANDS_MAX / 4;
 pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the answers to pipelined requests that are joined into one, in bytes. If the
 /// answers would be larger, the requests are sent individually.
-pub(crate) const JOINED_ANSWER_BYTES_MAX: usize = 4 << 20;
+pub(crate) const JOINED_ANSWER_BYTES_MAX: usize = flotilla_kv::limits::JOINED_ANSWER_BYTES_MAX;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
 /// until some are answered.
 pub(crate) const PIPELINE_BYTES_MAX: usize = 32 << 20;
@@ -116,3 +116,4 @@ const _: () = assert!(LINE_BYTES_MAX <= KEPT_BUFFER_BYTES && READ_BYTES <= KEPT_
 // A transaction that took effect must get its reply, so the limit on its answers must be below the limit on
 // the size of a reply.
 const _: () = assert!(EXEC_BYTES_MAX + (1 << 20) < GATHERED_BYTES_MAX);
+const _: () = assert!(EXEC_BYTES_MAX != JOINED_ANSWER_BYTES_MAX);

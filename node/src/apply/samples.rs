@@ -1,6 +1,6 @@
 //! Collects a random sample of one range's requests, which shows how the load is distributed over its keys.
 //!
-//! Sampling is enabled only on demand, when the range is hot or an operator splits it by load. Each request
+//! Sampling is enabled only on demand, when the range is hot or about to be split. Each request
 //! then costs one uncontended lock, and a few requests also cost a copy of their key.
 
 use crate::kv::{Touch, Touched};
@@ -115,6 +115,7 @@ mod tests {
                 Some(Touched {
                     first: key,
                     end: None,
+                    extent: None,
                 })
             });
         }

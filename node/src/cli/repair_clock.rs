@@ -119,8 +119,8 @@ fn unfinished(survey: &Survey) -> Option<Failure> {
     if !survey.obstacles.is_empty() {
         why = format!("{why}: {}", survey.obstacles.join("; "));
     }
-    let hint = "the range needs a leader, and must not be part of a running merge; check `flotilla status`, \
-         and run the command again";
+    let hint = "the range needs a leader, and must have no running merge and no stuck transaction; check \
+         `flotilla status` and `flotilla txn ls`, and run the command again";
     Some(Failure::new(Code::NotHealthy, why).hint(hint))
 }
 

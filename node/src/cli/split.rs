@@ -7,7 +7,7 @@ use super::range_table::bound;
 use crate::exit::{Code, Failure};
 use crate::placement::words::size;
 use clap::{ArgGroup, Args, ValueEnum};
-use flotilla_client::{Client, PartRow, SplitBy, SplitOrder, SplitReport};
+use flotilla_client::{Client, Error, PartRow, Reason, SplitBy, SplitOrder, SplitReport};
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
@@ -65,10 +65,21 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
     };
     let report = runtime()?.block_on(async {
         let client = whom(&arguments.connection, &order).await?;
-        client.split(&order).await.map_err(failure)
+        client.split(&order).await.map_err(split_failure)
     })?;
     output::print(&render(&report, arguments.dry_run, arguments.key_format, output));
     Ok(())
+}
+
+fn split_failure(error: Error) -> Failure {
+    match error {
+        Error::Refused(Reason::Overloaded) => Failure::new(
+            Code::Failed,
+            "cannot split the range, because it has open transactions that did not finish in time, or is overloaded",
+        )
+        .hint("look for an old transaction with `flotilla txn ls`, and run the command again"),
+        error => failure(error),
+    }
 }
 
 /// Connects to a node that can execute the split. Any node can, except that a split by load needs the range's

@@ -1,9 +1,9 @@
-//! Reports the size, load and learners of the ranges that a node leads. Only the leader knows these, and the
+//! Reports the size, load, learners and lock waits of the ranges that a node leads. Only the leader knows these, and the
 //! placement scheduler needs them.
 
 use super::ANSWER_TIMEOUT;
 use crate::apply::{Audits, Loads};
-use crate::placement::usage::{Usage, Used};
+use crate::placement::usage::{BorderWaits, Usage, Used};
 use crate::view::View;
 use bytes::Bytes;
 use multiraft::{GroupId, Membership, NodeId};
@@ -53,6 +53,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Responds to the usage requests of other nodes.
 pub(crate) struct UsageSource {
+    pub(crate) node: NodeId,
     pub(crate) loads: Arc<Loads>,
     pub(crate) audits: Arc<Audits>,
     pub(crate) view: View,
@@ -62,10 +63,7 @@ pub(crate) struct UsageSource {
 impl UsageSource {
     /// Returns the encoded usage report, or `None` if `call` is not a usage request.
     pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
-        (call == [QUESTION]).then(|| {
-            let answer = postcard::to_extend(&self.here(), vec![QUESTION]);
-            answer.expect("plain data always has a byte form").into()
-        })
+        (call == [QUESTION]).then(|| [&[QUESTION], &self.here().encode()[..]].concat().into())
     }
 
     /// Returns this node's usage report.
@@ -82,8 +80,15 @@ impl UsageSource {
             }
         };
         let barred: Vec<u64> = self.audits.barred().keys().map(|group| group.0).collect();
+        let waits = |group: &GroupId| {
+            let crossings = self.view.locks().crossings(*group);
+            let (node, start, end) = (self.node.0, crossings.start, crossings.end);
+            (start > 0 || end > 0).then_some((group.0, BorderWaits { node, start, end }))
+        };
+        let led = self.view.led_here();
         Usage {
-            led: self.view.led_here().into_iter().map(used).collect(),
+            border_waits: led.iter().filter_map(waits).collect(),
+            led: led.into_iter().map(used).collect(),
             replicas: (self.view.led().len() + barred.len()) as u64,
             barred,
             moves: lock(&self.notes.moves).clone(),
@@ -101,6 +106,5 @@ pub(crate) async fn ask(transport: &Transport, node: NodeId) -> Option<Usage> {
     let Ok(Ok(Ok(answered))) = tokio::time::timeout(ANSWER_TIMEOUT, answer).await else {
         return None;
     };
-    let said = answered.strip_prefix(&[QUESTION]);
-    said.and_then(|said| postcard::from_bytes(said).ok())
+    answered.strip_prefix(&[QUESTION]).and_then(Usage::decode)
 }

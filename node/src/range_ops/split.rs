@@ -216,6 +216,7 @@ fn copy(key: Slice<'_>) -> Bytes {
     Bytes::copy_from_slice(key.0)
 }
 
+pub mod crossings;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub mod halves;

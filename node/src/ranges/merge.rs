@@ -14,7 +14,7 @@ use crate::service::{Kind, Request, Service, Target, ask};
 use crate::view::View;
 use bytes::Bytes;
 use multiraft::host::Intake;
-use multiraft::{Control, GroupId, NodeId, Outcome, ReplicaId};
+use multiraft::{Control, GroupId, NodeId, Outcome, Refusal, ReplicaId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
@@ -24,6 +24,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of bytes that a merge copies. It exceeds `MERGED_BYTES_MAX` because a range may have
 /// grown since it was measured, and because the answers that it stores for retried writes are not measured.
 const HANDED_BYTES_MAX: u64 = 2 * MERGED_BYTES_MAX;
+/// The number of times that a freeze is proposed while the range has open transactions. Each attempt waits for
+/// up to a second, and delays the range's new transactions.
+const FREEZE_ATTEMPTS: usize = 3;
 /// The interval between two checks for ranges that were merged away.
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -83,7 +86,7 @@ impl Merger {
             generation,
             into: into.0,
         };
-        let frozen = match self.step(right, &freeze).await? {
+        let frozen = match self.freeze(right, &freeze).await? {
             Answer::Frozen {
                 frozen,
                 range,
@@ -103,6 +106,20 @@ impl Merger {
                 false => Err(why),
             },
         }
+    }
+
+    /// Proposes `freeze`, and returns the answer. Retries if the range's open transactions did not finish in time.
+    async fn freeze(&self, right: GroupId, freeze: &Merge<'_>) -> Result<Answer, String> {
+        for _ in 0..FREEZE_ATTEMPTS {
+            match self.submit(right, Kind::Write, freeze.encode()).await {
+                Some(Outcome::Refused(Refusal::Overloaded)) => {}
+                outcome => return Answer::decode(&answer_of(right, outcome)?).ok_or_else(not_understood),
+            }
+        }
+        Err(format!(
+            "range {} has open transactions that did not finish in time, or is overloaded: see `flotilla txn ls`",
+            right.0
+        ))
     }
 
     /// Aborts the merge of a range that was frozen at index `frozen`, and thaws the range. If the neighbour
@@ -231,17 +248,25 @@ impl Merger {
     }
 
     async fn ask(&self, group: GroupId, kind: Kind, payload: Bytes) -> Result<Bytes, String> {
+        answer_of(group, self.submit(group, kind, payload).await)
+    }
+
+    async fn submit(&self, group: GroupId, kind: Kind, payload: Bytes) -> Option<Outcome> {
         let request = Request {
             target: Target::Group(group),
             kind,
             payload,
             timeout: self.timeout,
         };
-        match ask(&self.service, request).await {
-            Some(Outcome::Answered(answer)) => Ok(answer),
-            Some(Outcome::Refused(refusal)) => Err(format!("range {}: {refusal}", group.0)),
-            Some(Outcome::Unknown) | None => Err(format!("range {} did not answer", group.0)),
-        }
+        ask(&self.service, request).await
+    }
+}
+
+fn answer_of(group: GroupId, outcome: Option<Outcome>) -> Result<Bytes, String> {
+    match outcome {
+        Some(Outcome::Answered(answer)) => Ok(answer),
+        Some(Outcome::Refused(refusal)) => Err(format!("range {}: {refusal}", group.0)),
+        Some(Outcome::Unknown) | None => Err(format!("range {} did not answer", group.0)),
     }
 }
 
@@ -321,21 +346,12 @@ mod tests {
         })
     }
 
-    /// A mock service that accepts every step. The counter is the number of 1 MiB parts that the right range
-    /// has left.
-    struct Large(AtomicU64);
+    /// A mock service that responds with the result of a function.
+    struct Scripted<F>(F);
 
-    impl Service for Large {
+    impl<F: Fn(Request) -> Outcome + Send + Sync + 'static> Service for Scripted<F> {
         fn submit(&self, request: Request, ticket: Ticket) {
-            let answer = match request.target {
-                Target::Group(RIGHT) => Answer::Rows {
-                    rows: vec![(vec![0; 1 << 10], Vec::new()); 1 << 10],
-                    next: (self.0.fetch_sub(1, Ordering::Relaxed) > 1).then(Vec::new),
-                }
-                .encode(),
-                _ => Answer::Done(range()).encode(),
-            };
-            ticket.answer(Outcome::Answered(answer));
+            ticket.answer(self.0(request));
         }
 
         fn group_of(&self, _key: &[u8]) -> GroupId {
@@ -351,15 +367,53 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn a_range_that_turns_out_too_large_is_not_handed_over_to_its_end() {
-        let service: Arc<dyn Service> = Arc::new(Large(AtomicU64::new(70)));
-        let merger = Merger {
+    fn merger(respond: impl Fn(Request) -> Outcome + Send + Sync + 'static) -> Merger {
+        let service: Arc<dyn Service> = Arc::new(Scripted(respond));
+        Merger {
             node: NodeId(1),
             client: MetaClient::new(service.clone(), TIMEOUT),
             service,
             timeout: TIMEOUT,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_freeze_is_retried_a_few_times_while_transactions_are_open() {
+        let after = |refusals: u64| {
+            let attempts = AtomicU64::new(0);
+            merger(
+                move |_| match attempts.fetch_add(1, Ordering::Relaxed) < refusals {
+                    true => Outcome::Refused(Refusal::Overloaded),
+                    false => Outcome::Answered(Answer::Done(range()).encode()),
+                },
+            )
         };
+        let freeze = Merge::Freeze {
+            generation: 1,
+            into: 2,
+        };
+        assert!(after(2).freeze(RIGHT, &freeze).await.is_ok());
+        assert!(
+            after(3)
+                .freeze(RIGHT, &freeze)
+                .await
+                .is_err_and(|why| why.contains("txn ls"))
+        );
+    }
+
+    #[tokio::test]
+    async fn a_range_that_turns_out_too_large_is_not_handed_over_to_its_end() {
+        let mebibytes = AtomicU64::new(70);
+        let merger = merger(move |request| {
+            let answer = match request.target {
+                Target::Group(RIGHT) => Answer::Rows {
+                    rows: vec![(vec![0; 1 << 10], Vec::new()); 1 << 10],
+                    next: (mebibytes.fetch_sub(1, Ordering::Relaxed) > 1).then(Vec::new),
+                },
+                _ => Answer::Done(range()),
+            };
+            Outcome::Answered(answer.encode())
+        });
         let frozen = Frozen {
             at: 1,
             range: range(),

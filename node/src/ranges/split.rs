@@ -8,13 +8,14 @@ use crate::kv::{Answer, Query, Slice};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta_client::Ids;
 use crate::placement::words::counted;
+use crate::range_ops::split::crossings::{Candidate, WriteSpans};
 use crate::range_ops::split::{self, Part, Refused, Split, border};
 use crate::ranges::split_journal::{Reason, SplitJournal};
 use crate::rejection::refused;
 use crate::service::{Kind, Request, Service, Target, ask};
 use crate::view::View;
 use bytes::Bytes;
-use flotilla_client::protocol::{PartRow, Rejection, SplitReport};
+use flotilla_client::protocol::{self, PartRow, Rejection, SplitReport};
 use multiraft::{GroupId, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,9 @@ use std::time::{Duration, Instant};
 
 /// The pause before a retry after a temporary obstacle.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The time that must be left to propose a requested split again. A proposal waits for up to a second until the
+/// range has no open transaction, and a timeout in that wait would hide the reason from the operator.
+const RETRY_TIME_MIN: Duration = Duration::from_secs(2);
 /// The number of keys that one size query measures. It is limited because the query blocks the worker.
 const WEIGHED_KEYS: u32 = 1024;
 /// The number of size queries per part when searching for split keys. More queries give more even parts.
@@ -79,7 +83,7 @@ impl Splitter {
     pub(crate) async fn run(&self, order: Order) -> Outcomes<SplitReport> {
         let keys = match &order.at {
             At::Keys(keys) => keys.clone(),
-            At::Parts(_) | At::Bytes(_) => self.divide(&order).await?,
+            At::Parts(_) | At::Bytes(_) => self.divide(&order, &WriteSpans::default()).await?,
             At::Load => unreachable!("the caller resolves a split by load to a key"),
         };
         keys.iter().try_for_each(|key| check_tag(key))?;
@@ -145,7 +149,7 @@ impl Splitter {
                 })
                 .collect(),
         };
-        match self.propose(range.group, command.encode(), order.until).await? {
+        match self.propose(range.group, command.encode(), order).await? {
             split::Answer::Done(ranges) => {
                 let ranges: Vec<RangeDescriptor> = ranges.into_iter().map(|range| range.0).collect();
                 self.view.learn(&ranges);
@@ -165,10 +169,23 @@ impl Splitter {
         }
     }
 
-    async fn propose(&self, group: GroupId, payload: Bytes, until: Instant) -> Outcomes<split::Answer> {
-        let answer = self
-            .ask(Target::Group(group), Kind::Write, payload, until)
-            .await?;
+    /// Proposes a split, and returns the range's answer. If the range is overloaded or still has open
+    /// transactions, an operator's split is retried. An automatic split is not, because each attempt delays the
+    /// range's new transactions, and `split_auto.rs` repeats it later.
+    async fn propose(&self, group: GroupId, payload: Bytes, order: &Order) -> Outcomes<split::Answer> {
+        let may_retry = || order.reason.is_by_hand() && Instant::now() + RETRY_TIME_MIN < order.until;
+        let answer = loop {
+            match self
+                .ask(Target::Group(group), Kind::Write, payload.clone(), order.until)
+                .await
+            {
+                Err(Rejection::Refused(protocol::Reason::Overloaded)) if may_retry() => {
+                    // pace: An overloaded node refuses at once, so wait before retrying.
+                    tokio::time::sleep(PAUSE).await;
+                }
+                answer => break answer?,
+            }
+        };
         split::Answer::decode(&answer).ok_or_else(|| {
             Rejection::BadRequest(
                 "cannot decode the response of the range's leader, which runs another version of flotilla"
@@ -274,8 +291,9 @@ impl Splitter {
         }
     }
 
-    /// Returns the keys that divide a range into parts of about equal size.
-    async fn divide(&self, order: &Order) -> Outcomes<BTreeSet<Bytes>> {
+    /// Returns the keys that divide a range into parts of about equal size. A key moves by up to half a part if
+    /// fewer of the writes in `spans` cross it there.
+    pub(crate) async fn divide(&self, order: &Order, spans: &WriteSpans) -> Outcomes<BTreeSet<Bytes>> {
         let id = order.range.expect("a split by size names its range");
         let range = self
             .view
@@ -292,21 +310,41 @@ impl Splitter {
         };
         let keys = whole.keys / (parts * LOOKS_PER_PART);
         let keys = u32::try_from(keys).unwrap_or(u32::MAX).clamp(1, WEIGHED_KEYS);
-        let (mut passed, mut found, mut next) = (0, BTreeSet::new(), Some(range.start.clone()));
-        while let Some(from) = next.take_if(|_| (found.len() as u64) + 1 < parts) {
+        let slack = if spans.is_empty() {
+            0
+        } else {
+            whole.bytes / parts / 2
+        };
+        let (mut measured, mut found) = (Vec::new(), Vec::<Candidate>::new());
+        let (mut passed, mut next) = (0, Some(range.start.clone()));
+        while let Some(from) = next {
+            let key = Bytes::copy_from_slice(border(&from));
             let due = whole.bytes * (found.len() as u64 + 1) / parts;
-            if passed >= due {
-                let border = Bytes::copy_from_slice(border(&from));
-                if border > range.start && found.last().is_none_or(|last| border > *last) {
-                    found.insert(border);
-                }
+            let previous = found.last().map_or(&range.start, |last| &last.key);
+            if passed >= due && key > *previous && (found.len() as u64) + 1 < parts {
+                found.push(Candidate {
+                    key: key.clone(),
+                    offset: due,
+                });
+            }
+            measured.push(Candidate { key, offset: passed });
+            if found.len() as u64 + 1 == parts
+                && found.last().is_some_and(|last| passed >= last.offset + slack)
+            {
+                break;
             }
             let (weight, after) = self.weigh(&from, range.end.as_ref(), keys, order.until).await?;
-            passed += weight.bytes;
-            next = after;
+            (passed, next) = (passed + weight.bytes, after);
         }
+        let choose = |even: &Candidate| {
+            spans.least_crossed(
+                even,
+                even.offset.saturating_sub(slack)..=even.offset + slack,
+                &measured,
+            )
+        };
         match found.len() as u64 + 1 >= least {
-            true => Ok(found),
+            true => Ok(found.iter().map(choose).collect()),
             false => Err(Rejection::BadRequest(format!(
                 "range {} holds {}, enough for at most {}, because keys that share a tag stay together",
                 id.0,

@@ -7,22 +7,30 @@
 //! In a new cluster, a range that holds most of the data is split early. Key prefixes are not known in
 //! advance, and the keys of most applications fall into just one of the initial ranges.
 //!
+//! A range's requests are sampled before it is split, so that the split does not separate keys that are written
+//! together (`range_ops/split/crossings.rs`). Only a range far above the size limit is split regardless.
+//!
 //! This module also finds the split key for a manual split by load, and spreads the leadership of the parts
 //! of all splits across the nodes.
 
 use crate::apply::{Load, Loads};
+use crate::kv::Touch;
 use crate::meta::descriptor::RangeDescriptor;
+use crate::meta_client::MetaClient;
 use crate::options::SplitOptions;
+use crate::placement::contention::is_kept_together;
 use crate::placement::words;
+use crate::range_ops::split::crossings::WriteSpans;
 use crate::range_ops::split::halves::{ENOUGH, Indivisible, halve};
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::split::{At, Order, Splitter};
 use crate::ranges::split_journal::Reason;
 use crate::telemetry::metrics::{Metrics, SplitWhy};
+use crate::time::wall_clock;
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_client::Error;
-use flotilla_client::protocol::{Rejection, SplitReport};
+use flotilla_client::protocol::{self, Rejection, SplitReport};
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId, ReplicaId, Sending, Status};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +42,8 @@ use std::time::{Duration, Instant};
 const LOOK: Duration = Duration::from_secs(1);
 /// The time for which a range must exceed the request limit before it is split for load.
 const SUSTAINED: Duration = Duration::from_secs(10);
-/// The cooldown after a split for load. `SHORT_REST` follows other splits and temporary obstacles.
+/// The cooldown after a split for load, and after an attempt that delayed transactions. `SHORT_REST` follows
+/// other splits and temporary obstacles.
 const REST: Duration = Duration::from_secs(30);
 const SHORT_REST: Duration = Duration::from_secs(5);
 /// The cooldown after finding that a range cannot usefully be split.
@@ -51,6 +60,8 @@ const NOTICEABLE: u64 = 4 << 10;
 const FEW_RANGES: RangeInclusive<usize> = 8..=64;
 /// The number of parts that an early split creates.
 const QUARTERS: u64 = 4;
+/// The multiple of the size limit up to which a range may grow while writes cross all of its split keys.
+const OVERSIZE: u64 = 4;
 /// The polling interval while waiting for an election or for sampled requests.
 const SOON: Duration = Duration::from_millis(20);
 
@@ -63,6 +74,7 @@ pub(crate) struct AutoSplit {
     pub(crate) rafts: Rafts,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) splitter: Splitter,
+    pub(crate) meta: MetaClient,
     pub(crate) known: Mutex<BTreeMap<GroupId, Known>>,
     /// Whether ranges are split early. It is `false` in clusters founded by a version without early splits.
     pub(crate) spreads: bool,
@@ -73,6 +85,13 @@ pub(crate) struct AutoSplit {
 pub(crate) struct Known {
     hot_since: Option<Instant>,
     rests_until: Option<Instant>,
+    /// The time until which the range's requests are sampled.
+    sampled_until: Option<Instant>,
+    /// The time until which a split for size is postponed because writes cross all split keys. The wait ends
+    /// early if the range reaches `OVERSIZE` times the limit.
+    size_waits_until: Option<Instant>,
+    /// The time until which an early split is postponed to keep keys together. Other splits do not wait for it.
+    share_waits_until: Option<Instant>,
     /// The reason why a necessary split has not happened. Empty if no split is needed or none has been
     /// attempted.
     obstacle: String,
@@ -135,6 +154,13 @@ enum Obstacle {
     Lasting(String),
     #[error(transparent)]
     Indivisible(#[from] Indivisible),
+    /// Too many writes cross every suitable split key. Holds their percentage at the least crossed key.
+    #[error(
+        "at least {0} % of its writes have keys on both sides of each split key, and would become transactions"
+    )]
+    Crossed(usize),
+    #[error("the range has open transactions that did not finish in time, or is overloaded")]
+    Busy,
 }
 
 impl Known {
@@ -145,7 +171,7 @@ impl Known {
             .bytes
             .filter(|&bytes| options.bytes > 0 && bytes > options.bytes);
         self.hot_since = self.hot_since.or(Some(now)).filter(|_| is_hot);
-        if !is_hot && large.is_none() {
+        if !is_hot && large.is_none() && self.share_waits_until <= Some(now) {
             self.obstacle.clear();
         }
         if self.rests_until > Some(now) {
@@ -153,6 +179,7 @@ impl Known {
         }
         let is_sustained = self.hot_since.is_some_and(|since| now >= since + SUSTAINED);
         let load = is_sustained.then_some(Need::Load(requests));
+        let large = large.filter(|bytes| self.size_waits_until <= Some(now) || is_oversized(options, *bytes));
         large.map(Need::Size).or(load)
     }
 
@@ -160,8 +187,41 @@ impl Known {
     /// cooldown.
     fn share(&self, bytes: u64, all: u64, now: Instant) -> Option<Need> {
         let is_most = bytes >= NOTICEABLE && bytes > all / 2;
-        (is_most && self.rests_until <= Some(now)).then_some(Need::Share(bytes))
+        let waits_until = self
+            .rests_until
+            .max(self.share_waits_until)
+            .max(self.size_waits_until);
+        (is_most && waits_until <= Some(now)).then_some(Need::Share(bytes))
     }
+
+    /// Starts the cooldown after a split that `why` prevented, and keeps the reason for operators.
+    fn postpone(&mut self, options: SplitOptions, need: Need, why: &Obstacle, now: Instant) {
+        match (need, why) {
+            (Need::Size(_), Obstacle::Crossed(_)) => {
+                let most = words::size(options.bytes.saturating_mul(OVERSIZE));
+                self.size_waits_until = Some(now + LONG_REST);
+                self.obstacle = format!("{why}, so the range may grow to {most}");
+                return;
+            }
+            (Need::Share(_), Obstacle::Crossed(_) | Obstacle::Indivisible(Indivisible::Merged)) => {
+                self.share_waits_until = Some(now + REST);
+                self.obstacle = why.to_string();
+                return;
+            }
+            (_, Obstacle::Passing(_)) => self.rests_until = Some(now + SHORT_REST),
+            (_, Obstacle::Busy) => self.rests_until = Some(now + REST),
+            _ => self.rests_until = Some(now + LONG_REST),
+        }
+        // An early split is optional, so its other failures are not recorded as obstacles.
+        if !matches!(need, Need::Share(_)) {
+            self.obstacle = why.to_string();
+        }
+    }
+}
+
+/// Returns `true` if a range of this size is split even where writes cross the split key.
+fn is_oversized(options: SplitOptions, bytes: u64) -> bool {
+    bytes > options.bytes.saturating_mul(OVERSIZE)
 }
 
 impl AutoSplit {
@@ -176,8 +236,8 @@ impl AutoSplit {
             let led = led.map(|(group, led)| (group, led.here)).collect();
             self.share_out(&newborn.look(self.ranges(), &led), &mut shared)
                 .await;
-            for (group, need) in self.look(Instant::now()) {
-                let relieved = self.relieve(group, need).await;
+            for (group, need, drawn) in self.look(Instant::now()) {
+                let relieved = self.relieve(group, need, &drawn).await;
                 self.remember(group, need, relieved);
             }
         }
@@ -202,9 +262,9 @@ impl AutoSplit {
         self.splitter.run(order).await
     }
 
-    /// Returns the ranges that should be split now. Also samples the requests of hot ranges until the next
-    /// check.
-    fn look(&self, now: Instant) -> Vec<(GroupId, Need)> {
+    /// Returns the ranges that should be split now, each with a sample of its requests. A range that is hot or
+    /// needs a split is sampled until the next check, and is returned only once it has been sampled.
+    fn look(&self, now: Instant) -> Vec<(GroupId, Need, Vec<Touch>)> {
         let loads = self.loads.rates();
         let led: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
         let spreads = self.spreads && self.options.bytes > 0 && FEW_RANGES.contains(&self.ranges().len());
@@ -221,22 +281,28 @@ impl AutoSplit {
             let known = known.entry(group).or_default();
             let need = known.need(self.options, load, now);
             let need = need.or_else(|| known.share(load.bytes?, all?, now));
-            if known.hot_since.is_some() {
+            let is_sampled = known.sampled_until > Some(now);
+            if known.hot_since.is_some() || need.is_some() {
+                known.sampled_until = Some(now + LOOK * 3);
                 self.loads.draw(group, now + LOOK * 3);
             }
-            due.extend(need.map(|need| (group, need)));
+            let need = need.filter(|_| is_sampled);
+            due.extend(need.map(|need| (group, need, self.loads.take_drawn(group))));
         }
         due
     }
 
-    async fn relieve(&self, group: GroupId, need: Need) -> Result<Vec<GroupId>, Obstacle> {
+    async fn relieve(&self, group: GroupId, need: Need, drawn: &[Touch]) -> Result<Vec<GroupId>, Obstacle> {
         let range = self.check(group, need).await.map_err(Obstacle::Passing)?;
+        if !matches!(need, Need::Size(_)) && self.is_kept_together(group).await {
+            return Err(Indivisible::Merged.into());
+        }
         let at = match need {
             Need::Size(_) => At::Bytes(self.part_bytes()),
-            Need::Load(_) => At::Keys([halve(range.span(), &self.loads.take_drawn(group))?].into()),
+            Need::Load(_) => At::Keys([halve(range.span(), drawn)?].into()),
             Need::Share(_) => At::Parts(QUARTERS),
         };
-        let order = Order {
+        let mut order = Order {
             range: Some(group),
             generation: Some(range.generation),
             at,
@@ -244,16 +310,31 @@ impl AutoSplit {
             until: Instant::now() + SPLIT_TIMEOUT,
             reason: self.reason(need),
         };
-        let report = self.splitter.run(order).await.map_err(|why| {
+        let obstacle = |why| {
             let is_as_it_was = self.view.of(group).as_ref() == Some(&range);
             match (why, need) {
                 (Rejection::BadRequest(why), Need::Size(_) | Need::Share(_)) if is_as_it_was => {
                     Obstacle::Lasting(why)
                 }
+                (Rejection::Refused(protocol::Reason::Overloaded), _) => Obstacle::Busy,
                 (why, _) => Obstacle::Passing(format!("the split failed: {}", Error::from(why))),
             }
-        })?;
+        };
+        if !matches!(need, Need::Load(_)) {
+            let spans = WriteSpans::of(drawn);
+            let keys = self.splitter.divide(&order, &spans).await.map_err(obstacle)?;
+            let is_forced = matches!(need, Need::Size(bytes) if is_oversized(self.options, bytes));
+            order.at = At::Keys(accept(keys, &spans, is_forced, &mut order.reason)?);
+        }
+        let report = self.splitter.run(order).await.map_err(obstacle)?;
         Ok(report.after.iter().map(|part| GroupId(part.id)).collect())
+    }
+
+    /// Returns `true` if the range was recently merged because of contention. Returns `false` if the meta group
+    /// does not respond quickly, because splits must not depend on it.
+    async fn is_kept_together(&self, group: GroupId) -> bool {
+        let operations = tokio::time::timeout(STATUS_TIMEOUT, self.meta.operations()).await;
+        matches!(operations, Ok(Ok(operations)) if is_kept_together(group, &operations, wall_clock()))
     }
 
     /// Returns the range's descriptor, unless a split would be rejected or would create replicas that first
@@ -341,21 +422,17 @@ impl AutoSplit {
         if let Obstacle::Indivisible(why) = &why {
             self.metrics.ranges.indivisible[why.place()].inc();
         }
-        let rest = match &why {
-            Obstacle::Passing(_) => SHORT_REST,
-            Obstacle::Lasting(_) | Obstacle::Indivisible(_) => LONG_REST,
-        };
-        let known = known.entry(group).or_default();
-        known.rests_until = Some(now + rest);
+        known
+            .entry(group)
+            .or_default()
+            .postpone(self.options, need, &why, now);
         let need = match need {
             Need::Size(bytes) => words::size(bytes),
             Need::Load(requests) => format!("{requests:.0} requests per second"),
-            // An early split is optional, so its failure is not recorded as an obstacle.
             Need::Share(_) => {
                 return tracing::debug!(range = group.0, %why, "skipped the early split of a range");
             }
         };
-        known.obstacle = why.to_string();
         tracing::info!(range = group.0, need, %why, "cannot split a range that exceeds a limit");
     }
 
@@ -450,6 +527,32 @@ impl AutoSplit {
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, Known>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns those of the split `keys` that few writes cross, or all of them if the split `is_forced`. Adds the
+/// effect of the writes to `reason`.
+fn accept(
+    mut keys: BTreeSet<Bytes>,
+    spans: &WriteSpans,
+    is_forced: bool,
+    reason: &mut Reason,
+) -> Result<BTreeSet<Bytes>, Obstacle> {
+    let crossed = keys.iter().filter(|key| spans.cross(key));
+    let Some(percent) = crossed.map(|key| spans.percent(key)).min() else {
+        return Ok(keys);
+    };
+    if is_forced {
+        reason.text += &format!(
+            ", and the range has grown to {OVERSIZE} times that, so it is split although writes cross the split keys"
+        );
+        return Ok(keys);
+    }
+    keys.retain(|key| !spans.cross(key));
+    reason.text += "; split keys that writes cross were left out";
+    match keys.is_empty() {
+        true => Err(Obstacle::Crossed(percent)),
+        false => Ok(keys),
     }
 }
 
@@ -548,5 +651,47 @@ mod tests {
         assert_eq!(known.need(OPTIONS, &large, now + REST), Some(Need::Size(5000)));
         assert_eq!(known.need(SplitOptions::default(), &large, now + REST), None);
         assert_eq!(known.obstacle, "", "nothing is wanted, so nothing is in the way");
+    }
+
+    #[test]
+    fn a_range_whose_split_keys_are_all_crossed_grows_to_four_times_the_limit() {
+        let (mut known, now) = (Known::default(), Instant::now());
+        known.postpone(OPTIONS, Need::Size(1001), &Obstacle::Crossed(40), now);
+        assert_eq!(known.need(OPTIONS, &load(0.0, Some(4000)), now), None);
+        assert!(known.obstacle.contains("40 %") && known.obstacle.contains("may grow to"));
+        assert_eq!(
+            known.need(OPTIONS, &load(0.0, Some(4001)), now),
+            Some(Need::Size(4001))
+        );
+        let later = known.need(OPTIONS, &load(0.0, Some(1001)), now + LONG_REST);
+        assert_eq!(later, Some(Need::Size(1001)), "the writes may have changed");
+    }
+
+    #[test]
+    fn a_postponed_early_split_is_explained_and_delays_no_other_split() {
+        let (mut known, now) = (Known::default(), Instant::now());
+        known.postpone(OPTIONS, Need::Share(5000), &Obstacle::Crossed(40), now);
+        assert_eq!(known.share(5000, 5000, now), None);
+        assert_eq!(known.need(OPTIONS, &load(0.0, Some(10)), now), None);
+        assert!(known.obstacle.contains("40 %"));
+        assert_eq!(
+            known.need(OPTIONS, &load(0.0, Some(1001)), now),
+            Some(Need::Size(1001))
+        );
+    }
+
+    #[test]
+    fn crossed_split_keys_are_left_out_unless_the_split_is_forced() {
+        let spans = WriteSpans::of(&[Touch {
+            first: "a".into(),
+            end: None,
+            extent: Some(("a".into(), "m".into())),
+            number: 0,
+        }]);
+        let keys = |keys: &[&'static str]| keys.iter().copied().map(Bytes::from).collect::<BTreeSet<_>>();
+        let accepted = |of, is_forced| accept(keys(of), &spans, is_forced, &mut Reason::by_hand(""));
+        assert_eq!(accepted(&["g", "t"], false), Ok(keys(&["t"])));
+        assert_eq!(accepted(&["g"], false), Err(Obstacle::Crossed(100)));
+        assert_eq!(accepted(&["g"], true), Ok(keys(&["g"])));
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Gatherer {
     /// The time at which this process started. A node that has sent no heartbeat counts as silent since then.
     pub(crate) started: Instant,
     pub(crate) dead_after: Duration,
+    /// The option `split.bytes`.
+    pub(crate) split_bytes: u64,
     /// The average load of each range over the last minutes. Averaging keeps a range from looking idle when
     /// its leader misses one response.
     pub(crate) usual: Mutex<BTreeMap<u64, AverageUsage>>,
@@ -51,6 +53,7 @@ impl Gatherer {
         self.doubt_deaths(&mut nodes).await;
         let mut cluster_state = compose(nodes, overview.meta.as_ref(), &map, placement);
         cluster_state.dead_after = self.dead_after.as_secs();
+        cluster_state.split_bytes = self.split_bytes;
         if !maintenance.is_empty() {
             cluster_state.meta_clock = client.clock().await?;
         }

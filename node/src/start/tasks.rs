@@ -177,8 +177,9 @@ impl Core {
     /// meta group's journal.
     fn auto_split(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> (Arc<AutoSplit>, JournalWriter) {
         let client = MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT);
-        let (journal, journal_writer) = SplitJournal::new(options.node_id, metrics, client);
+        let (journal, journal_writer) = SplitJournal::new(options.node_id, metrics, client.clone());
         let auto_split = AutoSplit {
+            meta: client,
             node: options.node_id,
             options: options.split,
             view: self.view.clone(),
@@ -234,10 +235,11 @@ impl Core {
             transport: Arc::downgrade(&self.transport),
             usage: self
                 .cluster_info
-                .usage_source(&self.loads, &self.audits, &self.view),
+                .usage_source(options.node_id, &self.loads, &self.audits, &self.view),
             fitness: self.cluster_info.fitness.clone(),
             started: Instant::now(),
             dead_after: options.placement.dead_after,
+            split_bytes: options.split.bytes,
             usual: std::sync::Mutex::default(),
             map: std::sync::Mutex::default(),
         })

@@ -112,8 +112,15 @@ impl ClusterInfo {
                 .is_none_or(|heard| heard.condition.faults == 0)
     }
 
-    pub(super) fn usage_source(&self, loads: &Arc<Loads>, audits: &Arc<Audits>, view: &View) -> UsageSource {
+    pub(super) fn usage_source(
+        &self,
+        node: NodeId,
+        loads: &Arc<Loads>,
+        audits: &Arc<Audits>,
+        view: &View,
+    ) -> UsageSource {
         UsageSource {
+            node,
             loads: loads.clone(),
             audits: audits.clone(),
             view: view.clone(),
@@ -252,7 +259,7 @@ impl Core {
         });
         let (store, time) = (Arc::new(opened.store), (&expiries, host.intake().clock()));
         let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
-        let usage = cluster_info.usage_source(&loads, &audits, &view);
+        let usage = cluster_info.usage_source(id, &loads, &audits, &view);
         let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
         requests.set_level_check(level_check(&cluster_file));

@@ -6,11 +6,14 @@
 //! Both the earlier and the later samples must include requests on each side of the key. Without this rule, a
 //! workload that writes keys in ascending order would put all load on one half a second later, and the range
 //! would be split again and again.
+//!
+//! The key must not separate keys that are often written together (`crossings.rs`).
 
 use super::border;
+use super::crossings::WriteSpans;
 use crate::kv::{Span, Touch};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The minimum number of samples that is needed to choose a split key.
 const FEWEST: usize = 64;
@@ -54,11 +57,28 @@ pub enum Indivisible {
     /// No key has enough requests on each side, and none of the other reasons applies.
     #[error("no key has a quarter of its requests on each side")]
     Uneven,
+    /// Too many writes cross every key that would divide the load. Holds their percentage at the best key.
+    #[error(
+        "{0} % of its writes have keys on both sides of the best split key, and would become transactions"
+    )]
+    Crossed(usize),
+    /// The range is the result of a recent merge that ended contention between transactions.
+    #[error("it was merged within the last hour, because transactions across its parts waited for locks")]
+    Merged,
 }
 
 impl Indivisible {
     /// The metric label of each variant, in the order of `place`.
-    pub const NAMES: [&'static str; 6] = ["few_requests", "one_key", "one_tag", "scans", "moving", "uneven"];
+    pub const NAMES: [&'static str; 8] = [
+        "few_requests",
+        "one_key",
+        "one_tag",
+        "scans",
+        "moving",
+        "uneven",
+        "transactions",
+        "merged",
+    ];
 
     /// Returns the index of this variant's label in `NAMES`.
     pub fn place(&self) -> usize {
@@ -69,6 +89,8 @@ impl Indivisible {
             Indivisible::Across(_) => 3,
             Indivisible::Moving => 4,
             Indivisible::Uneven => 5,
+            Indivisible::Crossed(_) => 6,
+            Indivisible::Merged => 7,
         }
     }
 }
@@ -115,15 +137,23 @@ pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, Indivisible> {
     for touch in &touches {
         *weights.entry(border(&touch.first)).or_default() += 1;
     }
-    let keys = weights.keys().filter(|key| **key > span.start);
-    let sides = keys.map(|key| (Sides::of(key, &touches), *key));
-    let best = sides.max_by_key(|(sides, _)| sides.smaller());
-    match best {
-        Some((sides, key)) if sides.smaller() * SIDE >= total => match stays(key, touches) {
-            true => Ok(Bytes::copy_from_slice(key)),
-            false => Err(Indivisible::Moving),
-        },
-        _ => Err(explain(best.map(|(sides, _)| sides), &weights, &touches)),
+    let spans = WriteSpans::of(drawn);
+    let keys: BTreeSet<&[u8]> = weights.keys().copied().chain(spans.starts()).collect();
+    let keys = keys
+        .into_iter()
+        .filter(|key| *key > span.start && span.contains(key));
+    let choices: Vec<(Sides, &[u8])> = keys.map(|key| (Sides::of(key, &touches), key)).collect();
+    let evenness = |(sides, _): &&(Sides, &[u8])| sides.smaller();
+    let divides = |choice: &&(Sides, &[u8])| evenness(choice) * SIDE >= total;
+    let best = choices.iter().max_by_key(evenness);
+    let Some((_, most_even)) = best.filter(divides) else {
+        return Err(explain(best.map(|(sides, _)| *sides), &weights, &touches));
+    };
+    let uncrossed = choices.iter().filter(|(_, key)| !spans.cross(key));
+    match uncrossed.max_by_key(evenness).filter(divides) {
+        Some((_, key)) if stays(key, touches) => Ok(Bytes::copy_from_slice(key)),
+        Some(_) => Err(Indivisible::Moving),
+        None => Err(Indivisible::Crossed(spans.percent(most_even))),
     }
 }
 
@@ -162,6 +192,7 @@ mod tests {
         Touch {
             first: Bytes::copy_from_slice(first.as_bytes()),
             end: None,
+            extent: None,
             number: 0,
         }
     }
@@ -214,6 +245,19 @@ mod tests {
         let one = halve(span, &[tagged("a", 190), tagged("b", 10)].concat());
         let tag = Bytes::from("{a}");
         assert_eq!(one, Err(Indivisible::Tag { tag, share: 95 }));
+    }
+
+    #[test]
+    fn keys_that_are_written_together_are_not_separated() {
+        let with_writes = |least: &'static str, greatest: &'static str| {
+            let write = Touch {
+                extent: Some((least.into(), greatest.into())),
+                ..touch(least)
+            };
+            range(&[keys(200), vec![write; 4]].concat())
+        };
+        assert_eq!(with_writes("k070", "k109"), Ok("k110".into()));
+        assert_eq!(with_writes("k010", "k190"), Err(Indivisible::Crossed(100)));
     }
 
     #[test]

@@ -1,0 +1,23 @@
+//! The fuzz target for a node's usage report. Fuzzers use it, and so do the tests that replay their corpus.
+
+use super::Usage;
+
+/// Decodes a usage report. Returns `true` if the bytes were valid.
+///
+/// # Panics
+///
+/// Panics if the report changes when it is encoded and decoded again.
+pub fn usage(data: &[u8]) -> bool {
+    let usage = Usage::decode(data);
+    usage.is_some_and(|usage| {
+        assert_eq!(Usage::decode(&usage.encode()), Some(usage));
+        true
+    })
+}
+
+/// Returns a report with one range in the format of release 0.1.1, and the same report with lock waits.
+pub fn usage_seeds() -> Vec<Vec<u8>> {
+    let old = vec![1, 2, 100, 9, 1, 3, 4, 1, 5, 1, 2, 1];
+    let new = [&old[..], &[1, 2, 1, 30, 40]].concat();
+    vec![old, new]
+}
