@@ -16,7 +16,7 @@ inhibit_rules:
     target_matchers: ['alertname=~"FlotillaNodeDown|FlotillaRequestsFail"']
     equal: [job]
   - source_matchers: ['alertname="FlotillaRangesDown"', 'severity="critical"']
-    target_matchers: ['alertname=~"FlotillaRequestsFail|FlotillaRequestsSlow|FlotillaNodeNotReady|FlotillaMajorityAtRisk|FlotillaRangesShort"']
+    target_matchers: ['alertname=~"FlotillaRequestsFail|FlotillaRequestsSlow|FlotillaTransactionStuck|FlotillaNodeNotReady|FlotillaMajorityAtRisk|FlotillaRangesShort"']
     equal: [job]
   - source_matchers: ['alertname="FlotillaMajorityAtRisk"']
     target_matchers: ['alertname="FlotillaRangesShort"']

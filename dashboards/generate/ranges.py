@@ -88,6 +88,36 @@ hottest = graph("Hottest range, key, tag and client", (
     "{{what}}": "max by (what) (flotilla_hottest_requests_per_second)",
 }, "reqps")
 
+transactions = graph("Transactions across ranges", (
+    "Transactions per second whose keys lie in several ranges, by outcome. A transaction within one range counts as a "
+    "plain write. 'recovered' counts those that a range's leader had to finish.",
+    "'unknown' or 'recovered' above 0 while no node restarts, or many retries.",
+    "run `flotilla txn ls` and `flotilla slow`.",
+), {
+    "{{outcome}}": f"sum by (outcome) ({q.rate('flotilla_transactions_total')})",
+    "retries": f"sum({q.rate('flotilla_transaction_retries_total')})",
+    "recovered": f"sum({q.rate('flotilla_transactions_recovered_total')})",
+}, "ops", colours={"unknown": "red"})
+lock_waits = each_node("Lock waits", (
+    "Requests per second that wait for a key that a transaction has locked.",
+    "a rate close to that of the transactions, which means that they compete for the same keys.",
+    "run `flotilla top` to find the keys, and see docs/operating/transactions.md.",
+), q.rate("flotilla_lock_waits_total"), "ops")
+in_flight = graph("Transactions in flight", (
+    "The average number of transactions that are running, and of requests that are waiting for a lock. Dividing by the rate "
+    "in *Transactions across ranges* or *Lock waits* gives the mean duration.",
+    "a line that rises while the rate of transactions does not.",
+    "run `flotilla slow`, and look for the stages lock and commit.",
+), {
+    "running": f"sum({q.rate('flotilla_transaction_seconds_sum')})",
+    "waiting for a lock": f"sum({q.rate('flotilla_lock_wait_seconds_sum')})",
+}, "short")
+oldest_intent = each_node("Oldest open transaction", (
+    "The age of the oldest intent or commit record in the ranges that each node leads. An intent locks its keys.",
+    "above 30 seconds. A transaction normally ends within milliseconds.",
+    "run `flotilla txn ls`, and see the runbook FlotillaTransactionStuck.",
+), "flotilla_intent_oldest_seconds", "s", limit=30)
+
 operations = graph("Operations under way", (
     "Running replica moves, leadership transfers, splits and merges.",
     "a line that does not return to 0. An operation fails after an hour.",
@@ -128,13 +158,15 @@ options = table("Options that are not at their default", (
     "Nodes": column(f'count by (name, value) (flotilla_option_info{{name!~"{OWN}"}})'),
 }, "All options are at their default, or no node responds", "Option")
 
-BOARD = board("ranges", "Ranges and placement", "Unhealthy ranges, leadership, hot ranges and recent changes.", [
+BOARD = board("ranges", "Ranges and placement", "Unhealthy ranges, leadership, hot ranges, transactions and recent changes.", [
     (3, total, no_leader, no_majority, at_risk, meta, differ),
     (7, trouble, needed, each_node(**figures.BEHIND)),
     "Who leads",
     (7, each_node(**figures.LEADS), replicas, data, elections),
     "What is hot",
     (8, hot, hottest),
+    "Transactions",
+    (7, transactions, in_flight, lock_waits, oldest_intent),
     "What changes",
     (7, operations, changes, snapshots),
     (7, (8, builds), options),

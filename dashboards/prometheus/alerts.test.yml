@@ -596,3 +596,20 @@ tests:
               description: "After the certificate expires, the node cannot open connections to other nodes."
               runbook_url: docs/operating/runbooks.md#flotillacertificateends
       - {eval_time: 3m, alertname: FlotillaCertificateEnds}
+
+  - name: a transaction stays open on one node and is then resolved, while those of another node end in time
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_intent_oldest_seconds{job="flotilla",instance="a"}', values: 0 60 120 0}
+      - {series: 'flotilla_intent_oldest_seconds{job="flotilla",instance="b"}', values: 5 40 5 5}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaTransactionStuck}
+      - eval_time: 2m
+        alertname: FlotillaTransactionStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, instance: a}
+            exp_annotations:
+              summary: "A transaction has been open for 2m 0s in a range that a leads"
+              description: "Requests for the keys that it has locked fail. Run `flotilla txn ls` to see which range it waits for."
+              runbook_url: docs/operating/runbooks.md#flotillatransactionstuck
+      - {eval_time: 3m, alertname: FlotillaTransactionStuck}

@@ -211,6 +211,16 @@ groups:
           summary: "The p99 latency of {{ $labels.op }}s on {{ $labels.instance }} is {{ humanizeDuration $value }}"
           description: "Run `flotilla slow` to see which stage takes the time."
           runbook_url: docs/operating/runbooks.md#flotillarequestsslow
+      - alert: FlotillaTransactionStuck
+        # Recovery ends an abandoned transaction within seconds, unless a range that it needs is unavailable.
+        expr: flotilla_intent_oldest_seconds > 30
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction has been open for {{ humanizeDuration $value }} in a range that {{ $labels.instance }} leads"
+          description: "Requests for the keys that it has locked fail. Run `flotilla txn ls` to see which range it waits for."
+          runbook_url: docs/operating/runbooks.md#flotillatransactionstuck
 
       # Disks
 

@@ -15,6 +15,7 @@ mod report;
 pub(crate) mod stats;
 mod survey;
 mod traffic;
+pub(crate) mod transactions;
 pub(crate) mod warnings;
 
 use crate::apply::{Audits, Load, Loads};
@@ -31,6 +32,7 @@ use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::ranges::split::{At, Order};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
+use crate::requests::Requests;
 use crate::scheduler::gather::Gatherer;
 use crate::service::slow::SlowLog;
 use crate::service::top::Top;
@@ -71,6 +73,7 @@ pub(crate) struct Overview {
     /// This node's exclusive supply of IDs for new groups and replicas.
     pub(crate) ids: Arc<Ids>,
     pub(crate) rafts: Rafts,
+    pub(crate) requests: Requests,
     pub(crate) loads: Arc<Loads>,
     pub(crate) auto_split: Arc<AutoSplit>,
     pub(crate) audits: Arc<Audits>,

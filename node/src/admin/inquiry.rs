@@ -52,6 +52,9 @@ pub(crate) enum Question {
     Loads { idle: bool },
     /// Requests the node's frozen ranges and removed replicas as `view::Stuck`.
     Stuck,
+    /// Requests the `limit` oldest intents and commit records of the ranges that the node leads, as
+    /// `TransactionList`.
+    Transactions { limit: usize },
     /// Requests the log level. With a `filter`, first sets the level on `node`, or on all nodes if `node` is
     /// `None`.
     LogLevel {
@@ -171,6 +174,7 @@ impl Overview {
             Question::Options => encode(&self.options.settings),
             Question::Loads { idle } => encode(&self.used(*idle)),
             Question::Stuck => encode(&self.view.stuck(self.node)),
+            Question::Transactions { limit } => encode(&self.transactions(*limit)),
             Question::LogLevel { filter, node } => {
                 let is_meant = node.is_none_or(|node| node == self.node.0);
                 filter

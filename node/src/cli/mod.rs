@@ -38,6 +38,7 @@ mod status;
 mod stuck;
 mod survey;
 mod top;
+mod txn;
 mod watch;
 
 use crate::exit::{Code, Failure};
@@ -89,6 +90,9 @@ enum Command {
     Slow(slow::SlowArguments),
     /// Show the keys, tags and clients with the most requests.
     Top(top::TopArguments),
+    /// Inspect the transactions that span several ranges.
+    #[command(subcommand)]
+    Txn(txn::TxnCommand),
     /// Inspect, split and merge ranges, and move their replicas.
     #[command(subcommand)]
     Range(cluster::RangeCommand),
@@ -241,6 +245,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Status(arguments) => status::run(&arguments, output),
         Command::Slow(arguments) => slow::run(&arguments, output),
         Command::Top(arguments) => top::run(&arguments, output),
+        Command::Txn(command) => txn::run(&command, output),
         Command::Range(command) => cluster::ranges(&command, output),
         Command::Node(command) => cluster::nodes(&command, output),
         Command::Balance(command) => balance::run(&command, output),

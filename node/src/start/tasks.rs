@@ -152,6 +152,7 @@ impl Core {
             placement: self.cluster_info.placement.subscribe(),
             ids: self.cluster_info.ids.clone(),
             rafts: self.host.rafts(),
+            requests: self.requests.clone(),
             loads: self.loads.clone(),
             auto_split: auto_split.clone(),
             audits: self.audits.clone(),
