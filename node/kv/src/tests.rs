@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::{FLUSH_KEYS_MAX, PURGE_KEYS_MAX};
 use crate::operands::{Lifetime, Operation};
 use crate::types::keys::ExpireCondition;
-use crate::types::string::{Condition, Expect};
+use crate::{Condition, Expect};
 use crate::{KeyCommand, StringCommand};
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
