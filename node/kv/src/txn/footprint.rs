@@ -44,6 +44,8 @@ impl Footprint {
             return Footprint::default();
         };
         match query.info().keys {
+            // A size only guides a split, so it need not include the changes of open transactions.
+            _ if matches!(query, Query::Weigh { .. }) => Footprint::default(),
             // A page ends before the first locked key, so it waits only if that is its start.
             Keys::From(span) => Footprint::of_keys([Slice(span.start)]),
             keys => Footprint::of(keys),

@@ -158,7 +158,9 @@ impl Locks {
 
     /// Returns the first locked key that a query would reach if it reads a page of keys.
     fn end_of_page(&self, query: &[u8]) -> Option<&[u8]> {
-        let Keys::From(span) = Query::decode(query).ok()?.info().keys else {
+        let query = Query::decode(query).ok();
+        let query = query.filter(|query| !matches!(query, Query::Weigh { .. }))?;
+        let Keys::From(span) = query.info().keys else {
             return None;
         };
         let mut later = self
