@@ -2,6 +2,7 @@
 //! that is refused or lost is retried at another key. The run counts the successful ones.
 
 use super::record::Record;
+use super::transactions::draw_prefix;
 use super::workload::{key_in_use, key_name};
 use crate::sim::Rng;
 use flotilla_client::{Client, ClientOptions, Error, SplitOrder, Tls};
@@ -11,6 +12,8 @@ use std::time::{Duration, Instant};
 
 /// The approximate number of splits in a run. It is limited because every range adds heartbeats.
 const SPLITS: u64 = 300;
+/// The share of splits, in permille, that are aimed between the keys of transactions.
+const AT_TRANSACTIONS: u64 = 200;
 /// The minimum pause between two splits.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The timeout of one split. Some requests go to nodes that cannot serve them.
@@ -105,12 +108,7 @@ pub(super) async fn run(
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         }
-        let mut key = key_name(key_in_use(record, &mut rng)).into_bytes();
-        // Split just after the chosen key as often as at it, so that it is sometimes the first key of its
-        // range and sometimes the last.
-        // Keys that share a `{tag}` must stay in one range.
-        let is_behind = rng.chance(500) && !key.ends_with(b"}");
-        key.extend(is_behind.then_some(0));
+        let key = draw_key(record, &mut rng);
         let begun = record.now();
         if clients[node].is_none() {
             let mut options = ClientOptions::new([endpoints[node].clone()], tls.clone());
@@ -140,6 +138,19 @@ pub(super) async fn run(
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+}
+
+/// Draws the key at which to split next.
+fn draw_key(record: &Record, rng: &mut Rng) -> Vec<u8> {
+    if rng.chance(AT_TRANSACTIONS) {
+        return draw_prefix(rng).into();
+    }
+    let mut key = key_name(key_in_use(record, rng)).into_bytes();
+    // Split just after the chosen key as often as at it, so that it is sometimes the first key of its range
+    // and sometimes the last. Keys that share a `{tag}` must stay in one range.
+    let is_behind = rng.chance(500) && !key.ends_with(b"}");
+    key.extend(is_behind.then_some(0));
+    key
 }
 
 /// Starts the thread that splits ranges.

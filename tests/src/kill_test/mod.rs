@@ -1,9 +1,10 @@
 //! The kill test: real processes behind proxies, under faults that a seed selects.
 //!
 //! Clients of both protocols run throughout, while ranges are split at their keys, moved and merged.
-//! Afterwards every key's history must be linearizable, and every acknowledged write must be readable through
-//! every node. Service must have resumed soon after each fault was healed, and all replicas must be correctly
-//! placed and equal. A run in which too little happened is INVALID and fails.
+//! Afterwards every key's history must be linearizable, transactions must be strictly serializable, and every
+//! acknowledged write must be readable through every node. Service must have resumed soon after each fault
+//! was healed, and all replicas must be correctly placed and equal. A run in which too little happened is
+//! INVALID and fails.
 //!
 //! ```text
 //! cargo run -p flotilla-tests --bin kill-test -- --seconds 3600 --seed 7
@@ -25,6 +26,7 @@ mod report;
 mod serving;
 mod settled;
 mod store_work;
+mod transactions;
 mod tuning;
 mod watchdog;
 mod workload;
@@ -46,6 +48,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+use transactions::{Findings, Ledger};
 use watchdog::{Watchdog, log_ends};
 use workload::{Draws, Part};
 
@@ -135,6 +138,17 @@ impl Plan {
         self.seconds.min(200) / 10
     }
 
+    /// Returns the minimum number of transactions that commit across ranges for a valid run.
+    fn commits_min(&self) -> u64 {
+        self.seconds * 2
+    }
+
+    /// Returns how often a border between the keys of transactions must appear, and how often one must
+    /// disappear, for a valid run.
+    fn border_changes_min(&self) -> u64 {
+        self.seconds.min(600) / 150
+    }
+
     /// Returns the minimum number of checkpoints for a valid run. Without checkpoints, the nodes would keep
     /// nearly everything in memory.
     fn checkpoints_min(&self) -> u64 {
@@ -162,8 +176,9 @@ pub fn run(plan: Plan) -> Report {
     let stocked = redis::write_stock(&record, cluster.nodes[0].resp_port, STOCKER);
     let cuts = Arc::new(Cuts::default());
     let moves = Arc::new(Moves::default());
-    let clients = Clients::start(&record, &cuts, &moves, cluster, &plan);
-    let (faults, mut failures) = torment(&plan, &record, &cuts, &mut nemesis, &watchdog);
+    let ledger = Arc::new(Ledger::default());
+    let clients = Clients::start(&record, &cuts, &moves, &ledger, cluster, &plan);
+    let (faults, mut failures) = torment(&plan, &record, &cuts, &ledger, &mut nemesis, &watchdog);
     failures.extend(stocked.err().map(|error| format!("before all faults: {error}")));
     watchdog.enter("the clients' last answers", STEP_MAX);
     record.stop();
@@ -174,7 +189,7 @@ pub fn run(plan: Plan) -> Report {
     }));
     let last_reads = record.now();
     watchdog.enter("the last reads", STEP_MAX);
-    failures.extend(read_everything(&record, &nemesis.cluster));
+    failures.extend(read_everything(&record, &ledger, &nemesis.cluster));
     failures.extend(nemesis.overtaken_writes());
     failures.extend(nemesis.deaths());
     let work = nemesis.store_work();
@@ -206,9 +221,10 @@ pub fn run(plan: Plan) -> Report {
         work,
         stored,
         lives,
+        transactions: Findings::new(&ledger),
         failures,
     };
-    keep_or_remove(&record, &mut nemesis.cluster, &report);
+    keep_or_remove(&record, &ledger, &mut nemesis.cluster, &report);
     report
 }
 
@@ -236,6 +252,7 @@ fn torment(
     plan: &Plan,
     record: &Record,
     cuts: &Cuts,
+    ledger: &Ledger,
     nemesis: &mut Nemesis,
     watchdog: &Watchdog,
 ) -> (Vec<Fault>, Vec<String>) {
@@ -250,7 +267,7 @@ fn torment(
         let is_over = fault.back.served.is_none();
         faults.push(fault);
         let mut failures = nemesis.deaths();
-        failures.extend(violated(record, &mut judged_until));
+        failures.extend(violated(record, ledger, &mut judged_until));
         if is_over || !failures.is_empty() {
             return (faults, failures);
         }
@@ -260,10 +277,11 @@ fn torment(
 
 /// Checks the keys that were used since the last call, and describes any violation. This only stops a failed
 /// run early, because the final check covers everything.
-fn violated(record: &Record, judged_until: &mut u64) -> Option<String> {
+fn violated(record: &Record, ledger: &Ledger, judged_until: &mut u64) -> Option<String> {
     let since = std::mem::replace(judged_until, record.now());
     let recent = record.history_of_recent(since);
-    let is_violated = matches!(judge(&recent, Limits::default()).verdict, Verdict::Violated(_));
+    let is_violated = matches!(judge(&recent, Limits::default()).verdict, Verdict::Violated(_))
+        || ledger.recent_violation();
     let seconds = record.now() as f64 / 1e9;
     is_violated.then(|| format!("found {seconds:.1} s after the beginning, by the order of answers"))
 }
@@ -315,6 +333,7 @@ impl Clients {
         record: &Arc<Record>,
         cuts: &Arc<Cuts>,
         moves: &Arc<Moves>,
+        ledger: &Arc<Ledger>,
         cluster: &Cluster,
         plan: &Plan,
     ) -> Clients {
@@ -323,9 +342,10 @@ impl Clients {
         let mut threads = vec![
             start_natives(record, endpoints.clone(), tls.clone(), seed, natives),
             cutter::start(record, cuts, endpoints, tls, seed, plan.seconds),
-            mover::start(record, moves, cluster, seed),
+            mover::start(record, moves, ledger, cluster, seed),
         ];
-        let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
+        let ports = resp_ports(cluster);
+        threads.extend(transactions::start(record, ledger, &ports, seed));
         let patient = ClientSettings {
             patience: WAIT_TIMEOUT,
             pause_us: PAUSE_US,
@@ -370,6 +390,10 @@ fn tls(cluster: &Cluster) -> Tls {
     tls.expect("the certificates were just made")
 }
 
+fn resp_ports(cluster: &Cluster) -> Vec<u16> {
+    cluster.nodes.iter().map(|node| node.resp_port).collect()
+}
+
 fn endpoints(cluster: &Cluster) -> Vec<String> {
     let address = |node: &Node| format!("127.0.0.1:{}", node.quic_port);
     cluster.nodes.iter().map(address).collect()
@@ -408,8 +432,9 @@ fn start_natives(
     })
 }
 
-/// Reads every key through every node. Returns a description of a failure.
-fn read_everything(record: &Record, cluster: &Cluster) -> Option<String> {
+/// Reads every key of the single-key clients through every node, and then the keys of transactions. Returns a
+/// description of a failure.
+fn read_everything(record: &Record, ledger: &Ledger, cluster: &Cluster) -> Option<String> {
     let keys: BTreeSet<u64> = record.history().iter().map(|one| one.key).collect();
     let keys: Vec<u64> = keys.into_iter().collect();
     let readers = (READERS_FROM..).zip(&cluster.nodes);
@@ -417,7 +442,8 @@ fn read_everything(record: &Record, cluster: &Cluster) -> Option<String> {
         let error = redis::read_all(record, node.resp_port, reader, &keys).err()?;
         Some(format!("the last reads, through node {}: {error}", node.id))
     };
-    readers.filter_map(failed).next()
+    let failure = readers.filter_map(failed).next();
+    failure.or_else(|| transactions::read_everything(record, ledger, &resp_ports(cluster)))
 }
 
 /// Stops every node with SIGTERM. Returns a failure for each that does not exit with code 0.
@@ -432,12 +458,15 @@ fn stop_cleanly(nemesis: &mut Nemesis) -> Vec<String> {
 }
 
 /// Keeps the logs, data and history if the run failed, and removes them otherwise.
-fn keep_or_remove(record: &Record, cluster: &mut Cluster, report: &Report) {
+fn keep_or_remove(record: &Record, ledger: &Ledger, cluster: &mut Cluster, report: &Report) {
     if report.failure().is_none() {
         return cluster.dir.disable_cleanup(false);
     }
     let path = cluster.dir.path().join("history.jsonl");
-    let kept = record.write(&path);
+    let lists = cluster.dir.path().join("transactions.txt");
+    let kept = record
+        .write(&path)
+        .and(transactions::write_history(ledger, &lists));
     print!("{}", log_ends(cluster.dir.path()));
     println!(
         "logs and data of the failed run: {} ({kept:?})",

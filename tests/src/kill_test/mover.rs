@@ -4,6 +4,7 @@
 
 use super::orders::{Range, Refusal, number, ranges, say};
 use super::record::Record;
+use super::transactions::{Ledger, draw_prefix};
 use crate::cluster::{Cluster, Node};
 use crate::sim::Rng;
 use serde_json::Value;
@@ -18,6 +19,8 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(250);
 /// The number of requests between two refreshes of the lists of ranges and operations.
 const LOOK: u64 = 6;
+/// The share of requests, in permille, that are aimed at a range with keys of transactions.
+const AT_TRANSACTIONS: u64 = 300;
 /// The ID of the meta group, whose leader is moved too.
 const META: u64 = 1;
 
@@ -152,10 +155,11 @@ impl Moved {
 pub(super) fn start(
     record: &Arc<Record>,
     moves: &Arc<Moves>,
+    ledger: &Arc<Ledger>,
     cluster: &Cluster,
     seed: u64,
 ) -> JoinHandle<()> {
-    let (record, moves) = (Arc::clone(record), Arc::clone(moves));
+    let (record, moves, ledger) = (Arc::clone(record), Arc::clone(moves), Arc::clone(ledger));
     let dir = cluster.dir.path().to_owned();
     // These `Node` values only give the command line the nodes' addresses. They never start a process.
     let doors = cluster.nodes.iter().map(|node| {
@@ -178,6 +182,9 @@ pub(super) fn start(
                     Ok(seen) => (known, running) = seen,
                     Err(refusal) => moves.refused(&record, refusal),
                 }
+                if !known.is_empty() {
+                    ledger.update_ranges(&known);
+                }
             }
             if let Some(line) = draw(&mut rng, &known, &running)
                 && let Err(refusal) = say(&dir, door, &line)
@@ -193,7 +200,11 @@ fn draw(rng: &mut Rng, known: &[Range], running: &[Operation]) -> Option<String>
     if known.is_empty() {
         return None;
     }
-    let range = rng.pick(known);
+    let range = if rng.chance(AT_TRANSACTIONS) {
+        Range::holding(known, draw_prefix(rng))?.clone()
+    } else {
+        rng.pick(known)
+    };
     let id = range.id;
     let homes: Vec<u64> = range.homes().into_iter().collect();
     let others: Vec<u64> = known.iter().flat_map(Range::homes).collect();

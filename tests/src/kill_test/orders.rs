@@ -92,6 +92,15 @@ pub(super) struct Range {
 }
 
 impl Range {
+    /// Returns the range of `listing`, which is in key order, that holds `key`.
+    pub(super) fn holding<'a>(listing: &'a [Range], key: &str) -> Option<&'a Range> {
+        // A start that is not UTF-8 is listed as empty, so the search must go from the left.
+        listing
+            .iter()
+            .take_while(|range| range.start.as_str() <= key)
+            .last()
+    }
+
     /// Returns a key at the beginning of the range that no client uses.
     pub(super) fn spare_key(&self, name: &str) -> String {
         format!("{}!{name}", self.start)

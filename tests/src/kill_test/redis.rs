@@ -4,6 +4,7 @@
 
 use super::record::Record;
 use super::workload::{Draws, key_name, parts, stock, value_bytes, value_of};
+use crate::history::serializable::Fate;
 use crate::history::{Answer, Ask, NOT_A_VALUE, Operation, Outcome, Seen};
 use redis::{Cmd, Connection, RedisError, RedisResult, Value, from_redis_value_ref};
 use std::time::Duration;
@@ -93,12 +94,21 @@ fn converse(record: &Record, connection: &mut Connection, begun: &[Operation]) -
     is_good
 }
 
-fn outcome_of(record: &Record, ask: Ask, error: &RedisError) -> Outcome {
+/// Returns the fate of a request that failed with `error`, or `None` if no client should get this error.
+pub(super) fn fate_of(error: &RedisError) -> Option<Fate> {
     match error.code() {
-        Some("CLUSTERDOWN" | "TRYAGAIN") => Outcome::Refused,
-        Some("UNKNOWN") => Outcome::Unknown,
-        None if error.is_io_error() || error.is_connection_dropped() => Outcome::Unknown,
-        _ => {
+        Some("CLUSTERDOWN" | "TRYAGAIN") => Some(Fate::Rejected),
+        Some("UNKNOWN") => Some(Fate::Unknown),
+        None if error.is_io_error() || error.is_connection_dropped() => Some(Fate::Unknown),
+        _ => None,
+    }
+}
+
+fn outcome_of(record: &Record, ask: Ask, error: &RedisError) -> Outcome {
+    match fate_of(error) {
+        Some(Fate::Rejected) => Outcome::Refused,
+        Some(_) => Outcome::Unknown,
+        None => {
             record.odd(format!("Redis client: {ask}: {error}"));
             Outcome::Unknown
         }

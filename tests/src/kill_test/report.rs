@@ -6,6 +6,7 @@ use super::mover::Moved;
 use super::nemesis::Kind;
 use super::probe::Comeback;
 use super::store_work::StoreWork;
+use super::transactions::Findings;
 use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, nanos};
 use crate::history::{Ask, Judgement, Operation, Outcome, Verdict};
 use std::collections::BTreeMap;
@@ -52,6 +53,8 @@ pub struct Report {
     pub(super) stored: u64,
     /// The statistics of keys with a time to live.
     pub(super) lives: Lives,
+    /// The results of the transaction clients.
+    pub(super) transactions: Findings,
     /// The descriptions of all failures.
     pub(super) failures: Vec<String>,
 }
@@ -69,9 +72,13 @@ impl Report {
                 ));
             }
         }
+        all.extend(self.transactions.failures());
         all.extend(self.faults.iter().filter_map(late));
         if all.is_empty() {
-            all.extend(self.shortfall().map(|why| format!("INVALID: {why}")));
+            let shortfall = self
+                .shortfall()
+                .or_else(|| self.transactions.shortfall(&self.plan));
+            all.extend(shortfall.map(|why| format!("INVALID: {why}")));
         }
         (!all.is_empty()).then(|| all.join("\n"))
     }
@@ -260,6 +267,7 @@ impl fmt::Display for Report {
         self.show_longest(f)?;
         self.show_splits(f)?;
         self.show_moves(f)?;
+        write!(f, "{}", self.transactions)?;
         self.show_history(f)
     }
 }
@@ -377,7 +385,7 @@ impl Report {
         match self.failure() {
             None => write!(
                 f,
-                "passed: every key is linearizable, all {} acknowledged writes are accounted for through every node",
+                "passed: every key is linearizable, transactions are strictly serializable, all {} acknowledged writes are accounted for through every node",
                 self.acknowledged_writes
             ),
             Some(why) => write!(f, "FAILED: {why}"),

@@ -1,8 +1,8 @@
 //! Checks that the cluster settles after the last fault.
 //!
 //! Every range must soon accept writes. Later, all operations must have finished, every range must have all
-//! its replicas on existing nodes, and all replicas must have the same state. No range may be frozen, and no
-//! node may hold a removed replica.
+//! its replicas on existing nodes, and all replicas must have the same state. No range may be frozen or
+//! hold an intent, and no node may hold a removed replica.
 
 use super::mover::Moves;
 use super::orders::{self, Range};
@@ -103,6 +103,7 @@ fn look(cluster: &Cluster, moves: &Moves, since: Duration) -> Result<(), String>
     }
     write_everywhere(cluster).map_err(|why| format!("a range is frozen or has no leader: {why}"))?;
     holds_only_members(cluster, &ranges)?;
+    holds_no_intent(cluster)?;
     are_equal(cluster, &ranges, since)
 }
 
@@ -116,6 +117,21 @@ fn holds_only_members(cluster: &Cluster, ranges: &[Range]) -> Result<(), String>
         if held != wanted {
             return Err(format!(
                 "node {} holds {held} replicas, but is a member of {wanted} groups",
+                node.id
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that every transaction is resolved, so that no range has an intent or a commit record.
+fn holds_no_intent(cluster: &Cluster) -> Result<(), String> {
+    for node in &cluster.nodes {
+        // A missing metric is NaN, which fails too.
+        let intents = node.metric("flotilla_intents");
+        if intents != 0.0 {
+            return Err(format!(
+                "node {} leads ranges that hold {intents} intents",
                 node.id
             ));
         }

@@ -1,0 +1,66 @@
+//! The Redis connection of a transaction client. After any error the client continues on the next node with
+//! a new connection, so no late answer or leftover `WATCH` can affect its next request.
+
+use crate::history::serializable::Fate;
+use crate::kill_test::WAIT_TIMEOUT;
+use crate::kill_test::record::Record;
+use crate::kill_test::redis::{connect, fate_of};
+use redis::{Cmd, Connection, FromRedisValue, RedisResult, Value};
+
+pub(super) struct Session<'a> {
+    pub(super) record: &'a Record,
+    ports: &'a [u16],
+    node: usize,
+    connection: Option<Connection>,
+}
+
+impl<'a> Session<'a> {
+    /// Creates a session that first connects to the node with the index `node`.
+    pub(super) fn new(record: &'a Record, ports: &'a [u16], node: usize) -> Session<'a> {
+        Session {
+            record,
+            ports,
+            node,
+            connection: None,
+        }
+    }
+
+    /// Sends `commands` as one pipeline, and returns the answer to the last. On the first error, it returns
+    /// the fate that the error implies.
+    pub(super) fn send<T: FromRedisValue>(&mut self, commands: &[Cmd]) -> Result<T, Fate> {
+        let port = self.ports[self.node % self.ports.len()];
+        let connection = self
+            .connection
+            .take()
+            .or_else(|| connect(port, WAIT_TIMEOUT).ok());
+        let outcome = connection.ok_or(Fate::Rejected).and_then(|mut connection| {
+            let answer = exchange(&mut connection, commands).map_err(|error| {
+                fate_of(&error).unwrap_or_else(|| {
+                    self.record.odd(format!("transaction client: {error}"));
+                    Fate::Unknown
+                })
+            })?;
+            self.connection = Some(connection);
+            Ok(answer)
+        });
+        self.node += usize::from(outcome.is_err());
+        outcome
+    }
+
+    /// Sends `commands` between `MULTI` and `EXEC`, and returns the answer to `EXEC`.
+    pub(super) fn multi<T: FromRedisValue>(&mut self, mut commands: Vec<Cmd>) -> Result<T, Fate> {
+        commands.insert(0, redis::cmd("MULTI"));
+        commands.push(redis::cmd("EXEC"));
+        self.send(&commands)
+    }
+}
+
+fn exchange<T: FromRedisValue>(connection: &mut Connection, commands: &[Cmd]) -> RedisResult<T> {
+    let packed: Vec<u8> = commands.iter().flat_map(Cmd::get_packed_command).collect();
+    connection.send_packed_command(&packed)?;
+    let mut last = Value::Nil;
+    for _ in commands {
+        last = connection.recv_response()?.extract_error()?;
+    }
+    Ok(redis::from_redis_value(last)?)
+}
