@@ -13,7 +13,11 @@ pub(crate) fn refused(refusal: Refusal) -> Rejection {
         Refusal::NoSpace => Reason::NoSpace,
         Refusal::Stopping => Reason::Stopping,
         Refusal::TooLarge => {
-            return Rejection::BadRequest("the request is too large for one log entry".to_string());
+            return Rejection::BadRequest(format!(
+                "the request is too large for one log entry, which holds at most {} MiB and at most an eighth \
+                 of storage.ring_bytes: write less at once",
+                multiraft::limits::PAYLOAD_BYTES_MAX >> 20
+            ));
         }
     })
 }

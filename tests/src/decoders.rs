@@ -77,6 +77,8 @@ pub const TARGETS: &[Target] = &[
     ),
     target("client_call", client::call, client::call_seeds),
     target("client_response", client::response, client::response_seeds),
+    target("client_envelope", client::envelope, client::envelope_seeds),
+    target("client_transacted", client::transacted, client::transacted_seeds),
     target("client_frames", client::frames, client::frames_seeds),
     target("resp", flotilla::fuzzing::resp, flotilla::fuzzing::resp_seeds),
     target(

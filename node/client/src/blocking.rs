@@ -14,6 +14,7 @@ use crate::error::{ConnectError, Error, Incomplete};
 use crate::expiry::Ttl;
 use crate::pool::Pool;
 use crate::protocol::Status;
+use crate::transaction::{Transaction, TransactionOutcome};
 use crate::via::Via;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -95,6 +96,13 @@ impl Client {
         let mut client = self.clone();
         client.via.timeout = timeout;
         client
+    }
+
+    /// Returns a client that shares this connection, but reads and writes the keys of another database. See
+    /// [`crate::Client::with_database`].
+    pub fn with_database(&self, database: u16) -> Client {
+        let (via, thread) = (self.via.with_database(database), self.thread.clone());
+        Client { via, thread }
     }
 
     /// Returns the value and version of `key`, or `None` if it does not exist.
@@ -203,7 +211,7 @@ impl Client {
         self.wait(self.client(key).increment_with_ttl(key, by, ttl))
     }
 
-    /// Applies several puts and deletes atomically. All keys must start with the same `{tag}`.
+    /// Applies several puts and deletes atomically, to any keys.
     ///
     /// # Errors
     ///
@@ -213,6 +221,15 @@ impl Client {
             return Ok(());
         };
         self.wait(self.client(key).batch(writes))
+    }
+
+    /// Runs a transaction over any keys. It takes effect only once, even if the request is retried.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Client::transact`].
+    pub fn transact(&self, transaction: &Transaction) -> Result<TransactionOutcome, Error> {
+        self.wait(self.client(transaction.first_key()).transact(transaction))
     }
 
     /// Returns the values of `keys` in the same order, with `None` for each key that does not exist.

@@ -3,7 +3,7 @@
 //! Every request has a deadline. If the connection is lost, a read is retried once. A write fails with
 //! [`Error::Unknown`] instead, because it may have taken effect. With [`ClientOptions::exactly_once`], each
 //! write carries a unique ID (a *mark*) that the nodes deduplicate, so it is retried until its outcome is
-//! known.
+//! known. A transaction that writes always carries a mark.
 
 use crate::dial::Dialer;
 use crate::error::{ConnectError, Error};
@@ -13,8 +13,8 @@ use crate::limits::{
 };
 use crate::link::{NotQueued, Outstanding, Shared, State, keep};
 use crate::protocol::{
-    AuditRow, Call, ClockRow, Expect, LoadRow, Mark, NodeRow, Operation, RangeRow, Reason, ReplicaRow,
-    Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, UNSUPPORTED, Unreadable,
+    Action, AuditRow, ClockRow, Envelope, Expect, LoadRow, NodeRow, Operation, RangeRow, Reason, ReplicaRow,
+    Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, Unreadable,
 };
 use crate::session::{Session, Wanted};
 use crate::tls::Tls;
@@ -23,6 +23,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout_at};
+
+/// The maximum size of the keys and values in one request, in bytes. It leaves room for the envelope.
+pub(crate) const CONTENT_BYTES_MAX: usize = REQUEST_BYTES_MAX - 128;
 
 /// The options for connecting to a cluster.
 #[derive(Clone, Debug)]
@@ -37,7 +40,8 @@ pub struct ClientOptions {
     pub first: usize,
     /// Enables safe retries of writes. A write whose response is lost is sent again, and takes effect only
     /// once. Its outcome is then `Unknown` only if the timeout expires before any node reports it. Each such
-    /// write costs an extra row, which the nodes keep for a while.
+    /// write costs an extra row, which the nodes keep for a while. Transactions are retried in this way even
+    /// without this option.
     pub exactly_once: bool,
 }
 
@@ -64,8 +68,10 @@ impl ClientOptions {
 pub struct Client {
     shared: Arc<Shared>,
     pub(crate) timeout: Duration,
-    /// The session for exactly-once writes, which the first write creates. `None` if writes are not retried.
-    session: Option<Arc<OnceLock<Session>>>,
+    database: u16,
+    exactly_once: bool,
+    /// The session for exactly-once writes, which the first such write creates.
+    session: Arc<OnceLock<Session>>,
     _task: Arc<Task>,
 }
 
@@ -96,7 +102,7 @@ pub struct Page {
     pub next: Option<Bytes>,
 }
 
-/// The condition that a key must meet for [`Client::cas`] to write it.
+/// A condition on a key, for [`Client::cas`] or a [`Transaction`](crate::Transaction).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition<'a> {
     /// The key does not exist.
@@ -151,7 +157,9 @@ impl Client {
         let client = Client {
             shared,
             timeout: options.timeout.min(TIMEOUT_MAX),
-            session: options.exactly_once.then(Arc::default),
+            database: 0,
+            exactly_once: options.exactly_once,
+            session: Arc::default(),
             _task: Arc::new(Task(task.abort_handle())),
         };
         let up = state.wait_for(|state| *state == State::Up).await;
@@ -166,6 +174,23 @@ impl Client {
             timeout: timeout.min(TIMEOUT_MAX),
             ..self.clone()
         }
+    }
+
+    /// Returns a client that shares this connection, but reads and writes the keys of another database. These
+    /// are the databases that Redis clients choose with `SELECT`. A new client uses database 0.
+    ///
+    /// Requests for keys fail with [`Error::BadRequest`] if `database` is not below the node's option
+    /// `resp.databases`, or if it is not 0 and some node is too old to support databases.
+    pub fn with_database(&self, database: u16) -> Client {
+        Client {
+            database,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the number of the database whose keys this client reads and writes.
+    pub fn database(&self) -> u16 {
+        self.database
     }
 
     /// Returns the value and version of `key`, or `None` if it does not exist. The read is linearizable.
@@ -278,12 +303,14 @@ impl Client {
         self.call(request, swapped).await
     }
 
-    /// Applies several puts and deletes atomically. All keys must start with the same `{tag}`.
+    /// Applies several puts and deletes atomically, to any keys. A batch is cheapest if all its keys are in
+    /// one range, as keys with the same `{tag}` always are.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::CrossRange`] if the keys do not share a tag, and [`Error::BadRequest`] if there are
-    /// more than 4,096 writes. Returns [`Error::Unknown`] if the request may have taken effect, for example
+    /// Returns [`Error::CrossRange`] if the keys do not share a tag and some node is too old for
+    /// transactions. Returns [`Error::BadRequest`] if there are more than 4,096 writes, or if the batch exceeds
+    /// a limit of transactions. Returns [`Error::Unknown`] if the request may have taken effect, for example
     /// because its response was lost. Otherwise fails if the request was rejected or could not be sent.
     pub async fn batch(&self, writes: &[Write<'_>]) -> Result<(), Error> {
         if writes.is_empty() {
@@ -513,43 +540,47 @@ impl Client {
         self.shared.is_up()
     }
 
-    /// Sends a request that nodes of 0.1.0 do not support. They reject it as malformed, so this replaces that
-    /// error with one that asks the user to upgrade the node.
-    pub(crate) async fn call_newer<T>(
-        &self,
-        request: Request<'_>,
-        read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        match self.call(request, read).await {
-            Err(error) if error.is_unsupported() => Err(Error::BadRequest(UNSUPPORTED.to_owned())),
-            outcome => outcome,
-        }
-    }
-
-    /// Sends a request and decodes its response with `read`. With `exactly_once`, writes are retried until
-    /// their outcome is known.
-    async fn call<T>(
+    /// Sends a request, and decodes its response with `read`.
+    pub(crate) async fn call<T>(
         &self,
         request: Request<'_>,
         read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         check_size(&request)?;
-        match &self.session {
-            Some(session) if request.is_repeatable() => {
-                let deadline = Instant::now() + self.timeout;
-                let session = match session.get() {
-                    Some(session) => session,
-                    // Concurrent first writes each read the clock themselves. If they took turns, each would
-                    // have to wait for the timeouts of those before it.
-                    None => {
-                        let clock = self.clock().await?;
-                        session.get_or_init(|| Session::begin(clock))
-                    }
-                };
-                self.call_until_answered(session, request, deadline, read).await
-            }
-            _ => self.exchange(request, read).await,
+        let is_write = request.is_write();
+        let read = |payload: &Bytes| understand(payload, is_write, &read);
+        self.perform(Action::Request(request), read).await
+    }
+
+    /// Sends an action, and decodes the payload of its response with `read`. A transaction that writes is
+    /// retried until its outcome is known. With `exactly_once`, all writes to keys are.
+    pub(crate) async fn perform<T>(
+        &self,
+        action: Action<'_>,
+        read: impl Fn(&Bytes) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let is_once =
+            action.is_repeatable() && (self.exactly_once || matches!(action, Action::Transaction(_)));
+        let mut envelope = Envelope::new(0, action);
+        if envelope.action.is_for_keys() {
+            envelope.database = self.database.into();
         }
+        let outcome = match is_once {
+            true => self.call_until_answered(envelope, read).await,
+            false => self.exchange(envelope, read).await,
+        };
+        outcome.map_err(Error::explained)
+    }
+
+    /// Returns the session for exactly-once writes, and creates it if there is none.
+    async fn session(&self) -> Result<&Session, Error> {
+        if let Some(session) = self.session.get() {
+            return Ok(session);
+        }
+        // Concurrent first writes each read the clock themselves. If they took turns, each would have to wait
+        // for the timeouts of those before it.
+        let clock = self.clock().await?;
+        Ok(self.session.get_or_init(|| Session::begin(clock)))
     }
 
     /// Returns the connected node's wall clock, in milliseconds since the Unix epoch.
@@ -558,7 +589,9 @@ impl Client {
             Response::Clock(clock_ms) => Ok(clock_ms),
             other => unexpected(&other),
         };
-        self.exchange(Request::Clock, clock).await
+        let envelope = Envelope::new(0, Action::Request(Request::Clock));
+        self.exchange(envelope, |payload| understand(payload, false, clock))
+            .await
     }
 
     /// Returns a new deduplication ID (`Mark`) with a corrected expiry time, for an exactly-once write that
@@ -587,19 +620,16 @@ impl Client {
     /// however often it arrives.
     async fn call_until_answered<T>(
         &self,
-        session: &Session,
-        request: Request<'_>,
-        deadline: Instant,
-        read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
+        mut write: Envelope<'_>,
+        read: impl Fn(&Bytes) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut call = Call {
-            timeout_ms: 0,
-            request,
-        };
+        let deadline = Instant::now() + self.timeout;
+        let session = self.session().await?;
         let mut wanted = session.mark(self.timeout, CLOCKS_DIFFER_MAX);
         let (mut is_open, mut wait) = (false, RESEND_WAIT_MIN);
         loop {
-            match self.attempt(&mut call, wanted.mark, deadline, &read).await {
+            write.mark = Some(wanted.mark);
+            match self.attempt(&mut write, deadline, &read).await {
                 Err(Error::Unknown) => is_open = true,
                 // A node that is too old for exactly-once writes rejects the retry, but cannot know whether
                 // an earlier attempt took effect. Keep retrying.
@@ -609,9 +639,12 @@ impl Client {
                     wanted = better.ok_or(refused)?;
                     continue;
                 }
-                // A node with lower size limits rejects the retry, but cannot know whether an earlier attempt
-                // took effect on another node. Keep retrying.
-                Err(Error::KeyTooLarge(_) | Error::ValueTooLarge(_)) if is_open => {}
+                Err(Error::BadRequest(_)) if may_fail_before_deduplication(&write) => {
+                    return Err(Error::Unknown);
+                }
+                // A node with lower size limits, or one that does not allow transactions yet, rejects the
+                // retry, but cannot know whether an earlier attempt took effect on another node. Keep retrying.
+                Err(Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::CrossRange) if is_open => {}
                 // This attempt had no effect, but only a successful response can reveal the outcome of an
                 // earlier one.
                 Err(Error::Refused(_) | Error::TimedOut | Error::CannotConnect(_)) if is_open => {}
@@ -627,14 +660,13 @@ impl Client {
 
     async fn attempt<T>(
         &self,
-        write: &mut Call<'_>,
-        mark: Mark,
+        write: &mut Envelope<'_>,
         deadline: Instant,
-        read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
+        read: impl Fn(&Bytes) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut outstanding = self.send(write, Some(mark), deadline).await?;
+        let mut outstanding = self.send(write, deadline).await?;
         match timeout_at(deadline, &mut outstanding.answer).await {
-            Ok(Ok(payload)) => understand(&payload, true, read),
+            Ok(Ok(payload)) => read(&payload),
             Ok(Err(_)) | Err(_) => Err(Error::Unknown),
         }
     }
@@ -643,19 +675,15 @@ impl Client {
     /// connection is lost.
     async fn exchange<T>(
         &self,
-        request: Request<'_>,
-        read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,
+        mut envelope: Envelope<'_>,
+        read: impl Fn(&Bytes) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let is_write = request.is_write();
+        let is_write = envelope.action.is_write();
         let deadline = Instant::now() + self.timeout;
-        let mut call = Call {
-            timeout_ms: 0,
-            request,
-        };
         for _ in 0..2 {
-            let mut outstanding = self.send(&mut call, None, deadline).await?;
+            let mut outstanding = self.send(&mut envelope, deadline).await?;
             match timeout_at(deadline, &mut outstanding.answer).await {
-                Ok(Ok(payload)) => return understand(&payload, is_write, read),
+                Ok(Ok(payload)) => return read(&payload),
                 Ok(Err(_)) | Err(_) if is_write => return Err(Error::Unknown),
                 Ok(Err(_lost)) => {}
                 Err(_elapsed) => return Err(Error::TimedOut),
@@ -666,17 +694,12 @@ impl Client {
 
     /// Queues a request, waiting for a connection if there is none. Any error means that the request was not
     /// sent.
-    async fn send(
-        &self,
-        call: &mut Call<'_>,
-        mark: Option<Mark>,
-        deadline: Instant,
-    ) -> Result<Outstanding, Error> {
+    async fn send(&self, envelope: &mut Envelope<'_>, deadline: Instant) -> Result<Outstanding, Error> {
         loop {
-            call.timeout_ms = node_timeout(deadline);
+            envelope.timeout_ms = node_timeout(deadline);
             // Subscribe before calling `enqueue`, so that a notification right after it is not missed.
             let settled = self.shared.settled.notified();
-            match self.shared.enqueue(call, mark) {
+            match self.shared.enqueue(envelope) {
                 Ok(outstanding) => return Ok(outstanding),
                 Err(NotQueued::Full) => return Err(Error::Refused(Reason::Overloaded)),
                 Err(NotQueued::Down) => self.wait_until_up(deadline).await?,
@@ -703,6 +726,17 @@ impl Client {
             State::Down(why) => Err(Error::CannotConnect(why.clone())),
         }
     }
+}
+
+/// Returns `true` if a node may reject a retry of `write` as a bad request although an earlier attempt took
+/// effect. This is possible for a node with fewer databases, and for a transaction whose keys have spread over
+/// too many ranges in the meantime.
+fn may_fail_before_deduplication(write: &Envelope<'_>) -> bool {
+    write.database != 0
+        || matches!(
+            write.action,
+            Action::Transaction(_) | Action::Request(Request::Batch { .. })
+        )
 }
 
 /// Returns the timeout to send to the node, in milliseconds. It is slightly shorter than the time until
@@ -737,9 +771,8 @@ fn check_size(request: &Request<'_>) -> Result<(), Error> {
         Request::Batch { operations } => operations.iter().map(operation_size).sum(),
         _ => 0,
     };
-    const OVERHEAD: usize = 128;
-    if size + OVERHEAD > REQUEST_BYTES_MAX {
-        return Err(Error::ValueTooLarge((REQUEST_BYTES_MAX - OVERHEAD) as u64));
+    if size > CONTENT_BYTES_MAX {
+        return Err(Error::ValueTooLarge(CONTENT_BYTES_MAX as u64));
     }
     Ok(())
 }
@@ -753,7 +786,7 @@ pub(crate) fn expect(condition: Condition<'_>) -> Expect<'_> {
     }
 }
 
-fn expected_size(expect: &Expect<'_>) -> usize {
+pub(crate) fn expected_size(expect: &Expect<'_>) -> usize {
     match expect {
         Expect::Value(value) => value.0.len(),
         _ => 0,
@@ -774,7 +807,8 @@ fn operation_size(operation: &Operation<'_>) -> usize {
     }
 }
 
-fn understand<T>(
+/// Decodes a response, and passes it to `read` unless it is a rejection.
+pub(crate) fn understand<T>(
     payload: &Bytes,
     is_write: bool,
     read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,

@@ -31,7 +31,6 @@ impl Client {
     }
 
     async fn add(&self, key: Slice<'_>, by: i64, ttl_ms: Option<u64>) -> Result<i64, Error> {
-        self.call_newer(Request::Increment { key, by, ttl_ms }, integer)
-            .await
+        self.call(Request::Increment { key, by, ttl_ms }, integer).await
     }
 }

@@ -37,7 +37,7 @@ pub enum Error {
     /// The value exceeds the limit, which is given in bytes.
     #[error("the value is too large: at most {0} bytes")]
     ValueTooLarge(u64),
-    /// The keys of a batch do not start with the same `{tag}`.
+    /// The keys of a batch do not start with the same `{tag}`, and some node is too old for transactions.
     #[error("the keys must share one {{tag}} prefix")]
     CrossRange,
     /// The node sent a response that this client does not understand.
@@ -46,12 +46,24 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns `true` if the node is too old to support the request. The request had no effect.
+    /// Returns `true` if the node, or another node of the cluster, is too old to support the request. The
+    /// request had no effect.
     pub fn is_unsupported(&self) -> bool {
         let Error::BadRequest(why) = self else {
             return false;
         };
         why.starts_with(UNSUPPORTED) || why == UNSUPPORTED_BY_FIRST_RELEASE
+    }
+
+    /// Replaces the error with which a node of 0.1.0 rejects an unknown request as malformed with one that
+    /// asks the user to upgrade the node. Returns other errors unchanged.
+    pub(crate) fn explained(self) -> Error {
+        match self {
+            Error::BadRequest(why) if why == UNSUPPORTED_BY_FIRST_RELEASE => {
+                Error::BadRequest(UNSUPPORTED.to_owned())
+            }
+            other => other,
+        }
     }
 }
 

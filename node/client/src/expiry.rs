@@ -35,8 +35,7 @@ impl Client {
     /// Otherwise fails if the request was rejected or could not be sent.
     pub async fn put_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<(), Error> {
         let (key, value, ttl_ms) = (Slice(key), Slice(value), milliseconds(ttl));
-        self.call_newer(Request::PutWithTtl { key, value, ttl_ms }, done)
-            .await
+        self.call(Request::PutWithTtl { key, value, ttl_ms }, done).await
     }
 
     /// Sets `key` to a value that expires after `ttl`, if the key meets `condition`.
@@ -61,7 +60,7 @@ impl Client {
             value: Slice(value),
             ttl_ms: milliseconds(ttl),
         };
-        self.call_newer(request, swapped).await
+        self.call(request, swapped).await
     }
 
     /// Sets the time to live of `key`, which gives it a new version. A `ttl` of zero deletes the key at once.
@@ -94,7 +93,7 @@ impl Client {
     /// Fails if the node rejects the request, cannot be reached, or does not respond in time. Returns
     /// [`Error::BadRequest`] if the node runs 0.1.0.
     pub async fn ttl(&self, key: &[u8]) -> Result<Ttl, Error> {
-        self.call_newer(Request::Ttl { key: Slice(key) }, |_, response| match response {
+        self.call(Request::Ttl { key: Slice(key) }, |_, response| match response {
             Response::Ttl { exists: false, .. } => Ok(Ttl::Absent),
             Response::Ttl { left_ms, .. } => {
                 Ok(left_ms.map(Duration::from_millis).map_or(Ttl::Forever, Ttl::Left))
@@ -105,7 +104,7 @@ impl Client {
     }
 
     async fn set_ttl(&self, key: Slice<'_>, ttl_ms: Option<u64>) -> Result<bool, Error> {
-        self.call_newer(Request::Expire { key, ttl_ms }, |_, response| match response {
+        self.call(Request::Expire { key, ttl_ms }, |_, response| match response {
             Response::Changed(is_changed) => Ok(is_changed),
             other => unexpected(&other),
         })

@@ -5,11 +5,13 @@
 
 use crate::frames::Frames;
 use crate::protocol::{
-    AuditRow, AuditVerdict, Call, ClockRow, ClockVerdict, Expect, HEAD_BYTES, LoadRow, Malformed, Mark,
-    MemberRow, NodeRow, Operation, RangeRow, Reason, Rejection, ReplicaRole, ReplicaRow, Request, Response,
-    Row, Slice, Status, Version, Versioned,
+    Action, AuditRow, AuditVerdict, Call, ClockRow, ClockVerdict, Envelope, Expect, HEAD_BYTES, LoadRow,
+    Malformed, Mark, MemberRow, NodeRow, Operation, RangeRow, Reason, Rejection, ReplicaRole, ReplicaRow,
+    Request, Response, Row, Slice, Status, Transacted, Verdict, Version, Versioned,
 };
+use crate::{Condition, Transaction};
 use bytes::{Bytes, BytesMut};
+use std::time::Duration;
 
 /// Decodes a request payload, and returns `true` if it is valid.
 ///
@@ -40,6 +42,48 @@ pub fn response(data: &[u8]) -> bool {
     assert_eq!(
         Response::decode(&again),
         Ok(response),
+        "a decoded response must survive a round trip"
+    );
+    true
+}
+
+/// Decodes a request payload in any of its forms, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if the request changes when it is encoded and decoded again.
+pub fn envelope(data: &[u8]) -> bool {
+    let Ok(envelope) = Envelope::read(data) else {
+        return false;
+    };
+    let again = payload_of(&envelope);
+    assert_eq!(
+        Envelope::read(&again),
+        Ok(envelope),
+        "a decoded request must survive a round trip"
+    );
+    true
+}
+
+fn payload_of(envelope: &Envelope<'_>) -> Vec<u8> {
+    let mut frame = BytesMut::new();
+    envelope.encode_frame_in(Version::Two, 1, &mut frame);
+    frame[HEAD_BYTES..].to_vec()
+}
+
+/// Decodes the response to a transaction, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if the response changes when it is encoded and decoded again.
+pub fn transacted(data: &[u8]) -> bool {
+    let Some(response) = Transacted::read(data) else {
+        return false;
+    };
+    let again = response.encode();
+    assert_eq!(
+        Transacted::read(&again),
+        Some(response),
         "a decoded response must survive a round trip"
     );
     true
@@ -165,6 +209,58 @@ pub fn call_seeds() -> Vec<Vec<u8>> {
         frame[HEAD_BYTES..].to_vec()
     };
     in_versions(requests(), newer_requests()).map(seed).collect()
+}
+
+/// Returns a seed corpus for [`envelope`], with each form in which a request can be encoded.
+pub fn envelope_seeds() -> Vec<Vec<u8>> {
+    let transaction = Transaction::new()
+        .get("read")
+        .require("a", Condition::Version(300))
+        .require("b", Condition::Value(b"value"))
+        .put_with_ttl("a", "value", Duration::from_secs(30))
+        .delete("b")
+        .increment("c", -2);
+    let mark = Some(Mark {
+        client: 1 << 99,
+        number: 300,
+        expires: 1 << 40,
+    });
+    let delete = Action::Request(Request::Delete { key: Slice(b"key") });
+    let forms = [
+        (0, None, delete.clone()),
+        (0, mark, delete.clone()),
+        (300, None, delete),
+        (1, mark, Action::Transaction(transaction.steps())),
+    ];
+    let seed = |(database, mark, action)| {
+        payload_of(&Envelope {
+            database,
+            mark,
+            ..Envelope::new(5_000, action)
+        })
+    };
+    forms.into_iter().map(seed).collect()
+}
+
+/// Returns a seed corpus for [`transacted`], with each verdict.
+pub fn transacted_seeds() -> Vec<Vec<u8>> {
+    let (value, version) = (Slice(b"value"), 300);
+    let verdicts = [
+        Verdict::Committed {
+            sums: vec![-2, i64::MAX],
+        },
+        Verdict::ConditionFailed {
+            index: 1,
+            version: Some(version),
+        },
+        Verdict::WriteFailed {
+            index: 2,
+            reason: "why".to_owned(),
+        },
+    ];
+    let reads = vec![Some(Versioned { value, version }), None];
+    let seed = |verdict| Transacted::new(reads.clone(), verdict).encode().to_vec();
+    verdicts.into_iter().map(seed).collect()
 }
 
 fn replica() -> ReplicaRow {

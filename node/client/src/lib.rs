@@ -17,7 +17,7 @@
 //! ```
 //!
 //! [`Client`] provides all requests. [`Pool`] sends each request to the node that leads the key's range.
-//! [`blocking::Client`] works without an async runtime.
+//! [`blocking::Client`] works without an async runtime. A [`Transaction`] reads and writes any keys atomically.
 
 pub mod blocking;
 mod client;
@@ -37,6 +37,7 @@ pub mod ranges;
 mod rows;
 mod session;
 mod tls;
+mod transaction;
 mod via;
 
 pub use client::{Client, ClientOptions, Condition, Found, Page, Swapped, Write};
@@ -49,6 +50,7 @@ pub use protocol::{
 };
 pub use rows::Rows;
 pub use tls::{Tls, TlsError};
+pub use transaction::{FailedCondition, Transaction, TransactionOutcome};
 
 /// Compiles the README's examples as doctests.
 #[cfg(doctest)]

@@ -10,6 +10,11 @@ pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 pub const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of operations in a batch, and of keys with the same `{tag}` in a multi-key call.
 pub const BATCH_OPERATIONS_MAX: usize = 4096;
+/// The maximum number of conditions, reads and writes in a transaction, taken together.
+pub const TRANSACTION_STEPS_MAX: usize = 65_536;
+/// The maximum total size of the values that a transaction returns, in bytes. Each step also counts with up
+/// to 21 bytes.
+pub const TRANSACTION_READ_BYTES_MAX: usize = 15 << 20;
 /// The maximum number of requests that one multi-key call has in flight.
 pub const PARTS_MAX: usize = 256;
 /// A multi-key call sends no further requests while it has this many bytes of keys and values in flight.
@@ -79,6 +84,8 @@ pub const RECEIVE_WINDOW: u32 = 8 << 20;
 pub const SEND_WINDOW: u32 = 8 << 20;
 
 const _: () = assert!(PARTS_BYTES_MAX + REQUEST_BYTES_MAX < QUEUE_BYTES_MAX);
+// A node must be able to send the response to any transaction that it has committed.
+const _: () = assert!(TRANSACTION_READ_BYTES_MAX + 15 * TRANSACTION_STEPS_MAX < RESPONSE_BYTES_MAX);
 const _: () = assert!(OUTSTANDING_MAX < u32::MAX as usize);
 const _: () = assert!(KEEP_ALIVE.as_millis() * 3 <= IDLE_TIMEOUT.as_millis());
 const _: () = assert!(DIAL_STAGGER.as_millis() * 4 < DIAL_TIMEOUT.as_millis());

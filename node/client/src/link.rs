@@ -10,7 +10,7 @@
 
 use crate::dial::{Dialer, Link};
 use crate::limits::{BACKOFF_MAX, BACKOFF_MIN, OUTSTANDING_MAX, QUEUE_BYTES_MAX, WRITE_BYTES_MAX};
-use crate::protocol::{Call, Mark, Operation, Request, Slice, Version};
+use crate::protocol::{Envelope, Slice, Version};
 use bytes::{Bytes, BytesMut};
 use slab::Slab;
 use std::collections::HashMap;
@@ -40,7 +40,7 @@ struct Queue {
     outgoing: BytesMut,
     waiting: Slab<Waiter>,
     /// The number of unanswered writes whose caller has stopped waiting, by the hash of their key or `{tag}`
-    /// (see `written_by`).
+    /// (see `Written`).
     abandoned: HashMap<u64, usize>,
     stamp: u32,
     up: bool,
@@ -55,21 +55,6 @@ impl Queue {
             self.abandoned.insert(written, count - 1);
         }
     }
-
-    /// Encodes a request into the send buffer. Encoding happens this late because it depends on the protocol
-    /// version, and the next connection may be to an older node.
-    fn append(&mut self, call: &Call<'_>, mark: Option<Mark>, number: u64) {
-        let Some(mark) = mark else {
-            return call.encode_frame_in(self.version, number, &mut self.outgoing);
-        };
-        let write = call.request.encode_in(self.version);
-        let write = Slice(&write);
-        let once = Call {
-            timeout_ms: call.timeout_ms,
-            request: Request::Once { mark, write },
-        };
-        once.encode_frame_in(self.version, number, &mut self.outgoing);
-    }
 }
 
 /// The slot of a request in flight. `stamp` distinguishes the request from earlier ones that used the same
@@ -77,34 +62,39 @@ impl Queue {
 struct Waiter {
     stamp: u32,
     answer: oneshot::Sender<Bytes>,
-    /// The hash of the key or tag that the request writes, from `written_by`.
-    written: Option<u64>,
+    written: Written,
     is_abandoned: bool,
 }
 
-/// Returns a hash of the tag that `request` writes to, or of its key if that has no tag. Returns `None` if it
-/// writes no key.
-fn written_by(request: &Request<'_>) -> Option<u64> {
-    let Slice(key) = match request {
-        Request::Put { key, .. }
-        | Request::Delete { key }
-        | Request::Cas { key, .. }
-        | Request::PutWithTtl { key, .. }
-        | Request::CasWithTtl { key, .. }
-        | Request::Expire { key, .. }
-        | Request::Increment { key, .. } => key,
-        Request::DeleteMany { keys } => keys.first()?,
-        Request::Batch { operations } => match operations.first()? {
-            Operation::Put(key, _) | Operation::Delete(key) => key,
-        },
-        _ => return None,
-    };
-    let tag = key
-        .strip_prefix(b"{")
-        .and_then(|rest| rest.split(|byte| *byte == b'}').next());
-    let mut hasher = DefaultHasher::new();
-    hasher.write(tag.unwrap_or(key));
-    Some(hasher.finish())
+/// The keys that a request writes. Each is represented by a hash of its database and its tag, or of the whole
+/// key if it has no tag. The first hash is stored apart, so that most requests need no allocation.
+#[derive(Default)]
+struct Written {
+    first: Option<u64>,
+    others: Vec<u64>,
+}
+
+impl Written {
+    fn by(envelope: &Envelope<'_>) -> Written {
+        let mut written = Written::default();
+        envelope.action.each_written(|Slice(key)| {
+            let tag = key
+                .strip_prefix(b"{")
+                .and_then(|rest| rest.split(|byte| *byte == b'}').next());
+            let mut hasher = DefaultHasher::new();
+            hasher.write_u32(envelope.database);
+            hasher.write(tag.unwrap_or(key));
+            let hash = hasher.finish();
+            if *written.first.get_or_insert(hash) != hash {
+                written.others.push(hash);
+            }
+        });
+        written
+    }
+
+    fn hashes(&self) -> impl Iterator<Item = u64> {
+        self.first.iter().chain(&self.others).copied()
+    }
 }
 
 /// The reason why a request was not queued. The request was definitely not sent.
@@ -132,17 +122,18 @@ impl Drop for Outstanding {
         if self.answer.is_terminated() {
             return;
         }
-        let mut queue = self.shared.lock();
+        let queue = &mut *self.shared.lock();
         let (stamp, slot) = split(self.number);
         let Some(waiter) = queue.waiting.get_mut(slot).filter(|waiter| waiter.stamp == stamp) else {
             return;
         };
-        match waiter.written {
-            Some(written) => {
-                waiter.is_abandoned = true;
-                *queue.abandoned.entry(written).or_default() += 1;
-            }
-            None => drop(queue.waiting.remove(slot)),
+        if waiter.written.first.is_none() {
+            queue.waiting.remove(slot);
+            return;
+        }
+        waiter.is_abandoned = true;
+        for hash in waiter.written.hashes() {
+            *queue.abandoned.entry(hash).or_default() += 1;
         }
     }
 }
@@ -191,14 +182,10 @@ impl Shared {
         self.state.subscribe()
     }
 
-    /// Queues a request for sending. With a `mark`, it is sent as an exactly-once write.
-    pub(crate) fn enqueue(
-        self: &Arc<Self>,
-        call: &Call<'_>,
-        mark: Option<Mark>,
-    ) -> Result<Outstanding, NotQueued> {
+    /// Queues a request for sending.
+    pub(crate) fn enqueue(self: &Arc<Self>, envelope: &Envelope<'_>) -> Result<Outstanding, NotQueued> {
         let (answer, receiver) = oneshot::channel();
-        let written = written_by(&call.request);
+        let written = Written::by(envelope);
         let mut queue = self.lock();
         if !queue.up {
             return Err(NotQueued::Down);
@@ -206,7 +193,7 @@ impl Shared {
         if queue.outgoing.len() >= QUEUE_BYTES_MAX || queue.waiting.len() >= OUTSTANDING_MAX {
             return Err(NotQueued::Full);
         }
-        if written.is_some_and(|written| queue.abandoned.contains_key(&written)) {
+        if written.hashes().any(|hash| queue.abandoned.contains_key(&hash)) {
             return Err(NotQueued::BehindAbandoned);
         }
         queue.stamp = queue.stamp.wrapping_add(1);
@@ -219,7 +206,8 @@ impl Shared {
         };
         let number = number(stamp, queue.waiting.insert(waiter));
         let was_empty = queue.outgoing.is_empty();
-        queue.append(call, mark, number);
+        // Encode this late, because the next connection may be to a node with an older protocol version.
+        envelope.encode_frame_in(queue.version, number, &mut queue.outgoing);
         drop(queue);
         if was_empty {
             self.wake.notify_one();
@@ -248,8 +236,8 @@ impl Shared {
                 .is_some_and(|waiter| waiter.stamp == stamp)
             {
                 let waiter = queue.waiting.remove(slot);
-                if let Some(written) = waiter.written.filter(|_| waiter.is_abandoned) {
-                    queue.settle(written);
+                if waiter.is_abandoned {
+                    waiter.written.hashes().for_each(|hash| queue.settle(hash));
                     self.settled.notify_waiters();
                 }
                 // Sending fails if the caller has stopped waiting, which is fine.
@@ -343,13 +331,27 @@ async fn read(shared: &Shared, mut receive: quinn::RecvStream, mut frames: crate
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Transaction;
+    use crate::protocol::{Action, Request};
 
     fn delete(shared: &Arc<Shared>, key: &[u8]) -> Result<Outstanding, NotQueued> {
-        let call = Call {
-            timeout_ms: 1,
-            request: Request::Delete { key: Slice(key) },
-        };
-        shared.enqueue(&call, None)
+        let action = Action::Request(Request::Delete { key: Slice(key) });
+        shared.enqueue(&Envelope::new(1, action))
+    }
+
+    #[test]
+    fn a_write_waits_for_an_abandoned_transaction_that_writes_its_key_in_its_database() {
+        let shared = Arc::new(Shared::new());
+        shared.up(Version::Two);
+        let transaction = Transaction::new().get("read").delete("a").delete("b").delete("b");
+        let mut envelope = Envelope::new(1, Action::Transaction(transaction.steps()));
+        let number = shared.enqueue(&envelope).unwrap().number;
+        assert_eq!(delete(&shared, b"b").err(), Some(NotQueued::BehindAbandoned));
+        assert!(delete(&shared, b"read").is_ok());
+        envelope.database = 1;
+        assert!(shared.enqueue(&envelope).is_ok());
+        shared.answer(&mut vec![(number, Bytes::new())]);
+        assert!(delete(&shared, b"b").is_ok());
     }
 
     #[test]

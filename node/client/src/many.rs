@@ -160,9 +160,7 @@ async fn get(client: Client, part: &[Item<'_>]) -> Result<Vec<Option<Bytes>>, Er
         }
         other => unexpected(&other),
     };
-    client
-        .call_newer(Request::GetMany { keys: keys_of(part) }, read)
-        .await
+    client.call(Request::GetMany { keys: keys_of(part) }, read).await
 }
 
 async fn put(client: Client, part: &[Item<'_>]) -> Result<(), Error> {
@@ -172,7 +170,7 @@ async fn put(client: Client, part: &[Item<'_>]) -> Result<(), Error> {
 
 async fn delete(client: Client, part: &[Item<'_>]) -> Result<i64, Error> {
     client
-        .call_newer(Request::DeleteMany { keys: keys_of(part) }, integer)
+        .call(Request::DeleteMany { keys: keys_of(part) }, integer)
         .await
 }
 

@@ -5,7 +5,8 @@
 use crate::client::{Client, ClientOptions};
 use crate::error::ConnectError;
 use crate::limits::{ROUTES_AGE_MAX, ROUTES_TIMEOUT};
-use crate::protocol::Routes;
+use crate::protocol::{DATABASE_PREFIX, Routes};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -14,10 +15,14 @@ use std::time::Instant;
 /// A set of connections, spread over the endpoints, that routes requests to range leaders. It is cheap to
 /// clone, and must be used within a Tokio runtime.
 #[derive(Clone)]
-pub struct Pool(Arc<Inner>);
+pub struct Pool {
+    /// The connections, which all use the same database. Never empty.
+    connections: Arc<[Client]>,
+    routing: Arc<Routing>,
+}
 
-struct Inner {
-    connections: Vec<Client>,
+/// The state that the pools of all databases share.
+struct Routing {
     table: RwLock<Table>,
     /// Whether a task is refreshing the routing table.
     asking: AtomicBool,
@@ -50,11 +55,20 @@ impl Pool {
         let table = Table::learn(&connections).await;
         let table = RwLock::new(table);
         let asking = AtomicBool::new(false);
-        Ok(Pool(Arc::new(Inner {
-            connections,
-            table,
-            asking,
-        })))
+        Ok(Pool {
+            connections: connections.into(),
+            routing: Arc::new(Routing { table, asking }),
+        })
+    }
+
+    /// Returns a pool that shares these connections, but reads and writes the keys of another database. See
+    /// [`Client::with_database`].
+    pub fn with_database(&self, database: u16) -> Pool {
+        let connections = self.connections.iter().map(|one| one.with_database(database));
+        Pool {
+            connections: connections.collect(),
+            routing: self.routing.clone(),
+        }
     }
 
     /// Returns a connection to the node that is believed to lead the key's range, or else any connection that
@@ -65,32 +79,37 @@ impl Pool {
     /// May panic if it is called outside of a Tokio runtime, because it spawns a task to refresh stale
     /// routes.
     pub fn for_key(&self, key: &[u8]) -> &Client {
-        let inner = &self.0;
+        let key = stored_key(self.connections[0].database(), key);
         let (choice, stale) = {
-            let table = inner.table.read().unwrap_or_else(PoisonError::into_inner);
+            let table = self.routing.table.read().unwrap_or_else(PoisonError::into_inner);
             (
-                table.choose(key, &inner.connections),
+                table.choose(&key, &self.connections),
                 table.learned.elapsed() > ROUTES_AGE_MAX,
             )
         };
-        if stale && !inner.asking.swap(true, Ordering::Relaxed) {
-            let inner = Arc::clone(inner);
-            tokio::spawn(async move { inner.refresh().await });
+        if stale && !self.routing.asking.swap(true, Ordering::Relaxed) {
+            tokio::spawn(self.clone().refresh());
         }
-        &inner.connections[choice]
+        &self.connections[choice]
     }
 
     /// Returns all connections of the pool.
     pub fn connections(&self) -> &[Client] {
-        &self.0.connections
+        &self.connections
+    }
+
+    async fn refresh(self) {
+        let table = Table::learn(&self.connections).await;
+        *self.routing.table.write().unwrap_or_else(PoisonError::into_inner) = table;
+        self.routing.asking.store(false, Ordering::Relaxed);
     }
 }
 
-impl Inner {
-    async fn refresh(&self) {
-        let table = Table::learn(&self.connections).await;
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = table;
-        self.asking.store(false, Ordering::Relaxed);
+/// Returns `key` as the nodes store it, which is the form that the bounds of ranges refer to.
+fn stored_key(database: u16, key: &[u8]) -> Cow<'_, [u8]> {
+    match database {
+        0 => Cow::Borrowed(key),
+        _ => Cow::Owned([DATABASE_PREFIX, &database.to_be_bytes(), key].concat()),
     }
 }
 

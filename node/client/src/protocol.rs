@@ -9,17 +9,22 @@
 //! **Extending the protocol.** Only append variants and fields, and mark each new field with [`added`]. A
 //! reader skips unknown fields, so anything that a node must not ignore needs a new request. An unknown
 //! variant is an error, so a node may only send a new response variant in response to a new request. A new
-//! field in a public struct or variant still breaks Rust programs that construct it or match it exhaustively.
-//! That affects this crate's version, but not the protocol's.
+//! field or variant in an exhaustive type still breaks Rust programs that construct it or match it. A new
+//! request is therefore a variant of [`Action`], and its response has a type of its own, as [`Transacted`]
+//! has.
 
 pub mod added;
+mod envelope;
 #[cfg(test)]
 mod growth_tests;
 mod payload;
 mod reader;
+mod transaction;
 mod writer;
 
+pub use envelope::{Action, Envelope};
 pub use payload::{Malformed, Unreadable, Version};
+pub use transaction::{Change, Keyed, Steps, Transacted, Verdict};
 
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -38,6 +43,9 @@ pub const HEAD_BYTES: usize = 12;
 pub const NUMBER_BYTES: usize = 8;
 /// The start of the message in [`Rejection::BadRequest`] when the node is too old to support the request.
 pub const UNSUPPORTED: &str = "the node does not know this request and did nothing: upgrade the node";
+/// The bytes with which the stored keys of all databases but 0 start. The database's number follows (u16, big
+/// endian), and then the key. Requests for keys never include this prefix, but the bounds of ranges do.
+pub const DATABASE_PREFIX: &[u8] = b"\xff\xff\x9c\x4e\xd1\x07\xb3\x6a\xe8\x15\xa2\x5d";
 
 /// Borrowed bytes that are serialized as one byte string instead of element by element.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,8 +128,8 @@ pub enum Request<'a> {
         /// The new value, or `None` to delete the key.
         value: Option<Slice<'a>>,
     },
-    /// Applies puts and deletes atomically. All keys must start with the same `{tag}`. The response is
-    /// `Done`.
+    /// Applies puts and deletes atomically. Until all nodes support transactions, all keys must start with
+    /// the same `{tag}`. The response is `Done`.
     Batch {
         /// The operations, in the order in which they are applied.
         operations: Vec<Operation<'a>>,
@@ -435,7 +443,7 @@ pub enum Rejection {
     KeyTooLarge(u64),
     /// The value exceeds the limit, which is given in bytes.
     ValueTooLarge(u64),
-    /// The keys of a batch do not start with the same `{tag}`.
+    /// The keys do not start with the same `{tag}`, and the request or the cluster requires that.
     CrossRange,
 }
 
@@ -444,7 +452,7 @@ pub enum Rejection {
 pub enum Reason {
     /// The range has no leader that this node can reach.
     NoLeader,
-    /// Too many requests are already queued.
+    /// Too many requests are already queued, or a transaction kept a key locked until the timeout.
     Overloaded,
     /// The node is shutting down.
     Stopping,
@@ -463,7 +471,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Reason::NoLeader => "the range has no reachable leader",
-            Reason::Overloaded => "too many requests are waiting",
+            Reason::Overloaded => "too many requests are waiting, or a transaction has locked the key",
             Reason::Stopping => "the node is stopping",
             Reason::TimedOut => "the request timed out before it had any effect",
             Reason::Moved => {

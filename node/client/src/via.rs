@@ -19,6 +19,15 @@ enum Connections {
 }
 
 impl Via {
+    /// Returns the same connections for the keys of `database`.
+    pub(crate) fn with_database(&self, database: u16) -> Via {
+        let connections = match &self.connections {
+            Connections::One(client) => Connections::One(client.with_database(database)),
+            Connections::Several(pool) => Connections::Several(pool.with_database(database)),
+        };
+        Via { connections, ..*self }
+    }
+
     /// Returns the connection to use for a request for `key`. Must be called within a Tokio runtime.
     pub(crate) fn client(&self, key: &[u8]) -> Client {
         self.client_within(key, self.timeout)

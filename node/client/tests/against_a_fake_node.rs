@@ -3,10 +3,10 @@
 
 use bytes::BytesMut;
 use flotilla_client::protocol::{
-    ALPN, Call, HEAD_BYTES, Mark, NUMBER_BYTES, Reason, Rejection, Request, Response, RouteRow, Routes, Row,
-    Slice, Version, Versioned,
+    ALPN, Call, HEAD_BYTES, Mark, NUMBER_BYTES, Operation, Reason, Rejection, Request, Response, RouteRow,
+    Routes, Row, Slice, Version, Versioned,
 };
-use flotilla_client::{Client, ClientOptions, Condition, Error, Pool, Tls, blocking};
+use flotilla_client::{Client, ClientOptions, Condition, Error, Pool, Tls, Write, blocking};
 use futures_util::{StreamExt, TryStreamExt};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -249,6 +249,9 @@ impl FakeNode {
                 Response::Done
             }
             Request::Delete { key } => Response::Deleted(data.remove(key.0).is_some()),
+            Request::Batch { .. } if told_by(request) == Some(b"drop once") => {
+                Response::Rejected(Rejection::BadRequest("too many ranges".to_owned()))
+            }
             Request::Batch { .. } => Response::Done,
             Request::DeleteMany { .. } => Response::Integer(0),
             Request::Scan {
@@ -278,6 +281,9 @@ fn told_by<'a>(request: &Request<'a>) -> Option<&'a [u8]> {
     match request {
         Request::Get { key } | Request::Put { key, .. } | Request::Increment { key, .. } => Some(key.0),
         Request::DeleteMany { keys } if keys[0].0.starts_with(b"{") || keys[0].0 == b"a" => Some(b"silence"),
+        Request::Batch { operations } if operations[0] == Operation::Delete(Slice(b"drop once")) => {
+            Some(b"drop once")
+        }
         _ => None,
     }
 }
@@ -689,4 +695,18 @@ fn pem_from_memory_says_which_piece_is_wrong() {
     assert!(why(cert, cert, cert).starts_with("<key>: "));
     let encrypted = key.replace("PRIVATE", "ENCRYPTED PRIVATE");
     assert!(why(cert, cert, &encrypted).contains("passphrase"));
+}
+
+#[tokio::test]
+async fn a_batch_whose_retry_is_rejected_has_an_unknown_outcome() {
+    let (client, _node) = connected_as(&FakeNode::default(), true).await;
+    let (client, writes) = (
+        client.with_timeout(Duration::from_secs(60)),
+        [Write::Delete(b"drop once")],
+    );
+    assert_eq!(client.batch(&writes).await, Err(Error::Unknown));
+    assert_eq!(
+        client.batch(&writes).await,
+        Err(Error::BadRequest("too many ranges".to_owned()))
+    );
 }

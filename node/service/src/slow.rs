@@ -3,6 +3,7 @@
 //! Each entry records the time that the request spent in each stage. `flotilla slow` and SLOWLOG read the
 //! entries. At most one entry per second is also written to the node's log.
 
+use flotilla_kv::database;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -59,17 +60,21 @@ pub fn milliseconds(micros: u64) -> String {
     format!("{:.1}ms", micros as f64 / 1000.0)
 }
 
-/// Returns `key` as escaped text, truncated to its first 48 bytes. A key outside database 0 is shown without
-/// its stored prefix, and with the number of its database.
-pub fn shortened(key: &[u8]) -> String {
-    let (database, key) = flotilla_kv::database::split(key);
-    let text = match key.split_at_checked(KEY_BYTES) {
-        Some((first, [_, ..])) => format!("{}...", escape(first)),
-        _ => escape(key),
-    };
-    match database {
-        0 => text,
-        _ => format!("(db{database}){text}"),
+/// Returns a stored key as [`escape_key`] does, but truncated to the first 48 bytes within its database.
+pub fn shortened(stored: &[u8]) -> String {
+    let prefix_bytes = stored.len() - database::split(stored).1.len();
+    match stored.split_at_checked(prefix_bytes + KEY_BYTES) {
+        Some((first, [_, ..])) => format!("{}...", escape_key(first)),
+        _ => escape_key(stored),
+    }
+}
+
+/// Returns a stored key as escaped text. The prefix of a database `N` above 0 is shown as `\dbN:`. This is
+/// unambiguous, because [`escape`] doubles every backslash of a key.
+pub fn escape_key(stored: &[u8]) -> String {
+    match database::split(stored) {
+        (0, _) => escape(stored),
+        (number, key) => format!("\\db{number}:{}", escape(key)),
     }
 }
 
@@ -200,8 +205,10 @@ mod tests {
 
     #[test]
     fn keys_are_short_and_cannot_break_a_line() {
-        assert_eq!(shortened(&flotilla_kv::database::key(3, b"k")), "(db3)k");
+        assert_eq!(shortened(&database::key(3, b"k")), r"\db3:k");
         assert_eq!(shortened(b"a\nb"), "a\\nb");
+        let expected = format!("\\db3:{}...", "k".repeat(KEY_BYTES));
+        assert_eq!(shortened(&database::key(3, &[b'k'; 4000])), expected);
         assert_eq!(shortened(&[b'k'; KEY_BYTES]), "k".repeat(KEY_BYTES));
         assert_eq!(shortened(&[b'k'; 4000]), "k".repeat(KEY_BYTES) + "...");
     }

@@ -5,7 +5,7 @@
 //! current ranges for display.
 
 use crate::meta::descriptor::RangeDescriptor;
-use crate::service::slow::escape;
+use crate::service::slow::escape_key;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -68,8 +68,8 @@ impl Heat {
         let rows: Vec<&[RangeDescriptor]> = ranges.chunks(ranges.len().div_ceil(ROWS).max(1)).collect();
         let starts: Vec<&Bytes> = rows.iter().map(|row| &row[0].start).collect();
         let row = |row: &&[RangeDescriptor]| {
-            let end = row.last().and_then(|last| last.end.as_deref()).map(escape);
-            json!({ "start": escape(&row[0].start), "end": end, "ranges": row.len(), "first": row[0].group.0 })
+            let end = row.last().and_then(|last| last.end.as_deref()).map(escape_key);
+            json!({ "start": escape_key(&row[0].start), "end": end, "ranges": row.len(), "first": row[0].group.0 })
         };
         let column = |column: &Column| {
             let [reads, writes, written] = column.in_rows(&starts);

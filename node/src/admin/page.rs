@@ -14,7 +14,7 @@ use crate::gateway::page::{PageSource, PendingJson};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::{NodeState, Operation, OperationKind, OperationState};
 use crate::placement::health::{TROUBLES, Verdict};
-use crate::service::slow::escape;
+use crate::service::slow::escape_key;
 use crate::time::wall_clock;
 use flotilla_client::NodeRow;
 use multiraft::NodeId;
@@ -90,8 +90,8 @@ impl Overview {
                 let homes: BTreeSet<u64> = range.replicas.values().map(|node| node.0).collect();
                 json!({
                     "id": range.group.0,
-                    "start": escape(&range.start),
-                    "end": range.end.as_deref().map(escape),
+                    "start": escape_key(&range.start),
+                    "end": range.end.as_deref().map(escape_key),
                     "leader": leader,
                     "homes": homes,
                     "replicas": replicas(&verdict, id),

@@ -194,7 +194,7 @@ fn check_tiling(node: u64, ranges: &[RangeRow], key_format: KeyFormat) -> Vec<Fi
             what,
         });
     };
-    let shown = |key: &[u8]| key_format.show(key);
+    let shown = |key: &[u8]| key_format.show_stored(key);
     // The ranges checked so far cover all keys below `covered`. `None` means that they cover all keys.
     let mut covered = Some(&[][..]);
     for range in ranges {

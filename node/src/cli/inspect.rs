@@ -334,7 +334,10 @@ fn replica_json(node: u64, replica: &ReplicaRow) -> Value {
 }
 
 pub(super) fn locate(arguments: &LocateArguments, output: Format) -> Result<(), Failure> {
-    let keys = arguments.keys.iter().map(|key| arguments.key_format.read(key));
+    let keys = arguments
+        .keys
+        .iter()
+        .map(|key| arguments.key_format.read_stored(key));
     let keys: Vec<Vec<u8>> = keys
         .collect::<Result<_, _>>()
         .map_err(|why| Failure::new(Code::Usage, why))?;
@@ -353,7 +356,7 @@ pub(super) fn locate(arguments: &LocateArguments, output: Format) -> Result<(), 
             Code::NotHealthy,
             format!(
                 "the connected node knows no range that holds {}",
-                arguments.key_format.show(key)
+                arguments.key_format.show_stored(key)
             ),
         )
         .hint("run `flotilla range check` to compare the ranges of all nodes")),
@@ -385,7 +388,7 @@ fn render_found(found: &[(&[u8], Option<&RangeRow>)], key_format: KeyFormat, out
         ("VOTERS", Align::Left),
     ];
     let cells = |(key, range): &(&[u8], Option<&RangeRow>)| {
-        let mut cells = vec![key_format.show(key)];
+        let mut cells = vec![key_format.show_stored(key)];
         match range {
             Some(range) => cells.extend(range_cells(range, key_format).into_iter().take(5)),
             None => cells.resize(6, "?".to_owned()),

@@ -1,4 +1,6 @@
-//! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan` and `cas`.
+//! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan`, `cas` and `txn`.
+
+mod txn;
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
@@ -37,7 +39,7 @@ pub(super) enum KvCommand {
     },
     /// Delete keys.
     ///
-    /// The keys are deleted one at a time, not atomically.
+    /// The keys are deleted one at a time, not atomically. Use `kv txn` to delete several keys atomically.
     Del {
         /// The keys to delete.
         #[arg(required = true)]
@@ -80,11 +82,35 @@ pub(super) enum KvCommand {
         #[command(flatten)]
         shared: Shared,
     },
+    /// Check, read and write any keys in one transaction.
+    ///
+    /// The writes are applied only if all conditions hold. The conditions and reads see the keys as they were
+    /// before the writes. Exits with code 4 if a condition does not hold, and still prints the reads.
+    ///
+    /// Example: `flotilla kv txn if-value alice 100 get bob put alice 70 incr bob 30`
+    Txn {
+        /// The steps, or `-` to read them as JSON from standard input.
+        ///
+        /// The conditions are `if-value KEY VALUE`, `if-version KEY N`, `if-present KEY` and `if-absent KEY`.
+        /// A read is `get KEY`. The writes come last, and are `put KEY VALUE`, `put-ttl KEY VALUE DURATION`,
+        /// `del KEY` and `incr KEY N`.
+        ///
+        /// The JSON is a list with one list of the same words for each step, such as
+        /// `[["if-absent","a"],["incr","b",1]]`. A key or value may also be `{"utf8":TEXT}` or `{"hex":DIGITS}`.
+        /// --key-format does not apply to JSON.
+        #[arg(required = true, value_name = "STEP", allow_negative_numbers = true)]
+        steps: Vec<String>,
+        #[command(flatten)]
+        shared: Shared,
+    },
 }
 
 /// The flags shared by all `kv` commands.
 #[derive(Debug, Args)]
 pub(super) struct Shared {
+    /// The number of the database, as Redis clients choose it with SELECT.
+    #[arg(long, default_value_t = 0, value_name = "N")]
+    db: u16,
     /// The encoding of keys and values in arguments and tables.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
@@ -148,7 +174,7 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
                 values: !keys_only,
             };
             let mut list = List::new(what.values, shared.key_format, output);
-            let next = with_client(&shared.connection, async |client| {
+            let next = shared.with_client(async |client| {
                 scan(&client, &what, |rows| output::write(list.page(rows).as_bytes())).await
             })?;
             output::write(list.end(next.as_deref()).as_bytes());
@@ -167,10 +193,16 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
             let value = value.as_ref().map(|value| shared.value(value)).transpose()?;
             cas(&shared.key(key)?, value.as_deref(), expected, shared, output)
         }
+        KvCommand::Txn { steps, shared } => transact(steps, shared, output),
     }
 }
 
 impl Shared {
+    /// Connects to the cluster, runs `command` with a client for the chosen database, and returns its result.
+    fn with_client<T>(&self, command: impl AsyncFnOnce(Client) -> Result<T, Failure>) -> Result<T, Failure> {
+        with_client(&self.connection, |client| command(client.with_database(self.db)))
+    }
+
     fn key(&self, text: &str) -> Result<Vec<u8>, Failure> {
         let hint = "use --key-format utf8 to pass the text literally";
         self.key_format
@@ -182,11 +214,15 @@ impl Shared {
         if text != "-" {
             return self.key(text);
         }
-        let mut bytes = Vec::new();
-        let read = std::io::stdin().lock().read_to_end(&mut bytes);
-        read.map_err(|error| Failure::new(Code::Failed, format!("stdin: {error}")))?;
-        Ok(bytes)
+        read_stdin()
     }
+}
+
+fn read_stdin() -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().lock().read_to_end(&mut bytes);
+    read.map_err(|error| Failure::new(Code::Failed, format!("stdin: {error}")))?;
+    Ok(bytes)
 }
 
 impl Span {
@@ -211,9 +247,7 @@ fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
-    let found = with_client(&shared.connection, async |client| {
-        client.get(key).await.map_err(failure)
-    })?;
+    let found = shared.with_client(async |client| client.get(key).await.map_err(failure))?;
     let Some(found) = found else {
         return Err(Failure::new(
             Code::NotFound,
@@ -245,9 +279,7 @@ fn render_found(key: &[u8], found: &Found) -> String {
 }
 
 fn put(key: &[u8], value: &[u8], shared: &Shared, output: Format) -> Result<(), Failure> {
-    with_client(&shared.connection, async |client| {
-        client.put(key, value).await.map_err(failure)
-    })?;
+    shared.with_client(async |client| client.put(key, value).await.map_err(failure))?;
     output::print(&match output {
         Format::Table | Format::Wide => "written".to_owned(),
         Format::Json => render_changes("written", &[(key.to_vec(), true)], output),
@@ -256,7 +288,7 @@ fn put(key: &[u8], value: &[u8], shared: &Shared, output: Format) -> Result<(), 
 }
 
 fn del(keys: &[Vec<u8>], shared: &Shared, output: Format) -> Result<(), Failure> {
-    let deleted = with_client(&shared.connection, async |client| {
+    let deleted = shared.with_client(async |client| {
         let mut deleted = Vec::new();
         for key in keys {
             let failed = |error| after_some(failure(error), deleted.len(), keys.len());
@@ -421,9 +453,8 @@ fn cas(
         (None, None) if expected.absent => Condition::Absent,
         (None, None) => Condition::Present,
     };
-    let swapped = with_client(&shared.connection, async |client| {
-        client.cas(key, condition, value).await.map_err(failure)
-    })?;
+    let swapped =
+        shared.with_client(async |client| client.cas(key, condition, value).await.map_err(failure))?;
     match swapped {
         Swapped::Yes(version) => {
             output::print(&render_swapped(key, version, output));
@@ -449,6 +480,22 @@ fn mismatch(found: Option<u64>) -> Failure {
         None => "the key is not as expected: it does not exist".to_string(),
     };
     Failure::new(Code::Conflict, message).hint("nothing was changed; read the key again before you retry")
+}
+
+fn transact(words: &[String], shared: &Shared, output: Format) -> Result<(), Failure> {
+    let plan = match words {
+        [only] if only == "-" => txn::Plan::from_json(&read_stdin()?)?,
+        _ => txn::Plan::from_words(words, shared.key_format)?,
+    };
+    let outcome =
+        shared.with_client(async |client| client.transact(&plan.transaction).await.map_err(failure))?;
+    let text = plan.render(&outcome, shared.key_format, output);
+    if !text.is_empty() {
+        output::print(&text);
+    }
+    outcome.failed.map_or(Ok(()), |failed| {
+        Err(plan.conflict(failed.index, failed.version, shared.key_format))
+    })
 }
 
 #[cfg(test)]

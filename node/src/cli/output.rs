@@ -3,8 +3,9 @@
 //! The rendering functions are pure. Only the functions at the end of the file write to stdout and stderr.
 
 use crate::exit::{Code, Failure};
+use crate::kv::database;
 use crate::options::values::{hex, unhex};
-use crate::service::slow::escape;
+use crate::service::slow::{escape, escape_key};
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Value, json};
@@ -57,6 +58,28 @@ impl KeyFormat {
                 )),
             },
         }
+    }
+
+    /// Encodes a stored key, such as a bound of a range. The escaped format shows the prefix of database `N` as
+    /// `\dbN:`.
+    pub fn show_stored(self, stored: &[u8]) -> String {
+        match self {
+            KeyFormat::Escaped => escape_key(stored),
+            KeyFormat::Utf8 | KeyFormat::Hex => self.show(stored),
+        }
+    }
+
+    /// Decodes a stored key as [`KeyFormat::show_stored`] encodes it. Returns an error message if it is malformed.
+    pub fn read_stored(self, text: &str) -> Result<Vec<u8>, String> {
+        let Some(rest) = text.strip_prefix("\\db").filter(|_| self == KeyFormat::Escaped) else {
+            return self.read(text);
+        };
+        let parts = rest
+            .split_once(':')
+            .and_then(|(number, key)| Some((number.parse().ok()?, key)));
+        let (number, key) =
+            parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
+        Ok(database::key(number, &unescape(key)?).into_owned())
     }
 }
 
@@ -215,6 +238,21 @@ mod tests {
         for bad in ["\\", "\\q", "\\x", "\\x1", "\\xgg", "\\x\u{e9}"] {
             assert!(KeyFormat::Escaped.read(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn stored_keys_name_their_database() {
+        let format = KeyFormat::Escaped;
+        for (number, key, text) in [
+            (3, "a:\n", r"\db3:a:\n"),
+            (300, "", r"\db300:"),
+            (0, r"\db3:a", r"\\db3:a"),
+        ] {
+            let stored = database::key(number, key.as_bytes());
+            assert_eq!(format.show_stored(&stored), text);
+            assert_eq!(format.read_stored(text).as_deref(), Ok(&stored[..]));
+        }
+        assert!(format.read_stored(r"\db65536:a").is_err() && format.read_stored(r"\db3").is_err());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde_json::json;
 pub(super) fn bound(key: Option<&[u8]>, key_format: KeyFormat) -> String {
     match key {
         None | Some([]) => "-".to_owned(),
-        Some(key) => key_format.show(key),
+        Some(key) => key_format.show_stored(key),
     }
 }
 

@@ -48,7 +48,10 @@ enum By {
 }
 
 pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Failure> {
-    let keys = arguments.at.iter().map(|key| arguments.key_format.read(key));
+    let keys = arguments
+        .at
+        .iter()
+        .map(|key| arguments.key_format.read_stored(key));
     let keys: Vec<Vec<u8>> = keys
         .collect::<Result<_, _>>()
         .map_err(|why| Failure::new(Code::Usage, why))?;

@@ -9,18 +9,22 @@
 //! never receives one.
 
 mod answers;
+mod checks;
 mod commands;
+mod databases;
+mod transaction;
 
+use crate::meta;
 use crate::options::RequestLimits;
 use crate::service::top::Top;
 use crate::service::{self, Caller, Kind, Service, Source, Target};
-use crate::{kv, meta};
 use bytes::Bytes;
-use commands::{Asked, Body};
-use flotilla_client::limits::{BATCH_OPERATIONS_MAX, TTL_MS_MAX};
+use checks::{Checks, Scope};
+use commands::Asked;
+use databases::{ScanWindow, with_stored_keys};
 use flotilla_client::protocol::{
-    AuditRow, Call, ClockRow, LoadRow, NodeRow, Operation, Rejection, Request, Response, Routes, Slice,
-    SplitOrder, Status, UNSUPPORTED, Unreadable, Version,
+    Action, AuditRow, ClockRow, Envelope, LoadRow, NodeRow, Rejection, Request, Response, Routes, SplitOrder,
+    Status, UNSUPPORTED, Unreadable, Version,
 };
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Ticket};
 use slab::Slab;
@@ -97,6 +101,8 @@ struct Inner<R> {
     service: Arc<dyn Service>,
     admin: Arc<dyn Admin>,
     limits: RequestLimits,
+    /// The number of databases.
+    databases: u16,
     top: Arc<Top>,
     waiting: Mutex<Slab<Waiting<R>>>,
 }
@@ -131,23 +137,24 @@ enum Aside {
     Split(SplitOrder, Duration),
 }
 
-impl From<Box<Response<'static>>> for Aside {
-    fn from(response: Box<Response<'static>>) -> Aside {
-        Aside::Answer(response)
+impl From<Rejection> for Aside {
+    fn from(rejection: Rejection) -> Aside {
+        Aside::Answer(Box::new(Response::Rejected(rejection)))
     }
 }
 
 fn at_once(response: Response<'static>) -> Prepared {
-    Err(Box::new(response).into())
+    Err(Aside::Answer(Box::new(response)))
 }
 
 impl<R: Reply> Native<R> {
     /// Creates the gateway. `limits` restricts the sizes of keys and values. The timeout is not taken from
-    /// `limits`, because each request carries its own.
+    /// `limits`, because each request carries its own. Clients can use the databases below `databases`.
     pub fn new(
         service: Arc<dyn Service>,
         admin: Arc<dyn Admin>,
         limits: RequestLimits,
+        databases: u16,
         top: Arc<Top>,
     ) -> Native<R> {
         let waiting = Mutex::new(Slab::new());
@@ -155,6 +162,7 @@ impl<R: Reply> Native<R> {
             service,
             admin,
             limits,
+            databases,
             top,
             waiting,
         }))
@@ -166,7 +174,7 @@ impl<R: Reply> Native<R> {
         let version = Version::of(payload);
         match self.0.prepare(payload) {
             Ok((request, asked)) => {
-                if let (Target::Key(key), Some(client), Some(_)) =
+                if let (Target::Key(key) | Target::Keys(key), Some(client), Some(_)) =
                     (&request.target, &client, self.0.top.draw())
                 {
                     self.0.top.note(key, request.kind == Kind::Write, client.clone());
@@ -271,225 +279,121 @@ impl<R> Inner<R> {
     }
 
     fn prepare(&self, payload: &Bytes) -> Prepared {
-        let call = Call::read(payload).map_err(unreadable)?;
-        self.check(&call.request)?;
-        let (target, kind, body, asked) = match &call.request {
-            Request::Ping => return at_once(Response::Done),
-            Request::Status => return at_once(Response::Status(self.admin.status())),
-            Request::RangeLs => return Err(Aside::Ranges),
-            Request::NodeLs => return at_once(Response::Nodes(self.admin.nodes())),
-            Request::ReplicaShow { range } => return Err(Aside::Replica(GroupId(*range))),
-            Request::RangeSplit(order) => return Err(Aside::Split(order.clone(), timeout_of(&call))),
-            Request::Routes { with_ranges } => {
-                return at_once(Response::Routes(self.admin.routes(*with_ranges)));
-            }
-            Request::RangeLoads => return at_once(Response::Loads(self.admin.loads())),
-            Request::Audits => return at_once(Response::Audits(self.admin.audits())),
-            Request::Clock => return at_once(Response::Clock(self.admin.clock())),
-            Request::Clocks => return at_once(Response::Clocks(self.admin.clocks())),
-            Request::Init => return at_once(Response::Founded(false)),
-            Request::Join { newcomer } => return Err(Aside::Join(payload.slice_ref(newcomer.0))),
-            Request::Picture => return Err(Aside::Picture),
-            Request::Inquire { question } => return Err(Aside::Inquire(payload.slice_ref(question.0))),
-            Request::Meta { query } => to_meta(Kind::Read, payload.slice_ref(query.0)),
-            Request::MetaOrder { command } => match meta::Command::decode(command.0) {
-                Ok(order) if order.needs_condition() => {
-                    return Err(Aside::Order(Box::new(order), timeout_of(&call)));
-                }
-                _ => to_meta(Kind::Write, payload.slice_ref(command.0)),
-            },
-            data => {
-                let Some((key, body, asked)) = self.body(data)? else {
-                    return at_once(of_no_keys(data));
-                };
-                let kind = if data.is_write() { Kind::Write } else { Kind::Read };
-                (Target::Key(payload.slice_ref(key.0)), kind, body, asked)
-            }
+        let envelope = Envelope::read(payload).map_err(unreadable)?;
+        let checks = Checks {
+            service: &*self.service,
+            limits: &self.limits,
+            databases: self.databases,
         };
-        let timeout = timeout_of(&call);
-        Ok((
-            service::Request {
-                target,
-                kind,
-                payload: body,
-                timeout,
-            },
-            asked,
-        ))
-    }
-
-    /// Returns the routing key and the encoded command or query for a data request, or `None` if the request
-    /// names no key.
-    fn body<'a>(&self, request: &Request<'a>) -> Result<Option<Body<'a>>, Box<Response<'static>>> {
-        let Request::Once { mark, write } = request else {
-            return Ok(commands::body(request));
+        let scope = checks.envelope(&envelope)?;
+        let timeout = timeout_of(&envelope);
+        let Action::Request(request) = &envelope.action else {
+            return for_keys(envelope, scope, payload);
         };
-        let write = Request::read_once(*write).map_err(unreadable)?;
-        self.check(&write)?;
-        Ok(commands::body(&write).map(|(key, command, asked)| (key, commands::once(*mark, &command), asked)))
-    }
-
-    /// Rejects a request that exceeds a limit, has an invalid argument, or combines keys that do not share a
-    /// tag.
-    fn check(&self, request: &Request<'_>) -> Result<(), Box<Response<'static>>> {
         match request {
-            Request::Get { key } | Request::Delete { key } | Request::Ttl { key } => self.check_sizes(*key, None),
-            Request::Put { key, value } => self.check_sizes(*key, Some(*value)),
-            Request::Cas { key, value, .. } => self.check_sizes(*key, *value),
-            Request::PutWithTtl { key, value, ttl_ms } | Request::CasWithTtl { key, value, ttl_ms, .. } => {
-                self.check_sizes(*key, Some(*value))?;
-                check_ttl(Some(*ttl_ms), 1)
-            }
-            Request::Increment { key, ttl_ms, .. } => {
-                self.check_sizes(*key, None)?;
-                check_ttl(*ttl_ms, 1)
-            }
-            Request::Expire { key, ttl_ms } => {
-                self.check_sizes(*key, None)?;
-                check_ttl(*ttl_ms, 0)
-            }
-            Request::Batch { operations } => self.check_together(operations.iter().map(parts_of)),
-            Request::GetMany { keys } | Request::DeleteMany { keys } => {
-                self.check_together(keys.iter().map(|key| (*key, None)))
-            }
+            Request::Ping => at_once(Response::Done),
+            Request::Status => at_once(Response::Status(self.admin.status())),
+            Request::RangeLs => Err(Aside::Ranges),
+            Request::NodeLs => at_once(Response::Nodes(self.admin.nodes())),
+            Request::ReplicaShow { range } => Err(Aside::Replica(GroupId(*range))),
+            Request::RangeSplit(order) => Err(Aside::Split(order.clone(), timeout)),
+            Request::Routes { with_ranges } => at_once(Response::Routes(self.admin.routes(*with_ranges))),
+            Request::RangeLoads => at_once(Response::Loads(self.admin.loads())),
+            Request::Audits => at_once(Response::Audits(self.admin.audits())),
+            Request::Clock => at_once(Response::Clock(self.admin.clock())),
+            Request::Clocks => at_once(Response::Clocks(self.admin.clocks())),
+            Request::Init => at_once(Response::Founded(false)),
+            Request::Join { newcomer } => Err(Aside::Join(payload.slice_ref(newcomer.0))),
+            Request::Picture => Err(Aside::Picture),
+            Request::Inquire { question } => Err(Aside::Inquire(payload.slice_ref(question.0))),
+            Request::Meta { query } => Ok(to_meta(Kind::Read, payload.slice_ref(query.0), timeout)),
+            Request::MetaOrder { command } => match meta::Command::decode(command.0) {
+                Ok(order) if order.needs_condition() => Err(Aside::Order(Box::new(order), timeout)),
+                _ => Ok(to_meta(Kind::Write, payload.slice_ref(command.0), timeout)),
+            },
             Request::Scan {
-                start, end, limit, ..
+                start,
+                end,
+                limit,
+                values,
             } => {
-                self.check_sizes(*start, None)?;
-                self.check_sizes(end.unwrap_or_default(), None)?;
-                if *limit == 0 {
-                    Err(bad_request("the limit of a scan must be at least 1".to_string()))
-                } else {
-                    Ok(())
-                }
+                let Some((window, bounds)) = ScanWindow::open(scope.database, start.0, end.map(|end| end.0))
+                else {
+                    let (rows, next) = (Vec::new(), None);
+                    return at_once(Response::Page { rows, next });
+                };
+                let request = service::Request {
+                    payload: commands::scan(&bounds, *limit, *values),
+                    target: Target::Key(bounds.0),
+                    kind: Kind::Read,
+                    timeout,
+                };
+                Ok((request, Asked::Scan(window)))
             }
-            Request::RangeSplit(order) => {
-                let mut keys = order.keys.iter();
-                keys.try_for_each(|key| self.check_sizes(Slice(key), None))
-            }
-            Request::MetaOrder { command } => self.check_order(command.0),
-            Request::Ping
-            | Request::Status
-            | Request::RangeLs
-            | Request::NodeLs
-            | Request::Routes { .. }
-            | Request::ReplicaShow { .. }
-            | Request::RangeLoads
-            | Request::Audits
-            | Request::Clock
-            | Request::Clocks
-            | Request::Picture
-            | Request::Inquire { .. }
-            | Request::Once { .. } // `body` checks the inner write after decoding it.
-            | Request::Init
-            | Request::Join { .. }
-            | Request::Meta { .. } => Ok(()),
+            _ => for_keys(envelope, scope, payload),
         }
-    }
-
-    fn check_sizes(&self, key: Slice<'_>, value: Option<Slice<'_>>) -> Result<(), Box<Response<'static>>> {
-        let most = self.limits.key_bytes_max;
-        if key.0.len() > most {
-            return Err(reject(Rejection::KeyTooLarge(most as u64)));
-        }
-        let most = self.limits.value_bytes_max;
-        match value {
-            Some(value) if value.0.len() > most => Err(reject(Rejection::ValueTooLarge(most as u64))),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that a client may send `command` to the meta group. The command must be an admin request that
-    /// all nodes support. Commands with which nodes report their own state are rejected.
-    fn check_order(&self, command: &[u8]) -> Result<(), Box<Response<'static>>> {
-        match meta::Command::decode(command) {
-            Err(_) => Err(bad_request(
-                "the node cannot decode this admin request: check that the client and the node run the same \
-                 version"
-                    .to_owned(),
-            )),
-            Ok(command) if !command.is_order() => Err(bad_request(
-                "only nodes can send this command to the meta group".to_owned(),
-            )),
-            Ok(command) if command.feature_level() > 0 && !self.service.allows(command.feature_level()) => {
-                Err(bad_request(meta::Failed::Outdated.to_string()))
-            }
-            Ok(_) => Ok(()),
-        }
-    }
-
-    /// Checks the number and the sizes of a request's keys and values. The keys must also share a tag, so
-    /// that they are in one range wherever ranges are split.
-    fn check_together<'a>(
-        &self,
-        pairs: impl ExactSizeIterator<Item = (Slice<'a>, Option<Slice<'a>>)>,
-    ) -> Result<(), Box<Response<'static>>> {
-        if pairs.len() > BATCH_OPERATIONS_MAX {
-            return Err(bad_request(format!(
-                "more than {BATCH_OPERATIONS_MAX} keys in one request"
-            )));
-        }
-        let mut first = None;
-        for (key, value) in pairs {
-            self.check_sizes(key, value)?;
-            if !kv::tag::together(first.get_or_insert(key).0, key.0) {
-                return Err(reject(Rejection::CrossRange));
-            }
-        }
-        Ok(())
     }
 }
 
-fn check_ttl(ttl_ms: Option<u64>, least: u64) -> Result<(), Box<Response<'static>>> {
-    match ttl_ms {
-        Some(ttl_ms) if !(least..=TTL_MS_MAX).contains(&ttl_ms) => Err(bad_request(format!(
-            "the time to live must be between {least} ms and 1,000 years, but is {ttl_ms} ms"
-        ))),
-        _ => Ok(()),
-    }
-}
-
-fn parts_of<'a>(operation: &Operation<'a>) -> (Slice<'a>, Option<Slice<'a>>) {
-    match *operation {
-        Operation::Put(key, value) => (key, Some(value)),
-        Operation::Delete(key) => (key, None),
-    }
+/// Prepares a valid request that names its keys. `envelope` borrows from `payload`.
+fn for_keys(envelope: Envelope<'_>, scope: Scope, payload: &Bytes) -> Prepared {
+    let (timeout, mark) = (timeout_of(&envelope), envelope.mark);
+    with_stored_keys(scope.database, envelope.action, |action| {
+        let Some((key, body, asked)) = commands::body(action) else {
+            return at_once(of_no_keys(action));
+        };
+        let key = match scope.database {
+            0 => payload.slice_ref(key.0),
+            _ => Bytes::copy_from_slice(key.0),
+        };
+        // A transaction is a command even if it only reads.
+        let is_command = action.is_write() || matches!(action, Action::Transaction(_));
+        let request = service::Request {
+            target: if scope.crosses_ranges {
+                Target::Keys(key)
+            } else {
+                Target::Key(key)
+            },
+            kind: if is_command { Kind::Write } else { Kind::Read },
+            payload: match mark {
+                Some(mark) => commands::once(mark, &body),
+                None => body,
+            },
+            timeout,
+        };
+        Ok((request, asked))
+    })
 }
 
 /// Returns the response to a multi-key request whose list of keys is empty.
-fn of_no_keys(request: &Request<'_>) -> Response<'static> {
-    match request {
-        Request::GetMany { .. } => Response::Values(Vec::new()),
-        Request::DeleteMany { .. } => Response::Integer(0),
-        Request::Once { write, .. } => {
-            Request::read_once(*write).map_or(Response::Done, |write| of_no_keys(&write))
-        }
+fn of_no_keys(action: &Action<'_>) -> Response<'static> {
+    match action {
+        Action::Request(Request::GetMany { .. }) => Response::Values(Vec::new()),
+        Action::Request(Request::DeleteMany { .. }) => Response::Integer(0),
         _ => Response::Done,
     }
 }
 
-fn unreadable(why: Unreadable) -> Box<Response<'static>> {
-    bad_request(match why {
+fn unreadable(why: Unreadable) -> Rejection {
+    Rejection::BadRequest(match why {
         Unreadable::Newer { .. } => format!("{UNSUPPORTED} ({why})"),
         _ => why.to_string(),
     })
 }
 
-fn timeout_of(call: &Call<'_>) -> Duration {
-    Duration::from_millis(u64::from(call.timeout_ms))
+fn timeout_of(envelope: &Envelope<'_>) -> Duration {
+    Duration::from_millis(u64::from(envelope.timeout_ms))
 }
 
-fn reject(rejection: Rejection) -> Box<Response<'static>> {
-    Box::new(Response::Rejected(rejection))
-}
-
-fn bad_request(why: String) -> Box<Response<'static>> {
-    reject(Rejection::BadRequest(why))
-}
-
-/// Returns the routing for a request to the meta group, whose payload is forwarded unchanged.
-fn to_meta(kind: Kind, payload: Bytes) -> (Target, Kind, Bytes, Asked) {
-    (Target::Group(GroupId::META), kind, payload, Asked::Meta)
+/// Prepares a request to the meta group, whose payload is forwarded unchanged.
+fn to_meta(kind: Kind, payload: Bytes, timeout: Duration) -> (service::Request, Asked) {
+    let request = service::Request {
+        target: Target::Group(GroupId::META),
+        kind,
+        payload,
+        timeout,
+    };
+    (request, Asked::Meta)
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ impl Core {
             self.requests.service(Api::Native),
             overview.clone(),
             overview.options.limits.clone(),
+            overview.options.resp.databases,
             overview.top.clone(),
         ));
         self.calls.set_overview(overview);

@@ -24,7 +24,7 @@ use crate::start::runtime::Runtime;
 use crate::telemetry::checks::{Check, Health, Kind};
 use crate::telemetry::metrics::Metrics;
 use bytes::Bytes;
-use flotilla_client::protocol::{Call, Reason, Rejection, Request, Response, Version};
+use flotilla_client::protocol::{Call, Envelope, Reason, Rejection, Request, Response, Version};
 use multiraft::{NoBulk, NodeId};
 use std::collections::BTreeMap;
 use std::io;
@@ -358,6 +358,9 @@ impl ClientSink for ClientHandler {
                 return;
             }
             Ok(_) => Response::Rejected(Rejection::Refused(Reason::NoCluster)),
+            Err(_) if Envelope::read(&payload).is_ok() => {
+                Response::Rejected(Rejection::Refused(Reason::NoCluster))
+            }
             Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
         };
         reply.send(response.encode_in(version));

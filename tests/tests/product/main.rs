@@ -26,6 +26,7 @@ mod limits;
 mod links_through_a_proxy;
 mod native_client;
 mod native_protocol;
+mod native_transactions;
 mod orders;
 mod page;
 mod placement;

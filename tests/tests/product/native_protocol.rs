@@ -3,8 +3,10 @@
 use bytes::BytesMut;
 use flotilla_client::fuzzing::{call_seeds, response_seeds};
 use flotilla_client::protocol::{
-    Call, Expect, HEAD_BYTES, Mark, Reason, Rejection, Request, Response, Row, Slice, Version, Versioned,
+    Action, Call, Envelope, Expect, HEAD_BYTES, Mark, Reason, Rejection, Request, Response, Row, Slice,
+    Transacted, Verdict, Version, Versioned,
 };
+use flotilla_client::{Condition, Transaction};
 use std::fmt::Debug;
 
 fn page() -> String {
@@ -77,7 +79,36 @@ fn the_vectors_are_what_the_encoder_writes() {
         answer(Response::Rejected(Rejection::Refused(Reason::Overloaded))),
         answer(last_page),
     ];
-    assert_eq!(vectors, written);
+    assert_eq!(vectors, [&written[..], &extended_vectors()].concat());
+}
+
+fn extended_vectors() -> [Vec<u8>; 3] {
+    let call = |database, mark, action| {
+        let (mut envelope, mut out) = (Envelope::new(5000, action), BytesMut::new());
+        (envelope.database, envelope.mark) = (database, mark);
+        envelope.encode_frame_in(Version::Two, 7, &mut out);
+        out[HEAD_BYTES..].to_vec()
+    };
+    let (client, number, expires) = (1, 2, 3);
+    let transaction = Transaction::new()
+        .get("a")
+        .require("b", Condition::Absent)
+        .increment("k", -2);
+    [
+        call(3, None, Action::Request(Request::Get { key: Slice(b"k") })),
+        call(
+            0,
+            Some(Mark {
+                client,
+                number,
+                expires,
+            }),
+            Action::Transaction(transaction.steps()),
+        ),
+        Transacted::new(vec![None], Verdict::Committed { sums: vec![-2] })
+            .encode()
+            .to_vec(),
+    ]
 }
 
 /// Returns a message's name as the documentation gives it, such as `1 Get`.

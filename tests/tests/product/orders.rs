@@ -235,6 +235,7 @@ fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
         "bench" => &["--duration 200ms --warmup 0s"],
         "kv put" => &["a 1"],
         "kv cas" => &["a 2 --absent"],
+        "kv txn" => &["get a incr b 1", "if-absent b"],
         "kv get" | "kv del" | "range locate" => &["a"],
         "range split" => &["--at k", "--at k", "--at q --dry-run"],
         "range add-replica" | "range merge" => &["2 --dry-run", "2 --wait"],

@@ -231,7 +231,7 @@ pub(super) fn read<'a, T: Deserialize<'a>>(payload: &'a [u8], most: usize) -> Re
     }
 }
 
-fn frame<T: Serialize>(value: &T, version: Version, number: u64, out: &mut BytesMut) {
+pub(super) fn frame<T: Serialize>(value: &T, version: Version, number: u64, out: &mut BytesMut) {
     let start = out.len();
     out.put_u32(0);
     out.put_u64(number);

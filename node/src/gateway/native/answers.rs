@@ -1,11 +1,11 @@
 //! Converts the outcome of a request into a response of the native protocol.
 
 use super::commands::Asked;
-use crate::kv::{self, Answer, Failure};
+use crate::kv::{Answer, Failure};
 use crate::rejection::refused;
 use bytes::Bytes;
-use flotilla_client::limits::RESPONSE_BYTES_MAX;
-use flotilla_client::protocol::{Reason, Rejection, Response, Row, Slice, Version, Versioned};
+use flotilla_client::limits::{RESPONSE_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
+use flotilla_client::protocol::{Reason, Rejection, Response, Slice, Version, Versioned};
 use multiraft::Outcome;
 
 /// Returns the encoded response, in the protocol `version`, to a request of the kind `asked` that completed
@@ -16,14 +16,26 @@ pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes
             return Response::Meta(Slice(&bytes)).encode_in(version);
         }
         Outcome::Answered(bytes) => match Answer::decode(bytes) {
-            Some(answer) => return within_limit(answered(asked, &answer).encode_in(version), version),
+            Some(answer) => return encode_answer(asked, &answer, version),
             // A node of another version applied the entry, and this node cannot decode its answer.
             None => Rejection::Unknown,
         },
         Outcome::Refused(refusal) => refused(refusal),
-        Outcome::Unknown => Rejection::Unknown,
+        Outcome::Unknown => match asked {
+            Asked::Transaction(layout) if layout.is_read_only() => Rejection::Refused(Reason::TimedOut),
+            _ => Rejection::Unknown,
+        },
     };
     Response::Rejected(rejection).encode_in(version)
+}
+
+fn encode_answer(asked: &Asked, answer: &Answer, version: Version) -> Bytes {
+    if let (Asked::Transaction(layout), Answer::Many(steps)) = (asked, answer)
+        && let Some(response) = layout.response(steps)
+    {
+        return response.encode();
+    }
+    within_limit(answered(asked, answer).encode_in(version), version)
 }
 
 /// Replaces `payload` with a rejection if it exceeds the client's size limit. This can happen because a
@@ -37,7 +49,7 @@ fn within_limit(payload: Bytes, version: Version) -> Bytes {
     }
 }
 
-fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {
+fn answered<'a>(asked: &'a Asked, answer: &'a Answer) -> Response<'a> {
     match (asked, answer) {
         (Asked::Get, Answer::Nil) => Response::Value(None),
         (Asked::Get, Answer::Record(record)) => Response::Value(Some(Versioned {
@@ -48,7 +60,7 @@ fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {
         (Asked::Delete, Answer::Integer(count)) => Response::Deleted(*count > 0),
         (Asked::Cas, Answer::Integer(version)) => Response::Swapped(version.cast_unsigned()),
         (Asked::Cas, Answer::Mismatch { version }) => Response::Mismatch(*version),
-        (Asked::Scan, Answer::Page(page)) => page_of(page),
+        (Asked::Scan(window), Answer::Page(page)) => window.response(page),
         (Asked::Expire, Answer::Integer(count)) => Response::Changed(*count > 0),
         (Asked::Ttl, Answer::Nil) => Response::Ttl {
             exists: false,
@@ -63,9 +75,7 @@ fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {
         (Asked::GetMany, Answer::Values(values)) => {
             Response::Values(values.iter().map(|value| value.as_deref().map(Slice)).collect())
         }
-        (_, Answer::Failed(Failure::WrongRange)) => Response::Rejected(Rejection::Refused(Reason::Moved)),
-        (_, Answer::Failed(Failure::Expired)) => Response::Rejected(Rejection::Refused(Reason::TimedOut)),
-        (_, Answer::Failed(failure)) => Response::Rejected(Rejection::BadRequest(failure.to_string())),
+        (_, Answer::Failed(failure)) => Response::Rejected(failed(asked, *failure)),
         (_, other) => {
             tracing::error!(
                 ?other,
@@ -76,13 +86,17 @@ fn answered<'a>(asked: &Asked, answer: &'a Answer) -> Response<'a> {
     }
 }
 
-fn page_of(page: &kv::answer::Page) -> Response<'_> {
-    let rows = page.rows.iter().map(|(key, value)| Row {
-        key: Slice(key),
-        value: value.as_deref().map(Slice),
-    });
-    Response::Page {
-        rows: rows.collect(),
-        next: page.next.as_deref().map(Slice),
+fn failed(asked: &Asked, failure: Failure) -> Rejection {
+    match failure {
+        Failure::WrongRange => Rejection::Refused(Reason::Moved),
+        Failure::Expired => Rejection::Refused(Reason::TimedOut),
+        // Released clients cannot decode a new reason. `TimedOut` would make them resend an exactly-once write
+        // just before its deadline, because they take it for an expired mark.
+        Failure::Locked => Rejection::Refused(Reason::Overloaded),
+        Failure::AnswerTooLong if matches!(asked, Asked::Transaction(_)) => Rejection::BadRequest(format!(
+            "the transaction would return more than {} MiB, so nothing was changed: read fewer keys",
+            TRANSACTION_READ_BYTES_MAX >> 20
+        )),
+        other => Rejection::BadRequest(other.to_string()),
     }
 }

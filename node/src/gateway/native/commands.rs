@@ -1,13 +1,14 @@
 //! Translates validated native requests into commands and queries of the state machine.
 //!
-//! Only the base feature level is used, so the range's leader and replicas may run any version.
+//! Only transactions need more than the base feature level. For all other requests, the range's leader and
+//! replicas may run any version.
 
+use super::databases::{Bounds, ScanWindow};
+use super::transaction::{self, Layout, expectation, lifetime};
 use crate::kv::feature_level::BASE_LEVEL;
-use crate::kv::{
-    self, Command, Condition, ExpireCondition, KeyCommand, Lifetime, Query, Step, StringCommand,
-};
+use crate::kv::{self, Command, Condition, ExpireCondition, KeyCommand, Query, Step, StringCommand};
 use bytes::Bytes;
-use flotilla_client::protocol::{Expect, Mark, Operation, Request, Slice};
+use flotilla_client::protocol::{Action, Expect, Mark, Operation, Request, Slice};
 
 /// The kind of a request, which determines how its answer is converted into a response.
 pub(super) enum Asked {
@@ -16,13 +17,14 @@ pub(super) enum Asked {
     Delete,
     Cas,
     Batch,
-    Scan,
+    Scan(ScanWindow),
     Meta,
     Expire,
     Ttl,
     Increment,
     GetMany,
     DeleteMany,
+    Transaction(Layout),
 }
 
 impl Asked {
@@ -33,13 +35,14 @@ impl Asked {
             Asked::Delete => "delete",
             Asked::Cas => "cas",
             Asked::Batch => "batch",
-            Asked::Scan => "scan",
+            Asked::Scan(_) => "scan",
             Asked::Meta => "meta",
             Asked::Expire => "expire",
             Asked::Ttl => "ttl",
             Asked::Increment => "increment",
             Asked::GetMany => "get_many",
             Asked::DeleteMany => "delete_many",
+            Asked::Transaction(_) => "transaction",
         }
     }
 }
@@ -47,8 +50,17 @@ impl Asked {
 /// The routing key, the encoded command or query, and the kind of the request.
 pub(super) type Body<'a> = (Slice<'a>, Bytes, Asked);
 
-/// Translates a data request into a command or query. Returns `None` if the request names no key.
-pub(super) fn body<'a>(request: &Request<'a>) -> Option<Body<'a>> {
+/// Translates an action on stored keys, other than a scan, into a command or query. Returns `None` if the action
+/// names no key.
+pub(super) fn body<'a>(action: &Action<'a>) -> Option<Body<'a>> {
+    let request = match action {
+        Action::Request(request) => request,
+        Action::Transaction(steps) => {
+            let (key, command, layout) = transaction::command(steps)?;
+            return Some((key, command, Asked::Transaction(layout)));
+        }
+        _ => return None,
+    };
     if request.is_write() {
         return write(request);
     }
@@ -61,23 +73,20 @@ fn query<'a>(request: &Request<'a>) -> Option<(Query<'a>, Asked)> {
         Request::Get { key } => (Query::Get { key: to_kv(key) }, Asked::Get),
         Request::Ttl { key } => (Query::Expiry { key: to_kv(key) }, Asked::Ttl),
         Request::GetMany { ref keys } => (Query::GetMany { keys: all(keys) }, Asked::GetMany),
-        Request::Scan {
-            start,
-            end,
-            limit,
-            values,
-        } => {
-            let scan = kv::Scan {
-                start: to_kv(start),
-                end: end.map(to_kv),
-                pattern: None,
-                examine: limit,
-                values,
-            };
-            (Query::Scan(scan), Asked::Scan)
-        }
         _ => return None,
     })
+}
+
+/// Returns the encoded query for one page of a scan.
+pub(super) fn scan((start, end): &Bounds, limit: u32, values: bool) -> Bytes {
+    let scan = kv::Scan {
+        start: kv::Slice(start),
+        end: end.as_deref().map(kv::Slice),
+        pattern: None,
+        examine: limit,
+        values,
+    };
+    Query::Scan(scan).encode()
 }
 
 fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
@@ -154,10 +163,6 @@ fn all<'a>(keys: &[Slice<'a>]) -> Vec<kv::Slice<'a>> {
     keys.iter().copied().map(to_kv).collect()
 }
 
-fn lifetime(ttl_ms: Option<u64>) -> Lifetime {
-    ttl_ms.map_or(Lifetime::Forever, |ttl_ms| Lifetime::After(ttl_ms.cast_signed()))
-}
-
 fn operation<'a>(operation: &Operation<'a>) -> kv::Operation<'a> {
     match *operation {
         Operation::Put(key, value) => kv::Operation::Put(to_kv(key), to_kv(value)),
@@ -199,15 +204,9 @@ fn compare_and_set<'a>(
     value: Option<Slice<'a>>,
     ttl_ms: Option<u64>,
 ) -> Command<'a> {
-    let expect = match expect {
-        Expect::Absent => kv::Expect::Absent,
-        Expect::Present => kv::Expect::Present,
-        Expect::Version(version) => kv::Expect::Version(version),
-        Expect::Value(value) => kv::Expect::Value(to_kv(value)),
-    };
     Command::String(StringCommand::CompareAndSet {
         key: to_kv(key),
-        expect,
+        expect: expectation(expect),
         value: value.map(to_kv),
         lifetime: lifetime(ttl_ms),
     })

@@ -1,10 +1,14 @@
 //! Tests the native gateway against a service with two in-memory ranges, which are split at the key `m`.
 
+mod databases;
+mod transactions;
+
 use super::*;
-use crate::kv::{Answer, Failure};
+use crate::kv::{self, Answer, Failure};
 use crate::service::RangeRoute;
+use flotilla_client::limits::{BATCH_OPERATIONS_MAX, TTL_MS_MAX};
 use flotilla_client::protocol::{AuditVerdict, RangeRow, ReplicaRow, SplitReport};
-use flotilla_client::protocol::{Expect, Mark, Row};
+use flotilla_client::protocol::{Call, Expect, Mark, Operation, Row, Slice};
 use multiraft::{GroupId, Queried, Refusal, Stamp};
 use std::collections::BTreeMap;
 use std::sync::mpsc;
@@ -13,7 +17,12 @@ type Rows = BTreeMap<Bytes, Bytes>;
 
 #[derive(Default)]
 struct TwoRanges {
-    states: Mutex<BTreeMap<GroupId, Rows>>,
+    /// The rows of both ranges. A request sees only its own range, unless its target is `Keys`.
+    rows: Mutex<Rows>,
+    /// The targets of all requests that were executed.
+    targets: Mutex<Vec<Target>>,
+    /// Whether the cluster contains a node that is too old for transactions.
+    has_old_node: bool,
     /// If set, every request completes with this outcome instead of being executed.
     outcome: Mutex<Option<Outcome>>,
     /// The tickets of the requests that were left unanswered because `keep` is set.
@@ -30,21 +39,14 @@ impl Service for TwoRanges {
         if let Some(outcome) = self.outcome.lock().expect("sound").clone() {
             return ticket.answer(outcome);
         }
-        let group = match &request.target {
-            Target::Key(key) | Target::Keys(key) => self.group_of(key),
-            Target::Group(group) => *group,
+        self.targets.lock().expect("sound").push(request.target.clone());
+        let (start, end): (&[u8], Option<&[u8]>) = match &request.target {
+            Target::Key(key) if self.group_of(key) == GroupId(2) => (b"", Some(b"m")),
+            Target::Key(_) => (b"m", None),
+            Target::Keys(_) => (b"", None),
+            Target::Group(group) => panic!("no test addresses {group:?}"),
         };
-        let ranges = self.ranges();
-        let range = ranges
-            .iter()
-            .find(|range| range.group == group)
-            .expect("one of two");
-        let span = kv::Span {
-            start: &range.start,
-            end: range.end.as_deref(),
-        };
-        let mut states = self.states.lock().expect("sound");
-        let state = states.entry(group).or_default();
+        let (span, state) = (kv::Span { start, end }, &mut *self.rows.lock().expect("sound"));
         let answer = match request.kind {
             Kind::Write => {
                 let mut applier = kv::Applier::begin_within(state, span);
@@ -82,6 +84,10 @@ impl Service for TwoRanges {
 
     fn layout(&self) -> u64 {
         1
+    }
+
+    fn allows(&self, level: u16) -> bool {
+        !self.has_old_node || level < kv::feature_level::TRANSACTION_LEVEL
     }
 }
 
@@ -184,14 +190,18 @@ struct Gateway {
 
 impl Gateway {
     fn over(service: TwoRanges) -> Gateway {
+        Gateway::with_key_limit(service, 8)
+    }
+
+    fn with_key_limit(service: TwoRanges, key_bytes_max: usize) -> Gateway {
         let limits = RequestLimits {
-            key_bytes_max: 8,
+            key_bytes_max,
             value_bytes_max: 16,
             ..RequestLimits::default()
         };
         let service = Arc::new(service);
         Gateway {
-            native: Native::new(service.clone(), Arc::new(Nobody), limits, Arc::default()),
+            native: Native::new(service.clone(), Arc::new(Nobody), limits, 300, Arc::default()),
             service,
         }
     }
@@ -204,6 +214,19 @@ impl Gateway {
         let (sender, receiver) = mpsc::channel();
         self.native.call(None, None, payload, Sent(sender));
         receiver.try_recv().expect("answered at once")
+    }
+
+    /// Sends an action for a database, and returns the payload of the response.
+    fn send(&self, database: u32, mark: Option<Mark>, action: Action<'_>) -> Bytes {
+        let (mut envelope, mut frame) = (Envelope::new(1000, action), bytes::BytesMut::new());
+        (envelope.database, envelope.mark) = (database, mark);
+        envelope.encode_frame_in(Version::Two, 1, &mut frame);
+        self.raw(&frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..))
+    }
+
+    /// Sends a request for a database, and returns the `Debug` representation of the response.
+    fn ask_database(&self, database: u32, request: Request<'_>) -> String {
+        shown(&Response::read(&self.send(database, None, Action::Request(request))).expect("a response"))
     }
 
     /// Sends a request, and returns the `Debug` representation of the response.
@@ -363,19 +386,25 @@ fn scans_walk_from_range_to_range() {
 }
 
 #[test]
-fn batches_stay_within_a_tag() {
-    let gateway = Gateway::new();
-    let put = |key: &'static [u8]| Operation::Put(Slice(key), Slice(b"v"));
-    let together = Request::Batch {
-        operations: vec![put(b"{t}a"), put(b"{t}b")],
+fn a_batch_takes_any_keys_once_no_node_is_old() {
+    let batch = |keys: [&'static [u8]; 2]| Request::Batch {
+        operations: keys.map(|key| Operation::Put(Slice(key), Slice(b"v"))).into(),
     };
-    assert_eq!(gateway.ask(together), "Done");
-    assert!(gateway.ask(get(b"{t}b")).starts_with("Value(Some"));
-    let apart = Request::Batch {
-        operations: vec![put(b"a"), put(b"b")],
-    };
-    assert_eq!(gateway.ask(apart), "Rejected(CrossRange)");
-    assert_eq!(gateway.ask(Request::Batch { operations: vec![] }), "Done");
+    for (has_old_node, expected) in [(true, "Rejected(CrossRange)"), (false, "Done")] {
+        let gateway = Gateway::over(TwoRanges {
+            has_old_node,
+            ..TwoRanges::default()
+        });
+        assert_eq!(gateway.ask(batch([b"{t}a", b"{t}b"])), "Done");
+        assert_eq!(
+            *gateway.service.targets.lock().expect("sound"),
+            [Target::Key("{t}a".into())]
+        );
+        assert!(gateway.ask(get(b"{t}b")).starts_with("Value(Some"));
+        assert_eq!(gateway.ask(batch([b"a", b"z"])), expected);
+        assert_eq!(gateway.ask(get(b"z")).starts_with("Value(Some"), !has_old_node);
+        assert_eq!(gateway.ask(Request::Batch { operations: vec![] }), "Done");
+    }
 }
 
 #[test]
@@ -399,7 +428,7 @@ fn limits_and_nonsense_are_refused_before_the_service() {
             "{payload:?}"
         );
     }
-    assert!(gateway.service.states.lock().expect("sound").is_empty());
+    assert!(gateway.service.rows.lock().expect("sound").is_empty());
 }
 
 #[test]
@@ -421,6 +450,10 @@ fn outcomes_are_not_blurred() {
         (
             Outcome::Answered(Answer::Failed(Failure::WrongRange).encode()),
             "Rejected(Refused(Moved))",
+        ),
+        (
+            Outcome::Answered(Answer::Failed(Failure::Locked).encode()),
+            "Rejected(Refused(Overloaded))",
         ),
     ];
     for (outcome, expected) in cases {
@@ -597,7 +630,7 @@ fn newer_requests_are_checked_before_the_service() {
         gateway.ask(once(1, &Request::DeleteMany { keys: vec![] }.encode())),
         "Integer(0)"
     );
-    assert!(gateway.service.states.lock().expect("sound").is_empty());
+    assert!(gateway.service.rows.lock().expect("sound").is_empty());
 }
 
 #[test]
