@@ -51,6 +51,8 @@ mod cached_tests;
 mod clock_repairs;
 mod installs;
 mod loads;
+#[cfg(test)]
+mod locks_tests;
 mod merges;
 #[cfg(test)]
 mod merges_tests;

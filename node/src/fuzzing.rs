@@ -3,6 +3,8 @@
 //! Each target takes arbitrary bytes, returns `true` if it could decode them, and panics if an invariant is
 //! violated. Fuzzers call them, and so do the tests that replay the inputs that fuzzers found.
 
+mod transactions;
+
 use crate::kv::answer::Page;
 use crate::kv::clock_repair::{Repair, Repairs};
 use crate::kv::record::Record;
@@ -27,6 +29,7 @@ pub use crate::placement::usage::fuzzing::{usage, usage_seeds};
 pub use crate::range_ops::audit::fuzzing::{audit, audit_seeds};
 pub use crate::range_ops::split::fuzzing::{split, split_seeds};
 pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};
+pub use transactions::{transaction, transaction_seeds};
 
 /// The decoders of the JSON files that `flotilla debug recover` reads. The private module of that command implements them.
 #[derive(Debug)]
@@ -217,8 +220,8 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         }),
         Command::Key(KeyCommand::Flush),
         rename(),
-        transaction(Some(2)),
-        transaction(None),
+        watching(Some(2)),
+        watching(None),
         flush_span(),
         once(),
         exec(1 << 20),
@@ -299,7 +302,7 @@ fn once() -> Command<'static> {
 const ADD: &[u8] = &[1, 6, 1, b'n', 6];
 
 /// Returns a transaction with one watched key, one write and one read.
-fn transaction(version: Option<u64>) -> Command<'static> {
+fn watching(version: Option<u64>) -> Command<'static> {
     const GET: &[u8] = &[1, 0, 1, b'n'];
     Command::Transaction {
         watched: vec![Watched {

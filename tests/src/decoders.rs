@@ -114,6 +114,11 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::clock_repair,
         flotilla::fuzzing::clock_repair_seeds,
     ),
+    target(
+        "transaction",
+        flotilla::fuzzing::transaction,
+        flotilla::fuzzing::transaction_seeds,
+    ),
     target("split", flotilla::fuzzing::split, flotilla::fuzzing::split_seeds),
     target("audit", flotilla::fuzzing::audit, flotilla::fuzzing::audit_seeds),
     target(

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::limits::{FLUSH_KEYS_MAX, PURGE_KEYS_MAX};
+use crate::operands::Expect;
 use crate::operands::{Lifetime, Operation};
 use crate::types::keys::ExpireCondition;
-use crate::{Condition, Expect};
+use crate::types::string::Condition;
 use crate::{KeyCommand, StringCommand};
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};

@@ -2,9 +2,9 @@
 
 use super::fence::{Issuer, Tenure};
 use super::wire::{
-    Beginning, CallResult, Item, Relayed, decode_more, decode_pong, decode_relayed, decode_request,
-    decode_result, encode_begun, encode_fenced, encode_more, encode_moved, encode_outcome, encode_ping,
-    encode_pong, encode_relayed, encode_request,
+    Beginning, CallResult, Item, Relayed, decode_inquiry, decode_more, decode_pong, decode_relayed,
+    decode_request, decode_result, encode_begun, encode_fenced, encode_inquiry, encode_more, encode_moved,
+    encode_outcome, encode_ping, encode_pong, encode_relayed, encode_request,
 };
 use crate::meta::descriptor::RangeDescriptor;
 use crate::service::Kind;
@@ -35,6 +35,10 @@ pub fn forwarded(data: &[u8]) -> bool {
     let pong = decode_pong(&data);
     if let Some(relays) = pong {
         assert_eq!(encode_pong(relays), data, "pongs have one form only");
+    }
+    let inquiry = decode_inquiry(&data);
+    if let Some(attempt) = inquiry {
+        assert_eq!(decode_inquiry(&encode_inquiry(attempt)), inquiry);
     }
     let result = decode_result(data);
     if let Ok(result) = &result {

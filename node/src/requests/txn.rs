@@ -13,6 +13,8 @@ mod coordinator;
 mod queue;
 mod recovery;
 mod task;
+#[cfg(test)]
+mod tests;
 
 pub use recovery::OpenTransaction;
 
