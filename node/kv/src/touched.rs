@@ -232,6 +232,7 @@ mod tests {
             keys: vec![(Slice(b"m"), false)],
             as_home: None,
             grows: false,
+            values_max: 0,
             waits: false,
             age_us: 0,
             extent: (home, Slice(b"z")),

@@ -25,6 +25,7 @@ fn transaction(key: &str) -> [Bytes; 3] {
         keys: vec![(key, false)],
         as_home: None,
         grows: true,
+        values_max: 1000,
         waits: false,
         age_us: 0,
         extent: (key, key),

@@ -62,6 +62,7 @@ fn lock(key: Slice<'_>) -> Message<'_> {
             once: Some(ONCE),
         }),
         grows: true,
+        values_max: 1000,
         waits: true,
         age_us: 400,
         extent: (KEY, key),

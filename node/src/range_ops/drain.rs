@@ -1,6 +1,6 @@
 //! Decides which entries need a range without intents and commit records.
 //!
-//! An intent must stay with its keys and with the clock by which they were read, and a commit record must stay
+//! An intent must stay with its keys, its deadlines must not be shifted, and a commit record must stay
 //! where its branches look for it. So a range that has one rejects these entries with `Failure::Locked`. They
 //! then wait in the leader's queue, where they hold back new locks (`requests/txn/queue.rs`).
 

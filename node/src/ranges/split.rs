@@ -4,6 +4,8 @@
 //! proposes the split. It starts over if the range has changed in the meantime. The state machine decides
 //! whether the split is valid when it applies the command.
 
+use crate::kv::feature_level::TRANSACTION_LEVEL;
+use crate::kv::txn::locks::ignoring_locks;
 use crate::kv::{Answer, Query, Slice};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta_client::Ids;
@@ -273,6 +275,11 @@ impl Splitter {
             keys,
         }
         .encode();
+        // The size only guides a split, so it need not wait for the changes of open transactions.
+        let query = match self.service.allows(TRANSACTION_LEVEL) {
+            true => ignoring_locks(&query),
+            false => query,
+        };
         let answer = self
             .ask(Target::Key(start.clone()), Kind::Read, query, until)
             .await?;

@@ -73,7 +73,8 @@ pub const LOCK_WAIT_MAX: Duration = Duration::from_millis(200);
 /// is at the leader, and its outcome would be unknown.
 pub const LOCK_WAIT_NEEDED: Duration = Duration::from_millis(400);
 
-/// The time for which a split, a freeze or a repair of the clock holds back new locks before it gives up.
+/// The time for which a split, a freeze or a repair of the clock holds back new locks before it gives up. A
+/// count stays in the queue for as long.
 pub const DRAIN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The time that a range gets to answer a `Lock` in a transaction's first attempt. It bounds how long a range
@@ -85,6 +86,9 @@ pub const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The timeout of each message that ends a transaction, after which the recovery takes over.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest timeout of such a message in the recovery.
+pub const FINISH_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 /// The age from which a leader checks whether an intent or a commit record still has a coordinator, and the
 /// interval between such checks.

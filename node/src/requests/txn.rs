@@ -4,11 +4,13 @@
 //! module only drives it:
 //!
 //! * `coordinator.rs` runs a request of this node's clients, and `branches.rs` divides its keys by range.
-//! * `queue.rs` holds the requests that wait for a lock in a range that this node leads.
+//! * `queue.rs` holds the requests that wait for a lock in a range that this node leads, and
+//!   `claims.rs` keeps them from overtaking each other.
 //! * `recovery.rs` finishes the transactions whose coordinator has failed.
 //! * `task.rs` runs the coordinator and the recovery without a runtime, so that the simulator can run them.
 
 mod branches;
+mod claims;
 mod coordinator;
 mod queue;
 mod recovery;
@@ -19,19 +21,19 @@ mod tests;
 pub use recovery::OpenTransaction;
 
 use super::Shared;
-use crate::kv::txn::protocol::{Attempt, Commit, Message, Reply};
-use crate::requests::limits::FINISH_TIMEOUT;
+use crate::kv::txn::protocol::{Attempt, Commit, Message, Reply, Resolve};
 use bytes::Bytes;
 use multiraft::Outcome;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use task::Response;
 
 /// The state of one node's transactions.
 pub(super) struct Transactions {
     attempts: Mutex<Attempts>,
     queues: Mutex<queue::Queues>,
-    tracked: Mutex<recovery::Tracked>,
+    tracked: Mutex<recovery::Watchlist>,
     alarms: Mutex<task::Alarms>,
 }
 
@@ -105,31 +107,42 @@ impl Shared {
     }
 
     /// Sends a message to the range of its key.
-    fn send_message(&self, message: &Message<'_>, timeout: std::time::Duration) -> task::Response {
+    fn send_message(&self, message: &Message<'_>, timeout: Duration) -> Response {
         let key = message.routing_key().expect("a branch has a key");
         self.send_write(Bytes::copy_from_slice(key), message.encode(), timeout)
     }
 
-    /// Sends the `Resolve` of each branch of a committed attempt at once. The returned future deletes the commit
-    /// record if all of them are confirmed, and otherwise leaves the attempt to the recovery.
-    fn finish(&self, commit: &Commit<'_>) -> impl Future<Output = ()> + use<> {
-        let resolve = |branch| self.send_message(&Message::Resolve(branch), FINISH_TIMEOUT);
-        let responses: Vec<_> = commit.others.iter().cloned().map(resolve).collect();
+    /// Sends the `Resolve` of each of `branches` at once. Returns the responses, each with the branch's key.
+    fn send_resolves<'b>(
+        &self,
+        branches: impl Iterator<Item = &'b Resolve<'b>>,
+        timeout: Duration,
+    ) -> Vec<(Bytes, Response)> {
+        let send = |branch: &Resolve<'_>| {
+            let response = self.send_message(&Message::Resolve(branch.clone()), timeout);
+            (Bytes::copy_from_slice(branch.key.0), response)
+        };
+        branches.map(send).collect()
+    }
+
+    /// Deletes the record of `commit`, all of whose branches must have confirmed their `Resolve`.
+    async fn forget(&self, commit: &Commit<'_>, timeout: Duration) {
         let (attempt, home) = (commit.home.attempt, commit.home.key);
-        let (key, forget) = (
-            Bytes::copy_from_slice(home.0),
-            Message::Forget { attempt, home }.encode(),
-        );
-        let shared = self.arc();
-        async move {
-            for response in responses {
-                if reply_of(&response.outcome().await) != Some(Reply::Done) {
-                    return;
-                }
-            }
-            shared.send_write(key, forget, FINISH_TIMEOUT).outcome().await;
+        self.send_message(&Message::Forget { attempt, home }, timeout)
+            .outcome()
+            .await;
+    }
+}
+
+/// Waits for the responses of `send_resolves`, and returns the keys of the branches that have confirmed.
+async fn confirmed(resolves: Vec<(Bytes, Response)>) -> Vec<Bytes> {
+    let mut keys = Vec::new();
+    for (key, response) in resolves {
+        if reply_of(&response.outcome().await) == Some(Reply::Done) {
+            keys.push(key);
         }
     }
+    keys
 }
 
 /// Returns the range's reply to a message, or `None` if the message failed or its outcome is unknown.

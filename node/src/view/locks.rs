@@ -18,14 +18,14 @@ type Listener = Box<dyn Fn(GroupId) + Send + Sync>;
 #[derive(Default)]
 pub struct LockBoard {
     /// The groups that have an intent or a record.
-    groups: Mutex<BTreeMap<GroupId, Held>>,
+    groups: Mutex<BTreeMap<GroupId, RangeLocks>>,
     crossings: Mutex<BTreeMap<GroupId, Crossings>>,
     listener: OnceLock<Listener>,
 }
 
 /// The locks of one range.
 #[derive(Default)]
-struct Held {
+struct RangeLocks {
     locks: Locks,
     /// The numbers of the intents whose end is already on its way into the log.
     ending: BTreeSet<u64>,
@@ -45,6 +45,8 @@ pub struct Crossings {
 pub(crate) enum Need {
     /// A read needs its keys to be unlocked in the applied state.
     Read,
+    /// A count needs only the end of the intents up to this number, which existed when it arrived.
+    Count(u64),
     /// A write needs its keys to be unlocked by the time it is applied, so it may follow the entry that
     /// unlocks them.
     Write,
@@ -61,7 +63,7 @@ impl LockBoard {
     /// Replaces the locks of `group`, because its replica was opened or has installed a snapshot.
     pub(crate) fn reset(&self, group: GroupId, locks: &Locks) {
         self.change(group, |held| {
-            *held = Held {
+            *held = RangeLocks {
                 locks: locks.clone(),
                 ending: BTreeSet::new(),
             }
@@ -102,7 +104,7 @@ impl LockBoard {
         }
     }
 
-    fn change(&self, group: GroupId, change: impl FnOnce(&mut Held)) {
+    fn change(&self, group: GroupId, change: impl FnOnce(&mut RangeLocks)) {
         let mut groups = lock(&self.groups);
         let had_locks = groups.contains_key(&group);
         let held = groups.entry(group).or_default();
@@ -123,10 +125,24 @@ impl LockBoard {
             let mut holders = held.locks.holders(footprint);
             match need {
                 Need::Read => holders.next().is_some(),
+                Need::Count(last) => held
+                    .locks
+                    .intents()
+                    .next()
+                    .is_some_and(|intent| intent.number <= last),
                 Need::Write => holders.any(|intent| !held.ending.contains(&intent.number)),
                 Need::Drained => true,
             }
         })
+    }
+
+    /// Returns the number of the newest intent of `group`, or 0 if it has none.
+    pub(crate) fn last_intent(&self, group: GroupId) -> u64 {
+        let groups = lock(&self.groups);
+        let last = groups
+            .get(&group)
+            .and_then(|held| held.locks.intents().next_back());
+        last.map_or(0, |intent| intent.number)
     }
 
     /// Returns `true` if no local replica has an intent or a record.

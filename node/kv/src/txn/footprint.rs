@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// The keys and spans of one or more requests.
+/// The keys and spans of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
     /// The named keys, each with whether its value is read.
@@ -44,10 +44,8 @@ impl Footprint {
             return Footprint::default();
         };
         match query.info().keys {
-            // A size only guides a split, so it need not include the changes of open transactions.
-            _ if matches!(query, Query::Weigh { .. }) => Footprint::default(),
             // A page ends before the first locked key, so it waits only if that is its start.
-            Keys::From(span) => Footprint::of_keys([Slice(span.start)]),
+            Keys::From(span) if matches!(query, Query::Scan(_)) => Footprint::of_keys([Slice(span.start)]),
             keys => Footprint::of(keys),
         }
     }
@@ -98,14 +96,13 @@ impl Footprint {
     }
 
     /// Returns the named keys in ascending order.
-    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> {
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> + ExactSizeIterator {
         self.keys.keys()
     }
 
-    /// Adds the keys and spans of `other`.
-    pub fn extend(&mut self, other: &Footprint) {
-        self.keys.extend(other.keys().map(|key| (key.clone(), false)));
-        self.spans.extend_from_slice(&other.spans);
+    /// Returns `true` if the footprint has keys that it does not name.
+    pub fn has_spans(&self) -> bool {
+        !self.spans.is_empty()
     }
 
     /// Returns `true` if `key` is named or lies in one of the spans.
@@ -115,6 +112,14 @@ impl Footprint {
             Span { start, end }.contains(key)
         };
         self.keys.contains_key(key) || self.spans.iter().any(holds)
+    }
+
+    /// Returns `true` if this footprint contains one of the keys that `other` names.
+    pub fn overlaps(&self, other: &Footprint) -> bool {
+        match !self.has_spans() && self.keys.len() < other.keys.len() {
+            true => self.keys().any(|key| other.keys.contains_key(key)),
+            false => other.keys().any(|key| self.contains(key)),
+        }
     }
 
     /// Returns the values of `map` whose keys this footprint contains.

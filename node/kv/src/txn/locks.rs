@@ -10,9 +10,10 @@
 //! | `00 07 02 node` | A *floor* is the key of the greatest attempt of that node that was aborted here. |
 
 use crate::answer::{self, Failure};
-use crate::info::Keys;
+use crate::info::{Access, Keys};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
+use crate::query::multi_get::MultiGet;
 use crate::query::{Query, evaluate_within};
 use crate::txn::footprint::Footprint;
 use crate::txn::protocol::{Attempt, Lock, Message};
@@ -25,6 +26,9 @@ use std::sync::Arc;
 const INTENT: &[u8] = &[0x00, 0x07, 0];
 const RECORD: &[u8] = &[0x00, 0x07, 1];
 const FLOOR: &[u8] = &[0x00, 0x07, 2];
+
+/// The byte that precedes a query that ignores locks.
+const IGNORES_LOCKS: u8 = 5;
 
 /// The locks that one branch of a transaction holds.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,7 +108,7 @@ impl Locks {
     }
 
     /// Returns all intents, oldest first.
-    pub fn intents(&self) -> impl Iterator<Item = &Arc<Intent>> {
+    pub fn intents(&self) -> impl DoubleEndedIterator<Item = &Arc<Intent>> {
         self.intents.values()
     }
 
@@ -134,11 +138,15 @@ impl Locks {
 
     /// Returns `true` if one of `keys` is locked.
     pub(crate) fn blocks(&self, keys: Keys<'_, '_>) -> bool {
-        !self.by_key.is_empty() && self.holders(&Footprint::of(keys)).next().is_some()
+        match keys {
+            _ if self.by_key.is_empty() => false,
+            Keys::Named(keys) => keys.iter().any(|(key, _)| self.by_key.contains_key(key.0)),
+            keys => self.holders(&Footprint::of(keys)).next().is_some(),
+        }
     }
 
     /// Evaluates a read as [`evaluate_within`] does, but never shows a locked key. Its transaction may have
-    /// committed in another range, so its row may be outdated.
+    /// committed in another range, so its row may be outdated. A page of keys ends before the first locked one.
     pub fn evaluate<S: State + ?Sized>(
         &self,
         state: &S,
@@ -146,26 +154,37 @@ impl Locks {
         stamp: Stamp,
         span: Span<'_>,
     ) -> Queried {
+        if let Some(query) = query.strip_prefix(&[IGNORES_LOCKS]) {
+            return evaluate_within(state, query, stamp, span);
+        }
         if self.by_key.is_empty() {
             return evaluate_within(state, query, stamp, span);
         }
-        if self.holders(&Footprint::of_read(query)).next().is_some() {
-            return Queried::Answer(answer::failed(Failure::Locked));
+        let decoded = Query::decode(query);
+        let (is_blocked, end) = match decoded.as_ref().map(|query| query.info().keys) {
+            Ok(Keys::From(page)) if matches!(decoded, Ok(Query::Scan(_))) => {
+                let locked = self.first_locked_from(page.start);
+                (locked == Some(page.start), locked.or(span.end))
+            }
+            Ok(keys) => (self.blocks(keys), span.end),
+            Err(_) => {
+                let read = MultiGet::decode(query);
+                (
+                    read.is_ok_and(|read| self.blocks(Keys::list(&read.keys, Access::Read))),
+                    span.end,
+                )
+            }
+        };
+        match is_blocked {
+            true => Queried::Answer(answer::failed(Failure::Locked)),
+            false => evaluate_within(state, query, stamp, Span { end, ..span }),
         }
-        let end = self.end_of_page(query).or(span.end);
-        evaluate_within(state, query, stamp, Span { end, ..span })
     }
 
-    /// Returns the first locked key that a query would reach if it reads a page of keys.
-    fn end_of_page(&self, query: &[u8]) -> Option<&[u8]> {
-        let query = Query::decode(query).ok();
-        let query = query.filter(|query| !matches!(query, Query::Weigh { .. }))?;
-        let Keys::From(span) = query.info().keys else {
-            return None;
-        };
+    fn first_locked_from(&self, start: &[u8]) -> Option<&[u8]> {
         let mut later = self
             .by_key
-            .range::<[u8], _>((Bound::Included(span.start), Bound::Unbounded));
+            .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         later.next().map(|(key, _)| &key[..])
     }
 
@@ -204,6 +223,12 @@ impl Locks {
     pub fn take_updates(&mut self) -> Vec<Update> {
         std::mem::take(&mut self.updates)
     }
+}
+
+/// Returns a form of the encoded `query` that ignores locks. A count uses it once the intents that existed at its
+/// arrival have ended, because it then includes every transaction that was acknowledged before it began.
+pub fn ignoring_locks(query: &[u8]) -> Bytes {
+    [&[IGNORES_LOCKS], query].concat().into()
 }
 
 fn read_row(row: &[u8], value: &[u8]) -> Option<Update> {

@@ -71,7 +71,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if lock.keys.iter().any(|(key, _)| locks.holder(key.0).is_some()) {
             return Err(Failure::Locked);
         }
-        let found = self.read_locked(&lock.keys)?;
+        let found = self.read_locked(lock)?;
         self.counters.version += 1;
         let (number, clock) = (self.counters.version, self.counters.clock);
         self.state
@@ -102,7 +102,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Returns the record of each key that exists, and the length of its value. A value that the transaction
     /// does not need is left out.
-    fn read_locked(&self, keys: &[(Slice<'_>, bool)]) -> Result<Vec<Option<(Record, usize)>>, Failure> {
+    fn read_locked(&self, lock: &Lock<'_>) -> Result<Vec<Option<(Record, usize)>>, Failure> {
         let mut bytes = 0;
         let read = |&(key, needs_value): &(Slice<'_>, bool)| {
             let found = if needs_value {
@@ -118,12 +118,12 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 true => bytes += length,
                 false => record.value.clear(),
             }
-            match bytes > EXEC_ROWS_BYTES_MAX {
+            match bytes as u64 > lock.values_max.min(EXEC_ROWS_BYTES_MAX as u64) {
                 true => Err(Failure::TooMuch),
                 false => Ok(Some((record, length))),
             }
         };
-        keys.iter().map(read).collect()
+        lock.keys.iter().map(read).collect()
     }
 
     fn commit(&mut self, locks: &mut Locks, mut commit: Commit<'_>) -> Result<Bytes, Failure> {

@@ -65,6 +65,9 @@ pub struct Lock<'a> {
     pub home: Slice<'a>,
     /// The keys in ascending order, each with whether the transaction needs its value.
     pub keys: Vec<(Slice<'a>, bool)>,
+    /// The limit on the total size of the needed values in bytes. Above it, the range answers `TooMuch` and
+    /// locks nothing.
+    pub values_max: u64,
     /// The additional conditions of the home. `None` in every other branch.
     pub as_home: Option<Home<'a>>,
     /// Whether the transaction may make the state grow. It is then rejected while disk space is short,
@@ -209,8 +212,8 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// Returns `true` if the message should be rejected while disk space is short. The messages that end a
-    /// transaction never are, or its keys could not even be deleted.
+    /// Returns `true` if the message should be rejected while disk space is short. A `Resolve`, an `Abort` and
+    /// a `Forget` never are, or the locked keys could not even be deleted.
     pub fn grows(&self) -> bool {
         match self {
             Message::Lock(lock) => lock.grows,

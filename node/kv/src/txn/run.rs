@@ -1,12 +1,13 @@
 //! Runs a request at its coordinator, on copies of the rows that its branches have locked.
 //!
-//! The code that applies a command in one range also runs it here, so a command has one implementation and
-//! gives the same answer wherever the borders lie. Only the resulting changes enter the logs.
+//! The code that applies a command in one range also runs it here, so a command has one implementation.
+//! Only the resulting changes enter the logs.
 //!
 //! **Time.** The request runs at one moment, by the clock of its home. A key that has expired by then is
 //! deleted with the other changes, so it cannot reappear in a range whose clock is slightly behind. If a
 //! range's clock is clearly different, its deadlines are converted in both directions. A key then keeps its
-//! remaining time instead of its date.
+//! remaining time instead of its date. A difference that is smaller than the time that the `Lock`s took cannot be
+//! detected, and a key may expire early or late by that much.
 
 use crate::answer::{self, Failure};
 use crate::command::Command;
@@ -15,7 +16,7 @@ use crate::growth::{growth, rewrites};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, Visit, user_key};
-use crate::limits::{DEADLINE_MAX, EXEC_ROWS_BYTES_MAX, TRANSACTION_KEYS_MAX};
+use crate::limits::{DEADLINE_MAX, TRANSACTION_KEYS_MAX};
 use crate::operands::Mark;
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
@@ -112,7 +113,7 @@ impl Transaction {
     }
 
     fn new(payload: Bytes, routing_key: Option<&[u8]>, footprint: Footprint) -> Result<Transaction, Failure> {
-        let routing_key = routing_key.filter(|_| footprint.spans.is_empty());
+        let routing_key = routing_key.filter(|key| footprint.spans.is_empty() && footprint.contains(key));
         let routing_key = Bytes::copy_from_slice(routing_key.ok_or(Failure::Undecodable)?);
         if footprint.keys.len() > TRANSACTION_KEYS_MAX {
             return Err(Failure::TooManyKeys);
@@ -154,18 +155,12 @@ impl Transaction {
     pub fn run(&self, clock: u64, inputs: &[Input<'_>]) -> Effects {
         assert_eq!(inputs.len(), self.keys.len(), "one input for each key");
         let rows = inputs.iter().filter_map(|input| input.row);
-        if rows.clone().map(|row| row.value.0.len()).sum::<usize>() > EXEC_ROWS_BYTES_MAX {
-            let answer = answer::failed(Failure::TooMuch);
-            return Effects {
-                answer,
-                changed: Vec::new(),
-            };
-        }
         let counters = Counters {
             clock,
             version: rows.map(|row| row.version).max().unwrap_or(0),
-            // No key counts as counted, because the ranges do that when they install the changes.
-            uncounted: Some(Bytes::new()),
+            // The counts are discarded, because each range keeps its own. They only must not overflow.
+            keys: u64::MAX / 2,
+            bytes: u64::MAX / 2,
             ..Counters::default()
         };
         let keys = self.keys.iter().map(|(key, _)| key.clone());

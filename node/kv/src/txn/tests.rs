@@ -90,6 +90,7 @@ fn lock(number: u64, key: &str) -> Lock<'_> {
         keys: vec![(slice(key), true)],
         as_home: None,
         grows: true,
+        values_max: 1000,
         waits: false,
         age_us: 0,
         extent: (slice(key), slice(key)),

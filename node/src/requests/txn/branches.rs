@@ -27,6 +27,8 @@ pub(super) struct Grant {
     pub(super) number: u64,
     /// The range's clock when it applied the `Lock`.
     pub(super) clock: u64,
+    /// The total size of the values in the reply.
+    pub(super) value_bytes: u64,
     /// The encoded `Reply::Granted`.
     pub(super) reply: Bytes,
     pub(super) sent: Instant,

@@ -2,17 +2,18 @@
 //!
 //! **No deadlock.** An attempt first asks for all of its locks at once, without waiting. If one is taken, the
 //! attempt releases the locks after it in key order, and waits for that one alone. So a transaction only ever
-//! waits for a key above all that it holds. The queues serve the oldest transaction first, and no transaction
-//! aborts another, so none starves.
+//! waits for a key above all that it holds. After a second conflict, it takes its remaining locks one by one. The
+//! queues serve the oldest transaction first, and no transaction aborts another, so each gets its turn.
 //!
 //! **Outcomes.** Until `Commit` is sent, every failure is definite. The attempt is then abandoned, and another
 //! one begins while there is time. A `Commit` whose response is lost is sent again. The outcome is unknown only
 //! if the home stays unreachable, or has meanwhile finished the attempt without this node.
 
 use super::branches::{self, Branch, Grant};
-use super::reply_of;
 use super::task::{Response, spawn};
+use super::{confirmed, reply_of};
 use crate::kv::answer::{failed, is_failed, is_locked, is_wrong_range};
+use crate::kv::limits::EXEC_ROWS_BYTES_MAX;
 use crate::kv::txn::protocol::{Attempt, Commit, Home, Lock, Message, Reply, Resolve};
 use crate::kv::txn::run::{Effects, Transaction};
 use crate::kv::{Failure, Query, Slice};
@@ -24,6 +25,9 @@ use bytes::Bytes;
 use multiraft::{Outcome, Refusal};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// The number of times that an attempt asks for all of its remaining locks at once.
+const PARALLEL_TRIES: u32 = 2;
 
 impl Shared {
     /// Returns `true` if a request for `Target::Keys` must run as a transaction.
@@ -46,8 +50,8 @@ enum Stop {
     Retry { key: Bytes, outcome: Outcome },
 }
 
-/// An attempt that has passed its commit point.
-struct Committed {
+/// The result of an attempt that has passed its commit point.
+struct Decision {
     answer: Bytes,
     /// The encoded `Message::Commit`.
     commit: Bytes,
@@ -68,20 +72,26 @@ async fn coordinate(shared: Arc<Shared>, mut open: Open) {
         .seconds
         .observe(((shared.now)() - open.submitted).as_secs_f64());
     match ended {
-        Ok(Committed { answer, commit }) => {
+        Ok(Decision { answer, commit }) => {
             let Some(Message::Commit(commit)) = Message::decode(&commit) else {
                 unreachable!("this node encoded the message");
             };
             // Send the changes first, so that the client's next request is behind them.
-            let finished = shared.finish(&commit);
+            let resolves = shared.send_resolves(commit.others.iter(), FINISH_TIMEOUT);
             metrics.committed.inc();
             shared.deliver(open, Outcome::Answered(answer));
-            finished.await;
+            if confirmed(resolves).await.len() == commit.others.len() {
+                shared.forget(&commit, FINISH_TIMEOUT).await;
+            }
             shared.transactions.end(commit.home.attempt);
         }
         Err(Outcome::Unknown) if open.request.kind == Kind::Write => {
             metrics.unknown.inc();
             shared.deliver(open, Outcome::Unknown);
+        }
+        // The home had the answer to an earlier copy of the request, which is already counted.
+        Err(Outcome::Answered(answer)) if !is_failed(&answer) => {
+            shared.deliver(open, Outcome::Answered(answer))
         }
         Err(outcome) => {
             metrics.rejected.inc();
@@ -91,7 +101,7 @@ async fn coordinate(shared: Arc<Shared>, mut open: Open) {
 }
 
 /// Makes attempts until one commits, one fails for good, or the request times out.
-async fn attempts(shared: &Shared, transaction: &Transaction, open: &mut Open) -> Result<Committed, Outcome> {
+async fn attempts(shared: &Shared, transaction: &Transaction, open: &mut Open) -> Result<Decision, Outcome> {
     let mut retries = 0;
     loop {
         let mut coordinator = Coordinator::new(shared, transaction, open, retries)?;
@@ -144,6 +154,8 @@ struct Coordinator<'t> {
     branches: Vec<Branch<'t>>,
     /// The index of the home in `branches`.
     home: usize,
+    /// The unconfirmed releases, each with the first key of its branch.
+    releases: Vec<(&'t Bytes, Response)>,
     submitted: Instant,
     deadline: Instant,
     /// The time that a range gets to answer one `Lock`. It doubles with each retry, for slow disks and links.
@@ -166,6 +178,7 @@ impl<'t> Coordinator<'t> {
             attempt: shared.transactions.begin(),
             home: branches.partition_point(|branch| branch.last() < transaction.routing_key()),
             branches,
+            releases: Vec::new(),
             submitted: open.submitted,
             deadline: open.deadline,
             lock_timeout: LOCK_TIMEOUT_MIN * (1 << retries.min(6)),
@@ -176,7 +189,7 @@ impl<'t> Coordinator<'t> {
         self.deadline.saturating_duration_since((self.shared.now)())
     }
 
-    async fn run(&mut self, open: &mut Open) -> Result<Committed, Stop> {
+    async fn run(&mut self, open: &mut Open) -> Result<Decision, Stop> {
         open.group = self.branches[self.home].group;
         if let Err(stop) = self.lock_all().await {
             self.release_from(0);
@@ -190,16 +203,18 @@ impl<'t> Coordinator<'t> {
         let effects = branches::run(self.transaction, &self.branches, self.home, now);
         let commit = self.commit_message(&effects).encode();
         self.commit(&commit).await?;
-        Ok(Committed {
+        Ok(Decision {
             answer: effects.answer,
             commit,
         })
     }
 
     async fn lock_all(&mut self) -> Result<(), Stop> {
+        let mut tries = 0;
         while let Some(next) = self.first_unlocked() {
-            if next + 1 < self.branches.len() {
+            if next + 1 < self.branches.len() && tries < PARALLEL_TRIES {
                 self.try_lock_from(next).await?;
+                tries += 1;
             }
             if let Some(taken) = self.first_unlocked() {
                 self.release_from(taken);
@@ -216,15 +231,31 @@ impl<'t> Coordinator<'t> {
     /// Asks for the locks of the branches from `first` on, in parallel and without waiting for any holder.
     async fn try_lock_from(&mut self, first: usize) -> Result<(), Stop> {
         let sent = (self.shared.now)();
+        let share = self.values_left() / (self.branches.len() - first) as u64;
         let responses: Vec<_> = (first..self.branches.len())
-            .map(|at| (at, self.send_lock(at, false)))
+            .map(|at| (at, self.send_lock(at, false, share)))
             .collect();
-        let mut result = Ok(());
+        let mut stop = None;
         for (at, response) in responses {
-            let taken = self.take_response(at, sent, response.outcome().await);
-            result = result.and(taken);
+            let outcome = response.outcome().await;
+            // A branch whose values exceed its share is asked again alone, with the whole remaining limit.
+            if outcome == Outcome::Answered(failed(Failure::TooMuch)) {
+                continue;
+            }
+            // The home's response takes precedence, because it may hold the answer to an earlier copy.
+            if let Err(found) = self.take_response(at, sent, outcome)
+                && (stop.is_none() || at == self.home)
+            {
+                stop = Some(found);
+            }
         }
-        result
+        stop.map_or(Ok(()), Err)
+    }
+
+    /// Returns the bytes of values that the branches without a lock may still return.
+    fn values_left(&self) -> u64 {
+        let grants = self.branches.iter().filter_map(|branch| branch.grant.as_ref());
+        (EXEC_ROWS_BYTES_MAX as u64).saturating_sub(grants.map(|grant| grant.value_bytes).sum())
     }
 
     /// Waits for the lock of one branch. The leader's queue returns the request after a short time, so that its
@@ -232,7 +263,7 @@ impl<'t> Coordinator<'t> {
     async fn wait_for(&mut self, at: usize) -> Result<(), Stop> {
         loop {
             let sent = (self.shared.now)();
-            let outcome = self.send_lock(at, true).outcome().await;
+            let outcome = self.send_lock(at, true, self.values_left()).outcome().await;
             self.take_response(at, sent, outcome)?;
             if self.branches[at].grant.is_some() {
                 return Ok(());
@@ -240,10 +271,22 @@ impl<'t> Coordinator<'t> {
             if self.time_left() < LOCK_WAIT_NEEDED {
                 return Err(Stop::Final(Outcome::Answered(failed(Failure::Locked))));
             }
+            self.confirm_releases().await?;
         }
     }
 
-    fn send_lock(&self, at: usize, waits: bool) -> Response {
+    /// Ends the attempt if one of its releases may have been lost. It would otherwise wait while it holds a later
+    /// lock, and the recovery leaves the locks of a running attempt alone.
+    async fn confirm_releases(&mut self) -> Result<(), Stop> {
+        for (key, response) in std::mem::take(&mut self.releases) {
+            if reply_of(&response.outcome().await) != Some(Reply::Done) {
+                return Err(aborted(key.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    fn send_lock(&self, at: usize, waits: bool, values_max: u64) -> Response {
         let (branch, all) = (&self.branches[at], self.transaction.keys());
         let as_home = Home {
             group: branch.group.0,
@@ -261,6 +304,7 @@ impl<'t> Coordinator<'t> {
             as_home: (at == self.home).then_some(as_home),
             grows: self.transaction.grows(),
             waits,
+            values_max,
             age_us: ((self.shared.now)() - self.submitted).as_micros() as u64,
             extent: (Slice(&all[0].0), Slice(&all[all.len() - 1].0)),
         };
@@ -287,10 +331,12 @@ impl<'t> Coordinator<'t> {
         };
         match Reply::decode(&answer) {
             Some(Reply::Granted { number, clock, rows }) if rows.len() == self.branches[at].keys.len() => {
+                let value_bytes = rows.iter().flatten().map(|row| row.value.0.len() as u64).sum();
                 let (reply, received) = (answer.clone(), (self.shared.now)());
                 self.branches[at].grant = Some(Grant {
                     number,
                     clock,
+                    value_bytes,
                     reply,
                     sent,
                     received,
@@ -308,7 +354,7 @@ impl<'t> Coordinator<'t> {
         }
     }
 
-    /// Releases the locks of the branches from `first` on. If a release is lost, the recovery repeats it.
+    /// Releases the locks of the branches from `first` on.
     fn release_from(&mut self, first: usize) {
         for at in first..self.branches.len() {
             if let Some(grant) = self.branches[at].grant.take() {
@@ -317,15 +363,17 @@ impl<'t> Coordinator<'t> {
         }
     }
 
-    fn release(&self, at: usize, number: Option<u64>) {
+    fn release(&mut self, at: usize, number: Option<u64>) {
         let release = Resolve {
             attempt: self.attempt,
             key: Slice(self.branches[at].first()),
             number,
             changes: Vec::new(),
         };
-        self.shared
+        let response = self
+            .shared
             .send_message(&Message::Resolve(release), FINISH_TIMEOUT);
+        self.releases.push((self.branches[at].first(), response));
     }
 
     fn commit_message<'m>(&'m self, effects: &'m Effects) -> Message<'m> {
@@ -371,7 +419,7 @@ impl<'t> Coordinator<'t> {
     }
 }
 
-/// Returns the end of an attempt that the home has aborted, because a range could not reach this node.
+/// Returns the end of an attempt that a fault has left in an unusable state.
 fn aborted(key: Bytes) -> Stop {
     let outcome = Outcome::Answered(failed(Failure::Locked));
     Stop::Retry { key, outcome }

@@ -6,15 +6,18 @@
 //!
 //! Plain requests go first, because they hold nothing. `Lock`s follow by the age of their transaction. A request
 //! that must keep waiting *claims* its keys against the `Lock`s behind it, so a request for many keys is not
-//! starved by requests for few. A split claims all keys, which drains the range.
+//! starved by requests for few. A split claims all keys, which drains the range. A count claims
+//! nothing, and waits only for the intents that existed when it arrived.
 //!
 //! A request is returned to its sender with `Locked` after a short time, and the sender repeats it if it has time
 //! left. So the queue needs no knowledge of the sender's deadline, of lost links or of changes of leader.
 
+use super::claims::Claims;
 use super::lock;
 use crate::kv::Failure;
 use crate::kv::answer::{failed, is_locked};
 use crate::kv::txn::footprint::Footprint;
+use crate::kv::txn::locks::ignoring_locks;
 use crate::kv::txn::protocol::{Commit, Lock, Message, Resolve};
 use crate::requests::limits::{DRAIN_WAIT_MAX, LOCK_WAIT_MAX};
 use crate::requests::{Shared, event};
@@ -28,11 +31,20 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// The queue of each group that has one.
-pub(super) type Queues = BTreeMap<GroupId, BTreeMap<Position, Entry>>;
+pub(super) type Queues = BTreeMap<GroupId, Queue>;
+
+/// The requests that wait for the locks of one range.
+#[derive(Default)]
+pub(super) struct Queue {
+    entries: BTreeMap<Position, Entry>,
+    /// The number of calls of `advance_queue` that are not served yet. Only the first caller works, because a
+    /// request can be refused while it is sent, which would nest one call for each waiting request.
+    advances: usize,
+}
 
 /// The position of a request in its queue. Lower positions go first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position {
+struct Position {
     /// The time at which the transaction of a `Lock` began. `None` for any other request.
     began: Option<Instant>,
     arrival: u64,
@@ -41,7 +53,7 @@ pub(super) struct Position {
 /// The source of `Position::arrival`. Only the order of its numbers matters.
 static ARRIVALS: AtomicU64 = AtomicU64::new(0);
 
-pub(super) struct Entry {
+struct Entry {
     waiter: Arc<Waiter>,
     /// Whether the request is with the worker. It keeps its claim until it is answered.
     is_sent: bool,
@@ -63,6 +75,29 @@ struct Waiter {
     until: Instant,
     /// Whether the request has been in the queue, and counts in the metrics.
     has_waited: AtomicBool,
+}
+
+impl Queue {
+    /// Returns the waiting requests that may go to the worker, and marks them as sent or removes them.
+    fn take_ready(&mut self, is_blocked: impl Fn(&Waiter) -> bool) -> Vec<Arc<Waiter>> {
+        let (sent, waiting): (Vec<_>, Vec<_>) = self.entries.values().partition(|entry| entry.is_sent);
+        let (mut claims, mut ready) = (Claims::default(), Vec::new());
+        sent.iter().for_each(|entry| claims.add(&entry.waiter.footprint));
+        for Entry { waiter, .. } in waiting {
+            let must_wait = is_blocked(waiter) || waiter.is_lock() && claims.overlap(&waiter.footprint);
+            if must_wait || waiter.claims_while_sent() {
+                claims.add(&waiter.footprint);
+            }
+            ready.extend((!must_wait).then(|| waiter.clone()));
+        }
+        for waiter in &ready {
+            match self.entries.get_mut(&waiter.position) {
+                Some(entry) if waiter.claims_while_sent() => entry.is_sent = true,
+                _ => drop(self.entries.remove(&waiter.position)),
+            }
+        }
+        ready
+    }
 }
 
 impl Waiter {
@@ -145,18 +180,25 @@ impl Shared {
         message: Option<&Lock<'_>>,
         deadline: Option<Instant>,
     ) -> Arc<Waiter> {
-        let (footprint, need) = match kind {
-            Kind::Read => (Footprint::of_read(&payload), Need::Read),
+        let (footprint, need, payload) = match kind {
+            Kind::Read => match Footprint::of_read(&payload) {
+                footprint if footprint.has_spans() => {
+                    let need = Need::Count(self.view.locks().last_intent(group));
+                    (Footprint::default(), need, ignoring_locks(&payload))
+                }
+                footprint => (footprint, Need::Read, payload),
+            },
             Kind::Write => match Footprint::of_write(&payload) {
-                Some(footprint) => (footprint, Need::Write),
-                None => (Footprint::all(), Need::Drained),
+                Some(footprint) => (footprint, Need::Write, payload),
+                None => (Footprint::all(), Need::Drained, payload),
             },
         };
         let now = (self.now)();
-        let wait = match message {
-            Some(Lock { waits: false, .. }) => Duration::ZERO,
-            _ if need == Need::Drained => DRAIN_WAIT_MAX,
-            _ => LOCK_WAIT_MAX,
+        let wait = match (message, need) {
+            (Some(Lock { waits: false, .. }), _) => Duration::ZERO,
+            (_, Need::Drained) if self.is_stuck(group, now) => Duration::ZERO,
+            (_, Need::Drained | Need::Count(_)) => DRAIN_WAIT_MAX,
+            (_, Need::Read | Need::Write) => LOCK_WAIT_MAX,
         };
         let began = message.map(|lock| now.checked_sub(Duration::from_micros(lock.age_us)).unwrap_or(now));
         let arrival = ARRIVALS.fetch_add(1, Ordering::Relaxed);
@@ -179,9 +221,12 @@ impl Shared {
     /// Returns `true` if a key of a new `Lock` is held, or is claimed by a request that goes before it.
     fn must_wait(&self, new: &Waiter) -> bool {
         let queues = lock(&self.transactions.queues);
-        let mut entries = queues.get(&new.group).into_iter().flatten();
+        let mut entries = queues
+            .get(&new.group)
+            .into_iter()
+            .flat_map(|queue| &queue.entries);
         let is_in_the_way = |(position, entry): (&Position, &Entry)| {
-            (entry.is_sent || *position < new.position) && claims(&entry.waiter.footprint, new)
+            (entry.is_sent || *position < new.position) && entry.waiter.footprint.overlaps(&new.footprint)
         };
         entries.any(is_in_the_way) || self.is_blocked(new)
     }
@@ -211,6 +256,7 @@ impl Shared {
         lock(&self.transactions.queues)
             .entry(group)
             .or_default()
+            .entries
             .insert(position, entry);
         self.deadline_timer.opened();
         // The lock may have been released before the request was in the queue.
@@ -237,39 +283,32 @@ impl Shared {
 
     /// Sends the waiting requests of `group` that can now succeed.
     pub(in crate::requests) fn advance_queue(&self, group: GroupId) {
-        let mut ready = Vec::new();
+        let mut covered = 0;
         self.change_queue(group, |queue| {
-            let mut claimed = Footprint::default();
-            queue
-                .values()
-                .filter(|entry| entry.is_sent)
-                .for_each(|entry| claimed.extend(&entry.waiter.footprint));
-            queue.retain(|_, entry| {
-                let waiter = &entry.waiter;
-                if entry.is_sent {
-                    return true;
-                }
-                let is_behind_another = waiter.is_lock() && claims(&claimed, waiter);
-                entry.is_sent = !is_behind_another && !self.is_blocked(waiter);
-                ready.extend(entry.is_sent.then(|| waiter.clone()));
-                let stays = !entry.is_sent || waiter.claims_while_sent();
-                if stays {
-                    claimed.extend(&waiter.footprint);
-                }
-                stays
-            });
+            queue.advances += 1;
+            covered = usize::from(queue.advances == 1);
         });
-        ready.iter().for_each(|waiter| self.send_waiter(waiter));
+        while covered > 0 {
+            let mut ready = Vec::new();
+            self.change_queue(group, |queue| {
+                ready = queue.take_ready(|waiter| self.is_blocked(waiter))
+            });
+            ready.iter().for_each(|waiter| self.send_waiter(waiter));
+            self.change_queue(group, |queue| {
+                queue.advances -= covered;
+                covered = queue.advances;
+            });
+        }
     }
 
     /// Runs `change` on the queue of `group`, if there is one.
-    fn change_queue(&self, group: GroupId, change: impl FnOnce(&mut BTreeMap<Position, Entry>)) {
+    fn change_queue(&self, group: GroupId, change: impl FnOnce(&mut Queue)) {
         let mut queues = lock(&self.transactions.queues);
         let Some(queue) = queues.get_mut(&group) else {
             return;
         };
         change(queue);
-        if queue.is_empty() {
+        if queue.entries.is_empty() && queue.advances == 0 {
             queues.remove(&group);
         }
     }
@@ -284,12 +323,9 @@ impl Shared {
         let mut frees_others = false;
         self.change_queue(waiter.group, |queue| {
             // Many reads are often sent together, and only the last one needs to examine the queue.
-            let is_last = |queue: &BTreeMap<_, Entry>| {
-                !queue
-                    .values()
-                    .any(|entry| entry.is_sent && !entry.waiter.is_lock())
-            };
-            frees_others = queue.remove(&waiter.position).is_some() && (waiter.is_lock() || is_last(queue));
+            let was_queued = queue.entries.remove(&waiter.position).is_some();
+            let is_sent_read = |entry: &Entry| entry.is_sent && entry.waiter.need == Need::Read;
+            frees_others = was_queued && (waiter.is_lock() || !queue.entries.values().any(is_sent_read));
         });
         if frees_others {
             self.advance_queue(waiter.group);
@@ -303,7 +339,7 @@ impl Shared {
         for group in groups {
             let mut expired = Vec::new();
             self.change_queue(group, |queue| {
-                queue.retain(|_, entry| {
+                queue.entries.retain(|_, entry| {
                     let is_due = !entry.is_sent && entry.waiter.until <= now;
                     expired.extend(is_due.then(|| entry.waiter.clone()));
                     !is_due
@@ -328,16 +364,14 @@ impl Shared {
     /// Returns the number of requests in the queue of `group` that need one of `keys`.
     pub(super) fn waiters_for(&self, group: GroupId, keys: &[Bytes]) -> usize {
         let queues = lock(&self.transactions.queues);
-        let entries = queues.get(&group).into_iter().flat_map(BTreeMap::values);
+        let entries = queues
+            .get(&group)
+            .into_iter()
+            .flat_map(|queue| queue.entries.values());
         entries
             .filter(|entry| keys.iter().any(|key| entry.waiter.footprint.contains(key)))
             .count()
     }
-}
-
-/// Returns `true` if `claimed` contains a key of the `Lock` that `waiter` holds.
-fn claims(claimed: &Footprint, waiter: &Waiter) -> bool {
-    waiter.footprint.keys().any(|key| claimed.contains(key))
 }
 
 fn locked() -> Outcome {

@@ -2,17 +2,18 @@
 //!
 //! A range's leader watches its intents and commit records. If one stays for `RECOVER_AFTER`, the leader asks
 //! the coordinator's node about it. Unless that node still runs the attempt, the leader proposes `Abort` to the
-//! home. It then either resolves all branches from the commit record, or releases its own.
+//! home. It then resolves its own branch from the commit record, or releases it. The home's leader resolves all
+//! branches, and deletes the record.
 //!
 //! Every step can be repeated, and can race with the coordinator or with the recovery of another range. A wrong
 //! suspicion only makes the coordinator retry.
 
 use super::task::spawn;
-use super::{lock, reply_of};
+use super::{confirmed, lock, reply_of};
 use crate::kv::Slice;
 use crate::kv::txn::locks::Intent;
-use crate::kv::txn::protocol::{Attempt, Message, Reply, Resolve};
-use crate::requests::limits::{FINISH_TIMEOUT, INQUIRY_TIMEOUT, RECOVER_AFTER};
+use crate::kv::txn::protocol::{Attempt, Commit, Message, Reply, Resolve};
+use crate::requests::limits::{FINISH_TIMEOUT, FINISH_TIMEOUT_MAX, INQUIRY_TIMEOUT, RECOVER_AFTER};
 use crate::requests::{Done, Shared, wire};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Outcome};
@@ -21,15 +22,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The unfinished attempts in the local replicas.
-pub(super) type Tracked = BTreeMap<(GroupId, Attempt), Unfinished>;
+pub(super) type Watchlist = BTreeMap<(GroupId, Attempt), Remnant>;
 
 /// The state that one attempt has in one range.
 #[derive(Clone)]
-pub(super) struct Unfinished {
+pub(super) struct Remnant {
     home: Bytes,
     /// The attempt's intents. There are several only if its coordinator did not know of a merge.
     intents: Vec<Arc<Intent>>,
     has_record: bool,
+    /// The first keys of the branches that have confirmed a `Resolve` of this recovery.
+    resolved: Vec<Bytes>,
     /// The time at which this process first saw the attempt in the range.
     since: Instant,
     /// The time of the next recovery, or `None` while one is running.
@@ -63,13 +66,13 @@ impl Shared {
         let mut tracked = lock(&self.transactions.tracked);
         *tracked = self.track(&tracked, now);
         let (mut count, mut oldest, mut overdue) = (0, now, Vec::new());
-        for (&(group, attempt), unfinished) in tracked
+        for (&(group, attempt), remnant) in tracked
             .iter_mut()
             .filter(|((group, _), _)| self.view.leads(*group).is_some())
         {
-            (count, oldest) = (count + 1, oldest.min(unfinished.since));
-            if unfinished.due.take_if(|due| *due <= now).is_some() {
-                overdue.push((group, attempt, unfinished.clone()));
+            (count, oldest) = (count + 1, oldest.min(remnant.since));
+            if remnant.due.take_if(|due| *due <= now).is_some() {
+                overdue.push((group, attempt, remnant.clone()));
             }
         }
         drop(tracked);
@@ -78,22 +81,24 @@ impl Shared {
             .transactions
             .oldest_intent_seconds
             .set((now - oldest).as_secs_f64());
-        for (group, attempt, unfinished) in overdue {
+        for (group, attempt, remnant) in overdue {
             let shared = self.arc();
             spawn(async move {
-                if !shared.is_coordinated(group, attempt).await {
-                    shared.recover(attempt, &unfinished).await;
-                }
-                if let Some(unfinished) = lock(&shared.transactions.tracked).get_mut(&(group, attempt)) {
-                    unfinished.due = Some((shared.now)() + RECOVER_AFTER);
+                let resolved = match shared.is_coordinated(group, attempt).await {
+                    true => Vec::new(),
+                    false => shared.recover(attempt, &remnant).await,
+                };
+                if let Some(remnant) = lock(&shared.transactions.tracked).get_mut(&(group, attempt)) {
+                    remnant.due = Some((shared.now)() + RECOVER_AFTER);
+                    remnant.resolved.extend(resolved);
                 }
             });
         }
     }
 
     /// Returns the attempts that are on the board now. Those in `before` keep their times.
-    fn track(&self, before: &Tracked, now: Instant) -> Tracked {
-        let mut tracked = Tracked::new();
+    fn track(&self, before: &Watchlist, now: Instant) -> Watchlist {
+        let mut tracked = Watchlist::new();
         self.view.locks().visit(|group, locks| {
             let intents = locks
                 .intents()
@@ -103,15 +108,16 @@ impl Shared {
                 let known = before.get(&(group, attempt));
                 let (since, due) =
                     known.map_or((now, Some(now + RECOVER_AFTER)), |known| (known.since, known.due));
-                let unfinished = tracked.entry((group, attempt)).or_insert_with(|| Unfinished {
+                let remnant = tracked.entry((group, attempt)).or_insert_with(|| Remnant {
                     home: home.clone(),
                     intents: Vec::new(),
                     has_record: false,
+                    resolved: known.map_or_else(Vec::new, |known| known.resolved.clone()),
                     since,
                     due,
                 });
-                unfinished.has_record |= intent.is_none();
-                unfinished.intents.extend(intent.cloned());
+                remnant.has_record |= intent.is_none();
+                remnant.intents.extend(intent.cloned());
             }
         });
         tracked
@@ -133,36 +139,63 @@ impl Shared {
         response.outcome().await == Outcome::Answered(wire::encode_running(true))
     }
 
-    async fn recover(&self, attempt: Attempt, unfinished: &Unfinished) {
+    /// Learns the outcome of `attempt`, and acts on it. Returns the first keys of the branches that it resolved.
+    async fn recover(&self, attempt: Attempt, remnant: &Remnant) -> Vec<Bytes> {
+        // The timeout grows with each round, because a large record may need longer on a slow link.
+        let timeout = ((self.now)() - remnant.since).clamp(FINISH_TIMEOUT, FINISH_TIMEOUT_MAX);
         let abort = Message::Abort {
             attempt,
-            home: Slice(&unfinished.home),
+            home: Slice(&remnant.home),
         };
-        let outcome = self.send_message(&abort, FINISH_TIMEOUT).outcome().await;
+        let outcome = self.send_message(&abort, timeout).outcome().await;
         match reply_of(&outcome) {
-            // An intent that the record does not name stays until the record is deleted, and is then released.
-            Some(Reply::Committed(record)) => {
-                if let Some(Message::Commit(commit)) = Message::decode(record.0) {
-                    self.metrics.transactions.recovered_commits.inc();
-                    self.finish(&commit).await;
-                }
-            }
+            Some(Reply::Committed(record)) => match Message::decode(record.0) {
+                Some(Message::Commit(commit)) => self.complete(&commit, remnant, timeout).await,
+                _ => Vec::new(),
+            },
             Some(Reply::Aborted) => {
                 self.metrics.transactions.recovered_aborts.inc();
-                for intent in &unfinished.intents {
-                    let release = Resolve {
-                        attempt,
-                        key: Slice(&intent.keys[0]),
-                        number: Some(intent.number),
-                        changes: Vec::new(),
-                    };
-                    self.send_message(&Message::Resolve(release), FINISH_TIMEOUT)
-                        .outcome()
-                        .await;
-                }
+                let releases = remnant.intents.iter().map(|intent| Resolve {
+                    attempt,
+                    key: Slice(&intent.keys[0]),
+                    number: Some(intent.number),
+                    changes: Vec::new(),
+                });
+                confirmed(self.send_resolves(releases.collect::<Vec<_>>().iter(), timeout)).await;
+                Vec::new()
             }
-            _ => {}
+            _ => Vec::new(),
         }
+    }
+
+    /// Does this range's part of a committed attempt. An intent that the record does not name stays until the
+    /// record is deleted, and is then released.
+    async fn complete(&self, commit: &Commit<'_>, remnant: &Remnant, timeout: Duration) -> Vec<Bytes> {
+        let is_due = |branch: &&Resolve<'_>| match remnant.has_record {
+            true => !remnant.resolved.iter().any(|key| key == branch.key.0),
+            false => remnant
+                .intents
+                .iter()
+                .any(|intent| intent.keys[0] == branch.key.0),
+        };
+        let resolves = self.send_resolves(commit.others.iter().filter(is_due), timeout);
+        let sent = resolves.len();
+        let resolved = confirmed(resolves).await;
+        if resolved.len() == sent {
+            self.metrics.transactions.recovered_commits.inc();
+            if remnant.has_record {
+                self.forget(commit, timeout).await;
+            }
+        }
+        resolved
+    }
+
+    /// Returns `true` if an attempt has been in `group` for so long that draining the range is unlikely to succeed.
+    pub(super) fn is_stuck(&self, group: GroupId, now: Instant) -> bool {
+        let tracked = lock(&self.transactions.tracked);
+        tracked
+            .iter()
+            .any(|((other, _), remnant)| *other == group && remnant.since + FINISH_TIMEOUT < now)
     }
 
     /// Returns the unfinished transactions in the ranges that this node leads.
@@ -172,8 +205,8 @@ impl Shared {
         let led = tracked
             .into_iter()
             .filter(|((group, _), _)| self.view.leads(*group).is_some());
-        let describe = |((group, attempt), unfinished): ((GroupId, Attempt), Unfinished)| {
-            let keys: Vec<Bytes> = unfinished
+        let describe = |((group, attempt), remnant): ((GroupId, Attempt), Remnant)| {
+            let keys: Vec<Bytes> = remnant
                 .intents
                 .iter()
                 .flat_map(|intent| intent.keys.clone())
@@ -181,11 +214,11 @@ impl Shared {
             OpenTransaction {
                 group,
                 attempt,
-                is_committed: unfinished.has_record,
+                is_committed: remnant.has_record,
                 keys: keys.len(),
-                first_key: keys.iter().min().unwrap_or(&unfinished.home).clone(),
-                home: unfinished.home,
-                age: now.saturating_duration_since(unfinished.since),
+                first_key: keys.iter().min().unwrap_or(&remnant.home).clone(),
+                home: remnant.home,
+                age: now.saturating_duration_since(remnant.since),
                 waiters: self.waiters_for(group, &keys),
             }
         };

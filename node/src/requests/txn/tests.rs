@@ -3,12 +3,13 @@
 
 mod cluster;
 
-use crate::kv::limits::TRANSACTION_RANGES_MAX;
+use crate::kv::limits::{EXEC_ROWS_BYTES_MAX, TRANSACTION_RANGES_MAX};
 use crate::kv::txn::protocol::Message;
 use crate::kv::{
     Answer, BitOperation, Command, Failure, KeyCommand, Mark, Query, Slice, Step, StringCommand,
 };
 use crate::meta::descriptor::RangeDescriptor;
+use crate::requests::limits::FINISH_TIMEOUT;
 use crate::service::Kind::{Read, Write};
 use bytes::Bytes;
 use cluster::{Cluster, GATEWAY, LEADER, STEP, TIMEOUT, answer};
@@ -350,4 +351,84 @@ fn a_transaction_over_too_many_ranges_is_rejected_before_it_locks() {
         cluster.run(LEADER, Write, &mset(&keys[1..], "v")),
         Answer::Integer(1)
     );
+}
+
+#[test]
+fn a_lost_release_does_not_leave_a_transaction_waiting_for_its_own_lock() {
+    let mut cluster = Cluster::new(&["b", "c"]);
+    cluster.holds = is_commit;
+    let first = cluster.submit(GATEWAY, Write, &transfer("a", "b"));
+    cluster.pass(MOMENT);
+    // The second transaction gets `c` but not `a`, and its release of `c` times out.
+    cluster.refuses = |message| matches!(message, Message::Resolve(resolve) if resolve.key == slice("c"));
+    let second = cluster.submit(LEADER, Write, &transfer("a", "c"));
+    cluster.pass(FINISH_TIMEOUT + MOMENT);
+    cluster.holds = |_| false;
+    cluster.refuses = |_| false;
+    for outcome in [first, second] {
+        assert!(matches!(answer(cluster.wait(outcome)), Answer::Many(_)));
+    }
+}
+
+#[test]
+fn a_count_includes_acknowledged_transactions_and_holds_back_no_later_one() {
+    let mut cluster = Cluster::new(&["b"]);
+    cluster.holds = |message| matches!(message, Message::Resolve(resolve) if resolve.key == slice("b"));
+    cluster.run(GATEWAY, Write, &mset(&["a", "b"], "1"));
+    let count = cluster.submit(
+        GATEWAY,
+        Read,
+        &Query::CountSpan {
+            start: slice("b"),
+            end: None,
+        }
+        .encode(),
+    );
+    cluster.pass(MOMENT);
+
+    cluster.refuses = |message| matches!(message, Message::Resolve(resolve) if resolve.key == slice("c"));
+    let began = cluster.elapsed();
+    cluster.run(GATEWAY, Write, &mset(&["a", "c"], "1"));
+    assert!(cluster.elapsed() - began < MOMENT);
+    cluster.holds = |_| false;
+    assert_eq!(answer(cluster.wait(count)), Answer::Integer(1));
+}
+
+#[test]
+fn the_values_of_all_branches_share_one_limit() {
+    let mut cluster = Cluster::new(&["b", "c"]);
+    let value = "v".repeat(EXEC_ROWS_BYTES_MAX / 5 + 1);
+    let keys = ["a", "b1", "b2", "b3", "c"];
+    for key in keys {
+        cluster.run(LEADER, Write, &mset(&[key], &value));
+    }
+    let mut first_bytes = |keys: &[&str]| {
+        let reads: Vec<_> = keys
+            .iter()
+            .map(|key| {
+                Query::Range {
+                    key: slice(key),
+                    start: 0,
+                    end: 0,
+                }
+                .encode()
+            })
+            .collect();
+        let steps = reads.iter().map(|read| Step::Read(Slice(read))).collect();
+        cluster.run(
+            LEADER,
+            Write,
+            &Command::Atomic {
+                steps,
+                bytes_max: 1000,
+            }
+            .encode(),
+        )
+    };
+    assert!(
+        matches!(first_bytes(&keys[..4]), Answer::Many(_)),
+        "one branch may exceed its share"
+    );
+    assert_eq!(first_bytes(&keys), Answer::Failed(Failure::TooMuch));
+    cluster.settle();
 }

@@ -28,7 +28,7 @@ impl Maker<'_> {
         );
         let recovered = self.counters(
             "flotilla_transactions_recovered_total",
-            "Number of times that this node finished a transaction that its coordinator had left, by outcome.",
+            "Number of transactions that this node finished for a failed coordinator, by outcome. Each counts once for each range that recovered it.",
             &["outcome"],
         );
         Transactions {

@@ -233,6 +233,7 @@ fn with_transaction(steps: &[&str]) -> RestoredGroup {
             keys: vec![(key, false)],
             as_home: None,
             grows: false,
+            values_max: 0,
             waits: false,
             age_us: 0,
             extent: (key, key),
