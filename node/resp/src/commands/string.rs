@@ -120,7 +120,7 @@ fn mget(call: &mut Call<'_>) -> Outcome {
 /// of keys that exist.
 pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     let value_bytes_max = call.node.options.value_bytes_max;
-    let is_atomic = call.is_atomic();
+    let (is_atomic, layout) = (call.is_atomic(), call.node.service.layout());
     let groups = match is_atomic {
         true => [(
             call.node.service.group_of(call.argument(1)),
@@ -129,7 +129,7 @@ pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
         .into(),
         false => call.keys_by_group(),
     };
-    let reading = Reading::new(&call.arguments, groups, values, value_bytes_max);
+    let reading = Reading::new(&call.arguments, groups, layout, values, value_bytes_max);
     let part = |(key, query)| match call.encoded_part(key, Kind::Read, query)? {
         part if is_atomic => call.atomic(part, call.keys()),
         part => Ok(part),

@@ -54,6 +54,8 @@ pub(crate) struct Reading {
     kept_bytes: usize,
     /// The time before the command's first request.
     started: Instant,
+    /// The version of the route table (`Service::layout`) before the keys were divided by range.
+    layout: u64,
     /// The number of ranges whose keys have not all been read.
     unfinished: usize,
     /// Whether the requests for batches are dated.
@@ -133,10 +135,11 @@ const NO_ANSWER: &str =
 
 impl Reading {
     /// Returns the state for reading the keys in `arguments`. `groups` lists the indexes of the arguments
-    /// that each group serves.
+    /// that each group serves according to version `layout` of the route table.
     pub(crate) fn new(
         arguments: &Arguments<'_>,
         groups: BTreeMap<GroupId, Vec<usize>>,
+        layout: u64,
         values: bool,
         value_bytes_max: usize,
     ) -> Reading {
@@ -148,6 +151,7 @@ impl Reading {
             reply_bytes: 0,
             kept_bytes: 0,
             started: Instant::now(),
+            layout,
             unfinished: groups.len(),
             is_dated: false,
             transactions: Transactions::Absent,
@@ -218,7 +222,8 @@ impl Reading {
         }
         if self.is_dated && self.courses[course].pass != Pass::Whole {
             let age = take_age(&mut answers).ok_or(NO_ANSWER)?;
-            if may_be_partial(age, self.started.elapsed()) {
+            // After a merge, two requests may reach the same range, and a transaction within one range has no age.
+            if may_be_partial(age, self.started.elapsed()) || service.layout() != self.layout {
                 self.transactions = Transactions::Suspected;
             }
         }
