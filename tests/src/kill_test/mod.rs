@@ -339,7 +339,10 @@ impl Clients {
     ) -> Clients {
         let (natives, seed) = (CLIENTS / 2, plan.seed);
         let (endpoints, tls) = (endpoints(cluster), tls(cluster));
+        let mut options = ClientOptions::new(endpoints.clone(), tls.clone());
+        options.timeout = WAIT_TIMEOUT;
         let mut threads = vec![
+            transactions::start_native(record, ledger, options, seed),
             start_natives(record, endpoints.clone(), tls.clone(), seed, natives),
             cutter::start(record, cuts, endpoints, tls, seed, plan.seconds),
             mover::start(record, moves, ledger, cluster, seed),

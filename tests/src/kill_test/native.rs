@@ -35,7 +35,7 @@ pub(super) async fn run(
 }
 
 /// Connects with retries, because faults may already have begun. Returns `None` if the run stops first.
-async fn connect(record: &Record, options: ClientOptions, connections: usize) -> Option<Pool> {
+pub(super) async fn connect(record: &Record, options: ClientOptions, connections: usize) -> Option<Pool> {
     while !record.is_stopped() {
         if let Ok(pool) = Pool::connect(options.clone(), connections).await {
             return Some(pool);

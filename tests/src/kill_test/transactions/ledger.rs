@@ -15,6 +15,7 @@ const TRANSACTIONS_PER_GENERATION: usize = 150;
 pub(super) enum Form {
     ListMulti,
     ListPlain,
+    ListNative,
     Transfer,
     WatchedTransfer,
     SumByMulti,
@@ -24,9 +25,10 @@ pub(super) enum Form {
 }
 
 impl Form {
-    pub(super) const NAMED: [(Form, &str); 8] = [
+    pub(super) const NAMED: [(Form, &str); 9] = [
         (Form::ListMulti, "MULTI on lists"),
         (Form::ListPlain, "plain on lists"),
+        (Form::ListNative, "native on lists"),
         (Form::Transfer, "transfers"),
         (Form::WatchedTransfer, "transfers with WATCH"),
         (Form::SumByMulti, "sums by MULTI"),

@@ -6,6 +6,7 @@
 //! | `ledger` | Holds the history and the counts that the clients share. |
 //! | `session` | Sends Redis commands, and classifies their errors. |
 //! | `lists` | Appends to lists and reads them, for the check of strict serializability. |
+//! | `native` | Does the same with the transactions of the native client. |
 //! | `invariants` | Transfers between accounts and writes copies, and checks every read of them. |
 //! | `findings` | Gives the verdict and the counts for the report. |
 
@@ -13,6 +14,7 @@ mod findings;
 mod invariants;
 mod ledger;
 mod lists;
+mod native;
 mod session;
 mod sites;
 
@@ -20,9 +22,11 @@ pub(super) use findings::Findings;
 pub(super) use ledger::Ledger;
 pub(super) use sites::draw_prefix;
 
+use super::NODES;
 use super::record::Record;
 use crate::history::serializable::Fate;
 use crate::sim::Rng;
+use flotilla_client::ClientOptions;
 use ledger::Form;
 use session::Session;
 use std::path::Path;
@@ -71,6 +75,23 @@ pub(super) fn start(
         })
     };
     CLIENTS.into_iter().enumerate().map(start).collect()
+}
+
+/// Starts the native client, which connects to all nodes and runs until `record` is stopped.
+pub(super) fn start_native(
+    record: &Arc<Record>,
+    ledger: &Arc<Ledger>,
+    options: ClientOptions,
+    seed: u64,
+) -> JoinHandle<()> {
+    let (record, ledger) = (Arc::clone(record), Arc::clone(ledger));
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let rng = Rng::new(seed).fork("native transactions");
+        runtime
+            .expect("a runtime")
+            .block_on(native::run(&record, &ledger, options, NODES, rng));
+    })
 }
 
 /// Reads every list, account and copy after the clients have stopped. Returns a description of a failure.
