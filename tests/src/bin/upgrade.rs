@@ -1,8 +1,12 @@
 //! `upgrade [--from RELEASE] BINARY`: replaces the nodes of an earlier release one by one under load, and checks
 //! that no write and no second of service is lost. The command lines of both versions are used at every step.
+//! The module `transactions` checks the commands that may only work once all nodes are upgraded.
 //!
 //! The test needs the release's own binary, which `tests/run --long` builds. A recorded exchange could not show
 //! how that version handles this version's messages and files.
+
+#[path = "upgrade/transactions.rs"]
+mod transactions;
 
 use clap::{Parser, ValueEnum};
 use flotilla_tests::cluster::{Cluster, Node, ask_with, flotilla, wait_until};
@@ -10,9 +14,12 @@ use redis::Commands;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use transactions::{Bank, Rejections};
 
 /// The number of writes between two steps of the upgrade.
 const WRITES: u64 = 500;
+/// The number of transfers across ranges after the upgrade.
+const TRANSFERS: u64 = 200;
 
 fn connect(port: u16) -> redis::RedisResult<redis::Connection> {
     redis::Client::open(format!("redis://127.0.0.1:{port}/"))?.get_connection()
@@ -58,7 +65,7 @@ fn log(node: &Node) -> String {
     std::fs::read_to_string(&node.log).expect("a log")
 }
 
-/// A guard that stops the writer, even if the test fails.
+/// A guard that stops the clients, even if the test fails.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {
@@ -97,42 +104,56 @@ fn main() {
     // spent on nodes that still run 0.1.0 does not count as lost service.
     let upgraded = AtomicUsize::new(0);
     let excused = |at| from == Release::C145072 && at >= upgraded.load(Ordering::Relaxed);
+    let (tagged, spread) = (Bank::in_one_range(), Bank::across_ranges());
+    let rejections = (from == Release::E9c6b76).then(|| Rejections::record(ports[0]));
     let longest = std::thread::scope(|scope| {
         let (writer, over) = (
             scope.spawn(|| write(&ports, excused, &written, &is_over)),
             Over(&is_over),
         );
+        for bank in [&tagged, &spread] {
+            scope.spawn(|| bank.run(&ports, &is_over));
+        }
         for at in 0..cluster.nodes.len() {
+            let transfers = tagged.transfers();
             go_on();
+            wait_until("transfers in one range go on", || tagged.transfers() > transfers);
+            if let Some(rejections) = &rejections {
+                ports.iter().for_each(|port| rejections.check(*port));
+            }
             if from == Release::E9c6b76 {
                 operate(&cluster, &binary);
                 let id = cluster.nodes[at].id.to_string();
-                succeed(
-                    &flotilla(),
-                    &cluster,
-                    at,
-                    &["node", "safe-to-stop", &id, "--wait=60s"],
-                );
+                let words = ["node", "safe-to-stop", &id, "--wait=60s"];
+                succeed(&flotilla(), &cluster, at, &words);
             }
+            spread.check_untouched(ports[at]);
             upgrade(&mut cluster.nodes[at], from);
             upgraded.store(at + 1, Ordering::Relaxed);
         }
         go_on();
+        transactions::check_accepted(&ports);
+        wait_until("transfers cross ranges", || spread.transfers() >= TRANSFERS);
         drop(over);
         writer.join().expect("it wrote until the end")
     });
     let written = written.into_inner();
     println!("{written} writes, the slowest took {longest:?}");
-    assert!(longest < Duration::from_secs(1), "{longest:?}");
+    let transfers = [&tagged, &spread].map(Bank::transfers);
+    println!("transfers in one range and across ranges: {transfers:?}");
     for port in ports {
         let mut connection = connect(port).expect("a ready node");
         let is_kept = |number: &u64| connection.get(key(*number)) == Ok(Some(*number));
         assert_eq!((0..written).filter(is_kept).count() as u64, written);
+        for bank in [&tagged, &spread] {
+            bank.check_sum(&mut connection).expect("the balances can be read");
+        }
     }
     if from == Release::E9c6b76 {
         operate(&cluster, &binary);
     }
     is_refused_by(from, binary, &mut cluster.nodes[0]);
+    assert!(longest < Duration::from_secs(1), "a write took {longest:?}");
 }
 
 fn upgrade(node: &mut Node, from: Release) {
