@@ -17,7 +17,9 @@ async function main() {
   assert.deepEqual(await one.getBuffer('io:k'), Buffer.from('w'))
   await one.set('io:bytes', Buffer.from([0, 255, 13, 10]))
   assert.deepEqual(await two.getBuffer('io:bytes'), Buffer.from([0, 255, 13, 10]))
-  await assert.rejects(one.mset('io:a', 1, 'io:b', 2), /CROSSRANGE/)
+  // Keys that begin with different hexadecimal digits are in different ranges.
+  assert.equal(await one.mset('1:io', 1, 'e:io', 2), 'OK')
+  assert.deepEqual(await two.multi().decr('1:io').incr('e:io').exec(), [[null, 0], [null, 3]])
   await assert.rejects(one.incr('io:k'), /not an integer/)
 
   const pipeline = one.pipeline()
@@ -31,14 +33,13 @@ async function main() {
 
   assert.deepEqual(await one.multi().set('{io}c', 1).incr('{io}c').exec(), [[null, 'OK'], [null, 2]])
 
-  // Another database than the first: what is meant for it must not go to the first one.
-  const elsewhere = open(ports[0], { db: 1, maxRetriesPerRequest: 0, retryStrategy: null })
-  elsewhere.on('error', () => {})
-  await assert.rejects(elsewhere.set('io:elsewhere', 1))
+  const elsewhere = open(ports[0], { db: 1 })
+  assert.equal(await elsewhere.set('io:elsewhere', 1), 'OK')
   assert.equal(await one.get('io:elsewhere'), null)
-  elsewhere.disconnect()
+  assert.equal(await elsewhere.move('io:elsewhere', 0), 1)
+  assert.equal(await two.get('io:elsewhere'), '1')
 
-  for (const client of [one, two, three]) await client.quit()
+  for (const client of [one, two, three, elsewhere]) await client.quit()
 }
 
 main().then(() => { console.log('ioredis works'); process.exit() }, (error) => { console.error(error); process.exit(1) })

@@ -26,7 +26,6 @@ async function main() {
   assert.deepEqual(await three.mGet([key('k'), key('none'), key('n')]), ['w', null, '42'])
   assert.equal(await one.getDel(key('k')), 'w')
   assert.equal(await one.exists([key('k'), key('n')]), 1)
-  await assert.rejects(one.mSet({ [key('a')]: '1', [key('b')]: '2' }), /CROSSRANGE/)
   assert.equal(await one.mSet({ [`{${name}}a`]: '1', [`{${name}}b`]: '2' }), 'OK')
   await one.set(key('text'), 'x')
   await assert.rejects(one.incr(key('text')), /not an integer/)
@@ -55,7 +54,21 @@ async function main() {
   await assert.rejects(own.multi().incr(tagged).exec())
   assert.equal(await two.get(tagged), '7')
 
-  for (const client of [one, two, three, own]) await (client.close ?? client.quit).call(client)
+  // Keys that begin with different hexadecimal digits are in different ranges.
+  const [low, high] = [`1:${name}`, `e:${name}`]
+  assert.equal(await one.mSet({ [low]: '1', [high]: '2' }), 'OK')
+  await own.watch([low, high])
+  assert.deepEqual(await own.multi().decr(low).incr(high).exec(), [0, 3])
+  await own.watch([low, high])
+  await two.set(high, '7')
+  await assert.rejects(own.multi().incr(low).exec())
+  assert.deepEqual(await three.mGet([low, high]), ['0', '7'])
+
+  const elsewhere = await open(ports[1], { database: 1 })
+  assert.equal(await elsewhere.set(low, 'elsewhere'), 'OK')
+  assert.deepEqual([await elsewhere.get(low), await one.get(low)], ['elsewhere', '0'])
+
+  for (const client of [one, two, three, own, elsewhere]) await (client.close ?? client.quit).call(client)
 }
 
 main().then(() => console.log(name, 'works'), (error) => { console.error(error); process.exit(1) })

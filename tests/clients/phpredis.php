@@ -38,4 +38,10 @@ check($one->multi()->set('{php}c', 1)->incr('{php}c')->exec() === [true, 2], 'mu
 $one->watch('{php}c');
 $two->set('{php}c', 7);
 check($one->multi()->incr('{php}c')->exec() === false, 'watch');
+
+// Keys that begin with different hexadecimal digits are in different ranges.
+check($one->mSet(['1:php' => 1, 'e:php' => 2]), 'mset across ranges');
+check($two->multi()->decr('1:php')->incr('e:php')->exec() === [0, 3], 'multi across ranges');
+check($one->move('e:php', 2) && $three->select(2), 'move and select');
+check($three->mGet(['1:php', 'e:php']) === [false, '3'], 'mget in another database');
 echo "phpredis works\n";

@@ -38,4 +38,8 @@ def take(pipe):
 for _ in range(3):
     one.transaction(take, "{py}c")
 assert two.get("{py}c") == "3"
+
+# A pipeline is a transaction by default. Keys that begin with different hexadecimal digits are in different ranges.
+assert one.pipeline().set("1:py", 1).set("e:py", 2).rename("1:py", "8:py").execute() == [True, True, True]
+assert two.mget("1:py", "8:py", "e:py") == [None, "1", "2"]
 print("redis-py", redis.__version__, "works")

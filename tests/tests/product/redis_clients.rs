@@ -78,10 +78,10 @@ assert r.set('k', 'w', nx=True) is None and r.set('k', 'w', xx=True, get=True) =
 assert r.incr('n') == 1 and r.incrby('n', 5) == 6 and r.incrbyfloat('f', 0.1) == 0.1
 assert r.mget('k', 'n', 'none') == ['w', '6', None]
 assert r.mset({'{t}a': 1, '{t}b': 2}) and r.exists('{t}a', '{t}b', 'x') == 2
-try:
-    r.mset({'a': 1, 'b': 2}); assert False
-except redis.ResponseError as error:
-    assert 'CROSSRANGE' in str(error), error
+assert r.mset({'a': 1, 'z': 2}) and r.pipeline().incr('a').rename('z', 'm').get('m').execute() == [2, True, '2']
+other = redis.Redis(port=int(sys.argv[1]), password='secret', decode_responses=True, db=15)
+assert r.move('a', 15) and r.move('m', 15) and other.mget('a', 'm', 'k') == ['2', '2', None] and other.dbsize() == 2
+assert other.flushdb() and other.dbsize() == 0 and r.get('k') == 'w'
 pipe = r.pipeline(transaction=False)
 for number in range(1000):
     pipe.set(f'p{number}', number); pipe.get(f'p{number}')
@@ -91,7 +91,7 @@ assert sorted(r.scan_iter(match='p*', count=100)) == sorted(f'p{number}' for num
 assert len(r.keys('p*')) == 1000 and r.dbsize() == 1005
 assert r.expire('n', 50) and r.persist('n') and r.type('n') == 'string' and r.getrange('k', 0, 0) == 'w'
 assert r.info()['redis_version'] == '7.0.15' and r.config_get('save') == {'save': ''}
-assert len(r.client_list()) == 1 and len(r.command()) > 40 and r.time()[0] > 0
+assert len(r.client_list()) == 2 and len(r.command()) > 40 and r.time()[0] > 0
 with r.client() as one:
     assert one.set('b', b'\\x00\\xff')
 assert r.delete('k', 'n', 'f') == 3 and r.flushall() and r.dbsize() == 0

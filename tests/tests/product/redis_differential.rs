@@ -4,6 +4,8 @@
 //! Seeds are printed, and `FLOTILLA_SEED=n` repeats a run. `FLOTILLA_RESP=host:port` tests a cluster, which
 //! must allow flushing, instead of the in-memory service.
 
+mod transactions;
+
 use flotilla::gateway::resp::RespOptions;
 use flotilla::gateway::resp::testing::{Gateway, MemoryService};
 use serde::Deserialize;
@@ -22,11 +24,32 @@ type Words = Vec<Vec<u8>>;
 /// The number of random commands per protocol version.
 const COMMANDS: usize = 30_000;
 const SEED: u64 = 20_261_123;
+/// The keys of random commands. Three of them share a tag.
+const KEYS: [&[u8]; 12] = [
+    b"",
+    b"\x00\xff\r\n",
+    b"a",
+    b"b",
+    b"c",
+    b"k1",
+    b"z",
+    b"{t}1",
+    b"{t}2",
+    b"{t}3",
+    b"{}",
+    b"{t",
+];
+
+/// Prints and returns the seed of this run.
+fn seed() -> u64 {
+    let seed = std::env::var("FLOTILLA_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
+    println!("FLOTILLA_SEED={seed}");
+    seed
+}
 
 #[test]
 fn random_commands_get_the_replies_that_redis_gives() {
-    let seed = std::env::var("FLOTILLA_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
-    println!("FLOTILLA_SEED={seed}");
+    let seed = seed();
     let (redis, ours) = (Redis::start(), Ours::start());
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
@@ -228,21 +251,6 @@ fn cpu_ticks() -> u64 {
         .sum()
 }
 
-#[test]
-fn one_command_cannot_write_over_several_tags() {
-    let ours = Ours::start();
-    let mut client = ours.connect();
-    for line in ["MSET a 1 b 2", "MSETNX {a}1 1 {b}1 2", "MSET {}a 1 {}b 2"] {
-        client.send(&[words(&line.split(' ').collect::<Vec<_>>())]);
-        let reply = client.reply();
-        assert!(
-            reply.starts_with(b"-CROSSRANGE ") && escaped(&reply).contains("{tag}"),
-            "{}",
-            escaped(&reply)
-        );
-    }
-}
-
 /// Commands that tools and clients send first, or to inspect single keys. Their replies do not depend on the
 /// server.
 const QUESTIONS: &str = "
@@ -257,6 +265,8 @@ const QUESTIONS: &str = "
     COMMAND LIST FILTERBY ACLCAT nosuch / COMMAND LIST FILTERBY MODULE nosuch / COMMAND GETKEYS mset a 1 b 2 / COMMAND GETKEYS ping a
     COPY {t}1 {t}2 DB 99 x / COPY {t}1 {t}2 DB x / COPY {t}1 {t}2 DB / COPY {t}1 {t}1 DB 0 / COPY {t}1 {t}2 DB 0 REPLACE
     COMMAND GETKEYS nosuch a / COMMAND GETKEYS get a b / COMMAND GETKEYS get / SELECT 99 / SELECT abc / SELECT 99999999999 / SELECT 0
+    CONFIG GET databases / SELECT 15 / SET two v / SELECT 16 / SELECT -1 / GET two / RANDOMKEY / DBSIZE / KEYS * / INFO keyspace
+    MOVE two 15 / MOVE two 16 / MOVE two x / MOVE nokey 1 / COPY two two DB 1 / MOVE two 1 / FLUSHDB / INFO keyspace / RESET / GET one
 ";
 
 #[test]
@@ -329,6 +339,14 @@ const CONVERSATION: &str = "
     a RENAMENX {t}7 {t}7 / a RENAMENX {t}9 {t}7 / a SET {t}7 v EX 900 / a RENAME {t}7 {t}1 / b TTL {t}1 / b EXISTS {t}7
     a MULTI / a RENAME {t}1 {t}2 / a RENAME {t}1 {t}2 / a RENAMENX {t}2 {t}3 / a GETDEL {t}3 / a MSET {t}1 1 {t}2 2 / a EXEC
     a WATCH {t}1 / a MULTI / b INCR {t}1 / a RESET / a EXEC / a MULTI / a ECHO x / a SELECT 0 / a UNWATCH / a EXEC
+    a MSET a 1 z 2 / a MSETNX c 3 z 3 / a MSETNX c 3 k 4 / b MGET a c k z / a RENAME a z / a RENAMENX c z / a COPY z a / b MGET a c z
+    a BITOP OR b a k / b GET b / a SET a v EX 900 / a RENAME a z / b TTL z / a COPY z a / b TTL a / a MOVE a 1 / b EXISTS a
+    a WATCH a z / b SET z 5 / a MULTI / a SET c 5 / a EXEC / a WATCH a z / a MULTI / a SET c x / a INCR c / a DEL z k / a EXEC
+    a WATCH c / a SELECT 1 / b SET c y / a MULTI / a SET c 1 / a EXEC / a WATCH c / b SET c z / a MULTI / a SET c 1 / a EXEC / a TTL a
+    a MULTI / a GET c / a SELECT 0 / a GET c / a SELECT 16 / a MOVE c 2 / a SELECT 2 / a EXEC / a GET c
+    a WATCH c / b SELECT 2 / b FLUSHDB / a MULTI / a SELECT 1 / a EXEC / a GET c / a MULTI / a SELECT 1 / a DISCARD / a GET c / b SELECT 0
+    a MULTI / a DBSIZE / a SET c 1 / a SET z 1 / a DBSIZE / a KEYS * / a EXEC / a MULTI / a FLUSHDB / a MSET a 1 z 2 / a EXEC / a KEYS *
+    a MULTI / a SET a 2 / a WATCH / a EXEC / a MULTI / a SET a 3 / a DISCARD x / a EXEC / a MULTI / a INCR a / a WATCH a / a EXEC
 ";
 
 #[test]
@@ -348,74 +366,6 @@ fn transactions_answer_as_in_redis() {
             pairs[usize::from(who == "b")].both(&[command]);
         }
         pairs[1].compare_walks();
-    }
-}
-
-/// Sends random transaction commands on two connections. No existing key is deleted outside a transaction,
-/// because Flotilla differs from Redis in one case: a key that was absent when it was watched, and is absent
-/// again.
-#[test]
-fn random_transactions_answer_as_in_redis() {
-    const ROUNDS: usize = 6_000;
-    let seed = std::env::var("FLOTILLA_SEED").map_or(SEED, |seed| seed.parse().expect("a number"));
-    println!("FLOTILLA_SEED={seed}");
-    let (redis, ours) = (Redis::start(), Ours::start());
-    let mut pairs = [Pair::connect(&redis, &ours), Pair::connect(&redis, &ours)];
-    pairs[0].both(&[words(&["FLUSHALL"])]);
-    let mut generator = Generator::new(seed);
-    let mut voided = 0;
-    for _ in 0..ROUNDS {
-        let mut batch = Vec::new();
-        if generator.one_in(3) {
-            pairs[0].both(&[generator.watch()]);
-        }
-        if generator.one_in(3) {
-            pairs[1].both(&[generator.step(false)]);
-        }
-        batch.push(words(&["MULTI"]));
-        batch.extend((0..generator.below(6)).map(|_| generator.step(true)));
-        batch.push(words(&[generator.pick(&["EXEC", "EXEC", "EXEC", "DISCARD"])]));
-        pairs[0].both(&batch);
-        voided += usize::from(pairs[0].last == b"*-1\r\n");
-    }
-    pairs[1].compare_walks();
-    assert!(voided > ROUNDS / 100, "only {voided} transactions met a change");
-}
-
-#[test]
-fn a_transaction_stays_in_one_range() {
-    let ours = Ours::start();
-    let mut client = ours.connect();
-    let conversation = [
-        ("MULTI", "+OK"),
-        ("SET {t}1 x", "+QUEUED"),
-        ("SET b 1", "-CROSSRANGE "),
-        ("EXEC", "-EXECABORT "),
-        ("EXISTS {t}1", ":0"),
-        ("MULTI", "+OK"),
-        ("DBSIZE", "-CROSSRANGE "),
-        ("KEYS *", "-CROSSRANGE "),
-        ("EXEC", "-EXECABORT "),
-        ("WATCH {t}1", "+OK"),
-        ("WATCH {t}2 z", "-CROSSRANGE "),
-        ("WATCH z", "-CROSSRANGE "),
-        ("MULTI", "+OK"),
-        ("GET z", "-CROSSRANGE "),
-        ("EXEC", "-EXECABORT "),
-        ("MULTI", "+OK"),
-        ("SET b 1", "+QUEUED"),
-        ("GET b", "+QUEUED"),
-        ("EXEC", "*2\r\n+OK\r\n$1\r\n1"),
-        ("RENAME b c", "-CROSSRANGE "),
-    ];
-    for (line, expected) in conversation {
-        client.send(&[words(&line.split(' ').collect::<Vec<_>>())]);
-        let reply = client.reply();
-        assert!(
-            reply.starts_with(expected.as_bytes()),
-            "{line}: {}",
-            escaped(&reply)
-        );
     }
 }
 
@@ -510,6 +460,14 @@ impl Ours {
         }
     }
 
+    /// Returns the gateway of a node that listens on the loopback port `port`.
+    fn at(port: u16) -> Ours {
+        Ours {
+            address: SocketAddr::from(([127, 0, 0, 1], port)),
+            _gateway: None,
+        }
+    }
+
     fn connect(&self) -> Client {
         let stream = TcpStream::connect(self.address).expect("the gateway listens");
         stream.set_nodelay(true).expect("a socket");
@@ -525,6 +483,8 @@ struct Pair {
     exceptions: BTreeMap<String, Exception>,
     /// The latest commands, for the report.
     history: Vec<Words>,
+    /// The commands of the open transaction.
+    queued: Vec<Words>,
     compared: usize,
     excepted: usize,
     /// The gateway's latest reply.
@@ -561,6 +521,7 @@ impl Pair {
                 .map(|one| (one.command.clone(), one))
                 .collect(),
             history: Vec::new(),
+            queued: Vec::new(),
             compared: 0,
             excepted: 0,
             last: Vec::new(),
@@ -589,6 +550,13 @@ impl Pair {
 
     fn compare(&mut self, command: &Words, theirs: &[u8], ours: &[u8]) {
         let name = String::from_utf8_lossy(&command[0]).to_lowercase();
+        if theirs == b"+QUEUED\r\n" {
+            self.queued.push(command.clone());
+        } else if name == "multi" && theirs == b"+OK\r\n" {
+            self.queued.clear();
+        } else if name == "exec" && theirs != ours && theirs[..line_end(theirs)] == ours[..line_end(ours)] {
+            return self.compare_steps(theirs, ours);
+        }
         let exception = self.exceptions.get(&name);
         let same = theirs == ours
             || match exception.map(|exception| (exception.compare.as_str(), exception.tolerance)) {
@@ -605,15 +573,28 @@ impl Pair {
         assert!(same, "{}", self.report(command, theirs, ours));
     }
 
+    /// Compares two replies to EXEC element by element, so that the exceptions of its commands apply.
+    fn compare_steps(&mut self, theirs: &[u8], ours: &[u8]) {
+        let mut rests = [theirs, ours].map(|reply| &reply[line_end(reply)..]);
+        for command in std::mem::take(&mut self.queued) {
+            let [theirs, ours] = rests.each_mut().map(|rest| {
+                let end = reply_end(rest, 0).expect("each command has a reply");
+                rest.split_off(..end).expect("the reply is complete")
+            });
+            self.compare(&command, theirs, ours);
+        }
+    }
+
+    /// Describes a difference, after the latest commands and the earlier ones that share an argument with it.
     fn report(&self, command: &Words, theirs: &[u8], ours: &[u8]) -> String {
-        let related = self
-            .history
-            .iter()
-            .filter(|old| old.iter().skip(1).any(|word| command.contains(word)));
-        let mut related: Vec<String> = related.map(line).collect();
+        let (earlier, latest) = self.history.split_at(self.history.len().saturating_sub(12));
+        let is_related = |old: &&Words| old.iter().skip(1).any(|word| command.contains(word));
+        let mut related: Vec<String> = earlier.iter().filter(is_related).map(line).collect();
         let related = related.split_off(related.len().saturating_sub(12)).join("\n  ");
+        let latest = latest.iter().map(line).collect::<Vec<_>>().join("\n  ");
         format!(
-            "\n  {related}\nredis: {}\nours:  {}\n",
+            "\n  {related}\n  ...\n  {latest}\nthe replies to {} differ\nredis: {}\nours:  {}\n",
+            line(command),
             escaped(theirs),
             escaped(ours)
         )
@@ -838,7 +819,12 @@ impl Generator {
 
     /// Returns the next command, which is occasionally malformed.
     fn command(&mut self) -> Words {
-        let mut command = self.valid_command();
+        let command = self.valid_command();
+        self.spoil(command)
+    }
+
+    /// Returns `command`, occasionally with a changed, missing or additional word.
+    fn spoil(&mut self, mut command: Words) -> Words {
         match self.below(60) {
             0 => drop(command.pop()),
             1 => command.push(self.value()),
@@ -849,80 +835,59 @@ impl Generator {
             3 => command[0] = String::from_utf8_lossy(&command[0]).to_lowercase().into_bytes(),
             _ => {}
         }
-        // Replace commands on which Flotilla is known to differ from Redis, if they change state or are not
-        // compared, because they would hide later differences.
-        let name = command
-            .first()
-            .map(|name| name.to_ascii_lowercase())
-            .unwrap_or_default();
-        let (first, step) = match &name[..] {
-            b"mset" | b"msetnx" => (1, 2),
-            b"copy" => (1, 1),
-            b"bitop" => (2, 1),
-            _ => (command.len(), 1),
-        };
-        let keys = command.iter().skip(first).step_by(step);
-        let mut keys = keys.take(if name == b"copy" { 2 } else { usize::MAX });
-        let untagged = keys.any(|key| !key.starts_with(b"{t}"));
-        let barred: [&[u8]; 5] = [b"quit", b"reset", b"hello", b"select", b""];
-        if barred.contains(&&name[..]) || untagged {
-            words(&["PING"])
-        } else {
-            command
+        match command.first() {
+            Some(name) if !name.is_empty() => command,
+            _ => words(&["PING"]),
         }
     }
 
     fn valid_command(&mut self) -> Words {
-        match self.below(9) {
-            8 => self.bits(),
+        match self.below(10) {
             0 | 1 => self.set(),
             2 => self.string_read(),
             3 => self.string_write(),
             4 => self.deadline(),
             5 => self.number(),
             6 => self.many(),
+            7 => self.bits(),
+            8 => self.relocation(),
+            _ if self.one_in(12) => self.select(),
             _ => self.other(),
         }
     }
 
-    fn watch(&mut self) -> Words {
-        let keys = (0..=self.below(2)).map(|_| self.tagged());
-        [b"WATCH".to_vec()].into_iter().chain(keys).collect()
-    }
-
-    fn tagged(&mut self) -> Vec<u8> {
-        self.pick(&["{t}1", "{t}2", "{t}3", "{t}4", "{t}5"])
-            .as_bytes()
-            .to_vec()
-    }
-
-    /// Returns a command for a transaction, and occasionally one that makes it fail.
-    fn step(&mut self, may_remove: bool) -> Words {
-        let name = match may_remove {
-            true if self.one_in(4) => self.pick(&["DEL", "GETDEL", "RENAME", "RENAMENX", "UNLINK"]),
-            true if self.one_in(40) => self.pick(&["NOSUCH", "WATCH", "MULTI", "PING", "UNWATCH"]),
-            _ => self.pick(&[
-                "SET", "SETNX", "GET", "INCR", "APPEND", "GETSET", "MGET", "EXISTS", "STRLEN",
-            ]),
-        };
-        let arguments = match name {
-            "SET" | "SETNX" | "APPEND" | "GETSET" => vec![self.tagged(), self.value()],
-            "RENAME" | "RENAMENX" | "MGET" => vec![self.tagged(), self.tagged()],
-            "MULTI" | "PING" | "UNWATCH" => vec![],
-            _ => vec![self.tagged()],
-        };
-        [name.as_bytes().to_vec()].into_iter().chain(arguments).collect()
-    }
-
     fn key(&mut self) -> Vec<u8> {
-        match self.below(12) {
-            0 => b"\x00\xff\r\n".to_vec(),
-            1 => Vec::new(),
-            _ => self
-                .pick(&["a", "b", "c", "k1", "z", "{t}1", "{t}2", "{t}3", "{}", "{t"])
-                .as_bytes()
-                .to_vec(),
+        KEYS[self.below(KEYS.len())].to_vec()
+    }
+
+    /// Returns the number of a database, which occasionally does not exist.
+    fn database(&mut self) -> Vec<u8> {
+        match self.one_in(10) {
+            true => self.pick(&["16", "-1", "x"]).into(),
+            false => self.pick(&["0", "0", "1", "15"]).into(),
         }
+    }
+
+    fn select(&mut self) -> Words {
+        vec![b"SELECT".to_vec(), self.database()]
+    }
+
+    /// Returns a command that moves or copies a value to another key or database.
+    fn relocation(&mut self) -> Words {
+        let name = self.pick(&["RENAME", "RENAMENX", "MOVE", "COPY", "COPY"]);
+        let mut command = vec![name.into(), self.key()];
+        command.push(if name == "MOVE" {
+            self.database()
+        } else {
+            self.key()
+        });
+        if name == "COPY" && self.one_in(2) {
+            command.extend([b"DB".to_vec(), self.database()]);
+        }
+        if name == "COPY" && self.one_in(2) {
+            command.push(self.pick(&["REPLACE", "replace", "REPLACE", "NX"]).into());
+        }
+        command
     }
 
     fn value(&mut self) -> Vec<u8> {
@@ -1076,24 +1041,15 @@ impl Generator {
         command
     }
 
-    /// Returns a bit command or a COPY, whose keys share a tag like those of BITOP.
     fn bits(&mut self) -> Words {
-        let name = self.pick(&["GETBIT", "SETBIT", "BITCOUNT", "BITPOS", "BITOP", "COPY"]);
+        let name = self.pick(&["GETBIT", "SETBIT", "BITCOUNT", "BITPOS", "BITOP", "BITOP"]);
         let mut command = vec![name.into()];
-        match name {
-            "BITOP" => {
-                command.push(self.pick(&["AND", "or", "XOR", "NOT", "NAND"]).into());
-                command.extend((0..self.below(3) + 2).map(|_| self.tagged()));
-                return command;
-            }
-            "COPY" => {
-                command.extend([self.tagged(), self.tagged()]);
-                let options = ["", "", "REPLACE", "replace", "NX"];
-                command.extend(words(&self.pick(&options).split_whitespace().collect::<Vec<_>>()));
-                return command;
-            }
-            _ => command.push(self.key()),
+        if name == "BITOP" {
+            command.push(self.pick(&["AND", "or", "XOR", "NOT", "NAND"]).into());
+            command.extend((0..self.below(3) + 2).map(|_| self.key()));
+            return command;
         }
+        command.push(self.key());
         match name {
             "GETBIT" => command.push(self.integer()),
             "SETBIT" => command.extend([self.integer(), self.pick(&["0", "1", "1", "2"]).into()]),
@@ -1157,11 +1113,9 @@ impl Generator {
         ]);
         let mut command: Words = vec![name.into()];
         for _ in 0..self.below(5) + 1 {
+            command.push(self.key());
             if name.starts_with("MSET") {
-                command.push(self.pick(&["{t}1", "{t}2", "{t}3", "{t}4"]).into());
                 command.push(self.value());
-            } else {
-                command.push(self.key());
             }
         }
         command

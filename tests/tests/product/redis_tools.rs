@@ -40,8 +40,10 @@ fn redis_cli_works_on_every_node(ports: &[u16]) {
         assert!(redis_cli(*port, &["info", "server"]).contains("redis_version"));
     }
     assert_eq!(redis_cli(ports[1], &["-3", "incrby", "counter", "5"]), "5");
-    let refused = redis_cli(ports[2], &["mset", "a", "1", "b", "2"]);
-    assert!(refused.starts_with("CROSSRANGE"), "{refused}");
+    assert_eq!(redis_cli(ports[2], &["mset", "1", "x", "f", "y"]), "OK");
+    assert_eq!(redis_cli(ports[0], &["mget", "1", "f"]), "x\ny");
+    assert_eq!(redis_cli(ports[1], &["move", "f", "3"]), "1");
+    assert_eq!(redis_cli(ports[2], &["-n", "3", "--scan"]), "f");
     assert_eq!(redis_cli(ports[2], &["mset", "{t}a", "1", "{t}b", "2"]), "OK");
     assert!(redis_cli(ports[0], &["nosuchcommand"]).starts_with("ERR unknown command"));
 }

@@ -1,0 +1,306 @@
+//! Compares random transactions with Redis, wherever the borders between their keys are.
+//!
+//! Two connections take turns, so that the order of their commands is the same on both servers. The rounds run
+//! on the in-memory service, and on three real nodes in three layouts. `FLOTILLA_THOROUGH=1` runs more rounds.
+
+use super::{Generator, KEYS, Ours, Pair, Redis, Words, seed, words};
+use flotilla::kv::{database, tag};
+use flotilla_tests::cluster::{Cluster, ask, wait_until};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// The databases that hold keys.
+const DATABASES: [u16; 3] = [0, 1, 15];
+const COMMITTED: &str = "flotilla_transactions_total{outcome=\"committed\"";
+
+/// Returns `count`, or many times as much in a thorough run.
+fn scaled(count: usize) -> usize {
+    match std::env::var_os("FLOTILLA_THOROUGH") {
+        Some(_) => count * 30,
+        None => count,
+    }
+}
+
+#[test]
+fn in_memory() {
+    let (redis, ours) = (Redis::start(), Ours::start());
+    let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
+    rounds.run(scaled(1_500));
+    rounds.finish();
+}
+
+#[test]
+fn in_one_range() {
+    let (redis, cluster) = (Redis::start(), start(&[]));
+    let mut rounds = Rounds::on(&redis, &cluster, 1);
+    rounds.run(scaled(100));
+    rounds.finish();
+    assert_eq!(ranges(&cluster).len(), 1);
+    assert_eq!(committed(&cluster), 0.0, "one range needs no locks");
+}
+
+#[test]
+fn with_a_border_at_every_key() {
+    let borders = borders();
+    let (redis, cluster) = (Redis::start(), start(&borders));
+    let mut rounds = Rounds::on(&redis, &cluster, 2);
+    rounds.run(scaled(100));
+    rounds.finish();
+    assert_eq!(ranges(&cluster).len(), borders.len() + 1);
+    assert!(committed(&cluster) >= 20.0, "few transactions crossed a border");
+}
+
+#[test]
+fn with_borders_that_move() {
+    let some: Vec<String> = borders().into_iter().step_by(6).collect();
+    let (redis, cluster) = (Redis::start(), start(&some));
+    let mut rounds = Rounds::on(&redis, &cluster, 3);
+    let (moves, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let mover = scope.spawn(|| move_borders(&cluster, &moves, &is_over));
+        let _over = SetOnDrop(&is_over);
+        rounds.run(scaled(100));
+        while moves.load(Ordering::Relaxed) < scaled(3) && !mover.is_finished() {
+            rounds.run(1);
+        }
+    });
+    println!("{} splits and as many merges", moves.into_inner());
+    rounds.finish();
+    assert!(committed(&cluster) >= 10.0, "few transactions crossed a border");
+}
+
+/// A guard that stops the thread that moves borders, even if the test fails.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Returns a border before each key or tag of each database, in hexadecimal and in key order.
+fn borders() -> Vec<String> {
+    let mut borders = BTreeSet::new();
+    for key in KEYS {
+        let first = if tag::together(key, b"{t}") { b"{t}" } else { key };
+        for number in DATABASES {
+            let stored = database::key(number, first);
+            borders.insert(
+                stored
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect::<String>(),
+            );
+        }
+    }
+    borders.into_iter().filter(|border| !border.is_empty()).collect()
+}
+
+/// Starts three nodes with these borders, which only the test changes.
+fn start(borders: &[String]) -> Cluster {
+    let cluster = Cluster::start_prepared(3, 1, |node| {
+        node.tell(&["--resp-allow-flush=true", "--split-bytes=0", "--split-requests=0"]);
+        node.tell(&["--storage-ring-bytes=64MiB", "--storage-memtable-bytes=16MiB"]);
+        // Redis has no counterpart for the errors that follow a timeout, so a stall of the machine must not
+        // cause one.
+        node.tell(&["--limits-request-timeout=15s"]);
+        node.tell(&["--raft-election-timeout-min=4s", "--raft-election-timeout-max=6s"]);
+        if !borders.is_empty() {
+            node.forget("--ranges");
+            node.tell(&["--split-keys", &format!("hex:{}", borders.join(",hex:"))]);
+        }
+    });
+    wait_until("balancing is paused", || succeeds(&cluster, "balance pause"));
+    cluster
+}
+
+fn succeeds(cluster: &Cluster, line: &str) -> bool {
+    let words: Vec<&str> = line.split(' ').collect();
+    let output = ask(cluster.dir.path(), &cluster.nodes[0], &words);
+    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    output.status.success()
+}
+
+/// Returns the IDs of the ranges in key order.
+fn ranges(cluster: &Cluster) -> Vec<u64> {
+    let output = ask(
+        cluster.dir.path(),
+        &cluster.nodes[0],
+        &["range", "ls", "-o", "json"],
+    );
+    let list: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    let items = list["items"].as_array().expect("a list").iter();
+    items.map(|range| range["id"].as_u64().expect("an ID")).collect()
+}
+
+fn committed(cluster: &Cluster) -> f64 {
+    cluster.nodes.iter().map(|node| node.metric(COMMITTED)).sum()
+}
+
+/// Splits a range and merges two others until `is_over` is set, and counts these pairs of changes in `moves`.
+fn move_borders(cluster: &Cluster, moves: &AtomicUsize, is_over: &AtomicBool) {
+    let (borders, mut generator) = (borders(), Generator::new(seed()));
+    while !is_over.load(Ordering::Relaxed) {
+        let before = ranges(cluster).len();
+        wait_until("a range is split", || {
+            let border = &borders[generator.below(borders.len())];
+            succeeds(cluster, &format!("range split --key-format hex --at {border}"));
+            ranges(cluster).len() > before
+        });
+        wait_until("two ranges are merged", || {
+            let ranges = ranges(cluster);
+            let left = ranges[generator.below(ranges.len() - 1)];
+            succeeds(cluster, &format!("range merge {left} --wait"))
+        });
+        moves.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Two connections to each server, and the counts of what their rounds have covered.
+struct Rounds {
+    /// The connections that watch keys and send most commands. They use RESP2.
+    main: Pair,
+    /// The connections that change watched keys. They use RESP3.
+    rival: Pair,
+    generator: Generator,
+    count: usize,
+    /// The number of transactions that did not run because a watched key had changed.
+    conflicts: usize,
+}
+
+impl Rounds {
+    fn on(redis: &Redis, cluster: &Cluster, stream: u64) -> Rounds {
+        let [first, second] = [1, 2].map(|at| Ours::at(cluster.nodes[at].resp_port));
+        for node in [&first, &second] {
+            let mut client = node.connect();
+            wait_until("the node knows that all nodes support transactions", || {
+                client.send(&[words(&["SELECT", "1"])]);
+                client.reply() == b"+OK\r\n"
+            });
+        }
+        Rounds::new(redis, [&first, &second], stream)
+    }
+
+    /// Connects to the servers. Each value of `stream` selects different commands for the same seed.
+    fn new(redis: &Redis, ours: [&Ours; 2], stream: u64) -> Rounds {
+        let [mut main, mut rival] = ours.map(|ours| Pair::connect(redis, ours));
+        // A command can wait for seconds during a merge. Different times to live are 1,000 seconds apart.
+        for exception in main.exceptions.values_mut().chain(rival.exceptions.values_mut()) {
+            exception.tolerance *= 30;
+        }
+        main.both(&[words(&["FLUSHALL"])]);
+        rival.both(&[words(&["HELLO", "3"])]);
+        Rounds {
+            main,
+            rival,
+            generator: Generator::new(seed().wrapping_add(stream << 32)),
+            count: 0,
+            conflicts: 0,
+        }
+    }
+
+    fn run(&mut self, count: usize) {
+        for _ in 0..count {
+            let select = self.generator.select();
+            self.main.both(std::slice::from_ref(&select));
+            self.rival.both(&[select]);
+            match self.generator.below(4) {
+                0 => self.main.both(&self.generator.pipeline()),
+                1 => self.rival.both(&self.generator.pipeline()),
+                _ => self.watched_transaction(),
+            }
+            self.count += 1;
+        }
+    }
+
+    /// Runs a transaction whose watched keys may change. No key is created and then deleted in the meantime,
+    /// because such a key counts as unchanged in Flotilla, but not in Redis.
+    fn watched_transaction(&mut self) {
+        let generator = &mut self.generator;
+        self.main.both(&[generator.with_keys("WATCH")]);
+        if generator.one_in(4) {
+            self.main
+                .both(&[generator.select(), generator.with_keys("WATCH")]);
+        }
+        match generator.below(5) {
+            0 => self.main.both(&[generator.step()]),
+            1 => self.rival.both(&[generator.mset()]),
+            2 => {
+                let (first, second) = (generator.step(), generator.mset());
+                self.rival
+                    .both(&[words(&["MULTI"]), first, second, words(&["EXEC"])]);
+            }
+            _ => self.rival.both(&[generator.step()]),
+        }
+        self.main.both(&generator.transaction());
+        self.conflicts += usize::from(self.main.last == b"*-1\r\n");
+    }
+
+    /// Compares the contents of the databases.
+    fn finish(mut self) {
+        for number in DATABASES {
+            self.main.both(&[words(&["SELECT", &number.to_string()])]);
+            self.main.compare_walks();
+        }
+        let (count, conflicts) = (self.count, self.conflicts);
+        let compared = self.main.compared + self.rival.compared;
+        println!("{count} rounds, {compared} replies compared, {conflicts} conflicts with WATCH");
+        assert!(conflicts > count / 100, "WATCH found too few changes");
+    }
+}
+
+impl Generator {
+    /// Returns commands and transactions to send without waiting for their replies.
+    fn pipeline(&mut self) -> Vec<Words> {
+        let mut commands = Vec::new();
+        for _ in 0..=self.below(6) {
+            match self.one_in(4) {
+                true => commands.extend(self.transaction()),
+                false => commands.push(self.step()),
+            }
+        }
+        commands
+    }
+
+    /// Returns the commands from MULTI to EXEC or DISCARD.
+    fn transaction(&mut self) -> Vec<Words> {
+        let mut commands = vec![words(&["MULTI"])];
+        for _ in 0..self.below(7) {
+            commands.push(match self.one_in(30) {
+                true => words(&[self.pick(&["NOSUCH", "WATCH", "MULTI", "PING", "UNWATCH"])]),
+                false => self.step(),
+            });
+        }
+        let is_discarded = self.one_in(10);
+        commands.push(words(&[if is_discarded { "DISCARD" } else { "EXEC" }]));
+        commands
+    }
+
+    /// Returns a command that names its keys, or a SELECT. It is occasionally malformed.
+    fn step(&mut self) -> Words {
+        let command = match self.below(16) {
+            0 | 1 => self.set(),
+            2 => self.string_read(),
+            3 => self.string_write(),
+            4 | 5 => self.deadline(),
+            6 => self.number(),
+            7 | 8 => self.many(),
+            9 | 10 => self.mset(),
+            11 => self.bits(),
+            12..=14 => self.relocation(),
+            _ => self.select(),
+        };
+        self.spoil(command)
+    }
+
+    fn with_keys(&mut self, name: &str) -> Words {
+        let keys = (0..=self.below(4)).map(|_| self.key());
+        [name.into()].into_iter().chain(keys).collect()
+    }
+
+    fn mset(&mut self) -> Words {
+        let pairs = (0..self.below(3) + 2).flat_map(|_| [self.key(), self.value()]);
+        [b"MSET".to_vec()].into_iter().chain(pairs).collect()
+    }
+}
