@@ -217,7 +217,10 @@ impl Session {
             is_queued: false,
         };
         let is_queued = call.session.transaction.is_some() && !is_done_at_once(spec);
-        let outcome = check(&call).and_then(|()| match is_queued && !spec.name.is_empty() {
+        let checked = check(&call);
+        // As in Redis, a malformed command aborts the transaction even if it would not have been queued.
+        let spoils = is_queued || checked.is_err();
+        let outcome = checked.and_then(|()| match is_queued && !spec.name.is_empty() {
             true => queue(&mut call, handler),
             false => call.run(handler),
         });
@@ -225,7 +228,7 @@ impl Session {
             call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
             call.out.truncate(start);
             call.reply().error(&refused.0);
-            if is_queued {
+            if spoils {
                 call.session.spoil();
             }
             None
