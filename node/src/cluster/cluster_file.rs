@@ -7,7 +7,7 @@ use crate::cluster::disk_history::short;
 use crate::cluster::messages::Welcome;
 use crate::cluster::placement::Placement;
 use crate::exit::{Code, Failure};
-use crate::kv::feature_level::CURRENT_LEVEL;
+use crate::kv::feature_level::{CURRENT_LEVEL, FENCING_LEVEL};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::record::is_declared_lost;
 use crate::meta::{News, NodeRecord, NodeState};
@@ -349,7 +349,17 @@ impl ClusterFile {
             return false;
         }
         let uptime = self.heard().since.elapsed();
-        self.all_have(rules, uptime) && self.need_rules(rules)
+        // Fences are used within seconds after an upgrade, so they take the later levels along. A node that joins
+        // afterwards learns those from the others, even if it cannot meet one of them.
+        let highest = if rules == FENCING_LEVEL {
+            CURRENT_LEVEL
+        } else {
+            rules
+        };
+        let level = [highest, rules]
+            .into_iter()
+            .find(|level| self.all_have(*level, uptime));
+        level.is_some_and(|level| self.need_rules(level))
     }
 
     /// Returns `true` if every other node supports the feature level `rules` or is gone.
@@ -844,7 +854,7 @@ mod tests {
         let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         cluster_file.begin(1, 0).unwrap();
         assert_eq!(format(), 1, "it may go back as long as nothing new was used");
-        assert!(cluster_file.use_level(CURRENT_LEVEL));
+        assert!(cluster_file.use_level(FENCING_LEVEL));
         assert_eq!(format(), 2);
         let again = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         assert_eq!(again.needed_level(), CURRENT_LEVEL);
