@@ -49,11 +49,17 @@ struct Arguments {
     /// Override the seed's choice of automatic placement: `true` (uses store-redb) or `false`.
     #[arg(long)]
     placed: Option<bool>,
+    /// Override the seed's choice of transactions across ranges: `true` (uses store-redb) or `false`.
+    #[arg(long)]
+    transactions: Option<bool>,
+    /// Ignore all invariants of transactions except this one, such as `strict serializability`.
+    #[arg(long, value_name = "INVARIANT")]
+    only: Option<String>,
     /// Seed this bug, to show that the checkers find it.
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
     /// Enable the faults that expose this bug, without the bug itself. Applies to bugs that leave a range or
-    /// replica stuck, or let a read overtake a write.
+    /// replica stuck, let a read overtake a write, or concern transactions.
     #[arg(long, value_name = "BUG", value_parser = Bug::parse)]
     faults_of: Option<Bug>,
 }
@@ -73,6 +79,8 @@ fn main() -> ExitCode {
         disk: arguments.disk,
         unsplit: arguments.unsplit,
         placed: arguments.placed,
+        transactions: arguments.transactions,
+        only: arguments.only.clone(),
     };
     match arguments.seed {
         Some(seed) => run_one(seed, &settings),
@@ -220,6 +228,12 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     }
     if let Some(placed) = arguments.placed {
         text += &format!(" --placed {placed}");
+    }
+    if let Some(transactions) = arguments.transactions {
+        text += &format!(" --transactions {transactions}");
+    }
+    if let Some(only) = &arguments.only {
+        text += &format!(" --only '{only}'");
     }
     if let Some(bug) = arguments.faults_of {
         text += &format!(" --faults-of {bug}");

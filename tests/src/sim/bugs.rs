@@ -147,11 +147,33 @@ pub enum Bug {
     GatewayRefusesUnknowns,
     /// A gateway never delivers some answers.
     GatewayLosesAnswers,
+    /// A `Lock` returns a list without its last element.
+    LockReturnsOldRows,
+    /// A `Resolve` deletes its intent without installing its changes.
+    ResolveDropsChanges,
+    /// An `Abort` deletes the commit record of its attempt, and reports that the attempt is aborted.
+    AbortIgnoresRecord,
+    /// A `Commit` reports success although its attempt was aborted.
+    CommitIgnoresAbort,
+    /// The home's `Lock` does not look for the stored answer of a marked request.
+    LockIgnoresKeptAnswer,
+    /// A commit record does not name the other branches, so a recovery resolves none of them.
+    RecordOmitsBranches,
+    /// A plain write changes a locked key.
+    WritesIgnoreLocks,
+    /// A plain read returns the value of a locked key.
+    ReadsIgnoreLocks,
+    /// A split deletes its range's intents and commit records instead of waiting for them.
+    SplitDropsIntents,
+    /// Some commit records can never be deleted.
+    ForgetIsRejected,
+    /// A gateway does not repeat a read of several ranges although a transaction has just changed its keys.
+    GatewayIgnoresAges,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 67] = [
+    pub const ALL: [Bug; 78] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -219,6 +241,17 @@ impl Bug {
         Bug::GatewayStretchesBounds,
         Bug::GatewayRefusesUnknowns,
         Bug::GatewayLosesAnswers,
+        Bug::LockReturnsOldRows,
+        Bug::ResolveDropsChanges,
+        Bug::AbortIgnoresRecord,
+        Bug::CommitIgnoresAbort,
+        Bug::LockIgnoresKeptAnswer,
+        Bug::RecordOmitsBranches,
+        Bug::WritesIgnoreLocks,
+        Bug::ReadsIgnoreLocks,
+        Bug::SplitDropsIntents,
+        Bug::ForgetIsRejected,
+        Bug::GatewayIgnoresAges,
     ];
 
     /// Returns the kind of disk that this bug needs, if it needs a specific one.
@@ -264,7 +297,7 @@ impl Bug {
             | Bug::MetaForgetsGrants
             | Bug::ForwardsAreUnfenced
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
-            _ => self.needs_placement().then_some(DiskKind::NodeFile),
+            _ => (self.needs_placement() || self.needs_transactions()).then_some(DiskKind::NodeFile),
         }
     }
 
@@ -306,6 +339,24 @@ impl Bug {
                 | Bug::NobodyCountsAsDead
                 | Bug::SchedulerIgnoresLabels
                 | Bug::LiveVoterGoesForDead
+        )
+    }
+
+    /// Returns `true` if the bug shows only in runs with transactions across ranges.
+    pub(super) fn needs_transactions(self) -> bool {
+        matches!(
+            self,
+            Bug::LockReturnsOldRows
+                | Bug::ResolveDropsChanges
+                | Bug::AbortIgnoresRecord
+                | Bug::CommitIgnoresAbort
+                | Bug::LockIgnoresKeptAnswer
+                | Bug::RecordOmitsBranches
+                | Bug::WritesIgnoreLocks
+                | Bug::ReadsIgnoreLocks
+                | Bug::SplitDropsIntents
+                | Bug::ForgetIsRejected
+                | Bug::GatewayIgnoresAges
         )
     }
 

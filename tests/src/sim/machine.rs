@@ -183,6 +183,15 @@ pub(super) struct Applied {
     pub(super) membership: Option<Membership>,
 }
 
+/// An entry with a command, and the answer that the product's state machine gave.
+#[derive(Clone, Debug)]
+pub(super) struct Executed {
+    pub(super) group: GroupId,
+    pub(super) id: EntryId,
+    pub(super) payload: Bytes,
+    pub(super) answer: Bytes,
+}
+
 /// A group's state on one node.
 #[derive(Clone, Debug)]
 pub(super) struct State {
@@ -194,6 +203,8 @@ pub(super) struct State {
     pub(super) range: Arc<RangeDescriptor>,
     /// Whether the range has stopped serving because a neighbour is about to absorb it.
     pub(super) is_frozen: bool,
+    /// The rows of the range's locks, and of the transaction clients' keys.
+    pub(super) rows: BTreeMap<Bytes, Bytes>,
 }
 
 /// The effect of a merge entry on a range.
@@ -210,6 +221,8 @@ pub(super) enum Merging {
 /// A step of one replica's state.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
+    /// A range ran a command. This step precedes the entry's `Applied`.
+    Executed(Executed),
     /// An entry was applied.
     Applied(Applied),
     /// This entry split a range into these ranges.
@@ -425,6 +438,7 @@ impl Lists {
             checksum: head.checksum,
             range: Arc::clone(&self.ranges[&group]),
             is_frozen: false,
+            rows: BTreeMap::new(),
         }
     }
 

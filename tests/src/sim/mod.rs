@@ -10,8 +10,8 @@
 //!
 //! With some seeds, the workers run the product's state machine over store-redb on an in-memory disk. Their
 //! ranges split, and requests are routed as in the product. In some of these runs the cluster also places its
-//! replicas automatically, while an operator sends admin requests and a node fails permanently. The other
-//! seeds use faster models of the state machine and the store.
+//! replicas automatically, while an operator sends admin requests and a node fails permanently, and some have
+//! transactions across ranges. The other seeds use faster models of the state machine and the store.
 //!
 //! The simulator does not cover threads and QUIC, which have their own tests.
 //!
@@ -58,6 +58,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod transactions;
 mod transcript;
 mod trouble;
 mod verdicts;
@@ -77,8 +78,8 @@ pub struct Settings {
     pub transcript: bool,
     /// The bug to seed, if any.
     pub bug: Option<Bug>,
-    /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck, and
-    /// for `ReadOvertakesWriteOfItsKey`.
+    /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck,
+    /// for those of transactions, and for `ReadOvertakesWriteOfItsKey`.
     pub faults_of: Option<Bug>,
     /// Whether to run without faults.
     pub calm: bool,
@@ -88,19 +89,25 @@ pub struct Settings {
     pub unsplit: bool,
     /// Whether the cluster places its replicas automatically. With `None`, the seed decides.
     pub placed: Option<bool>,
+    /// Whether clients run transactions across ranges. With `None`, the seed decides.
+    pub transactions: Option<bool>,
+    /// The name of one invariant of transactions. Violations of their other invariants are then ignored, which
+    /// shows what this one finds alone.
+    pub only: Option<String>,
 }
 
 impl Settings {
     /// Returns the kind of disk for the run. `drawn` is the seed's choice, which the settings can override.
     fn disk_kind(&self, drawn: DiskKind) -> DiskKind {
         let of_bug = self.bug.and_then(Bug::disk);
-        let of_placement = (self.placed == Some(true)).then_some(DiskKind::NodeFile);
-        of_bug.or(of_placement).or(self.disk).unwrap_or(drawn)
+        let needs_product = self.placed == Some(true) || self.transactions == Some(true);
+        let of_features = needs_product.then_some(DiskKind::NodeFile);
+        of_bug.or(of_features).or(self.disk).unwrap_or(drawn)
     }
 }
 
-/// Runs one seed. The same seed and settings always produce the same report.
-pub fn run(seed: u64, settings: &Settings) -> Report {
+/// Returns the options that a seed determines, as far as `settings` do not override them.
+fn draw_options(seed: u64, settings: &Settings) -> Options {
     let mut options = if settings.calm {
         Options::calm(seed)
     } else {
@@ -128,7 +135,26 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     options.lie_on(settings.disk_kind(options.disk.kind));
     let is_placed = settings.bug.map(Bug::needs_placement).or(settings.placed);
     options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));
+    match settings.bug.or(settings.faults_of) {
+        Some(bug) if bug.needs_transactions() => options.provoke_transactions(seed, bug),
+        Some(_) => {} // unrelated bugs are found sooner without transactions
+        None => options.draw_transactions(seed, settings.transactions),
+    }
+    options
+}
+
+/// Runs one seed. The same seed and settings always produce the same report.
+pub fn run(seed: u64, settings: &Settings) -> Report {
+    let options = draw_options(seed, settings);
     let mut world = world::World::new(seed, &options, settings.bug, settings.transcript);
+    world.checkers.only.clone_from(&settings.only);
+    let counts = || {
+        options
+            .transactions
+            .as_ref()
+            .map(|_| product::transaction_counts())
+    };
+    let before = counts();
     let mut run = || panics::catch(|| world.run()).err();
     let panic = match settings.bug.and_then(Bug::of_core) {
         Some(bug) => raft_core::testing::with_bug(bug, run).expect("panics are caught"),
@@ -141,6 +167,15 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
             None => run(),
         },
     };
+    if let Some((before, after)) = before.zip(counts()) {
+        let totals = &mut world.totals;
+        [
+            totals.lock_waits,
+            totals.recovered_commits,
+            totals.recovered_aborts,
+        ] = std::array::from_fn(|at| after[at] - before[at]);
+    }
+    world.totals += world.checkers.totals();
     let panic = panic.filter(|_| !world.past.is_excused());
     let violation = panic.or_else(|| world.checkers.found.take());
     let invalid = match violation {

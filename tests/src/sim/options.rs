@@ -7,6 +7,7 @@ use super::disk::Sizes;
 use super::hazards::Hazards;
 use super::placing::Placement;
 use super::rng::Rng;
+use super::transactions::Workload;
 use std::fmt;
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ pub struct Options {
     pub(super) merges: Option<Every>,
     /// The options for automatic placement. If they are set, there are no random membership changes.
     pub(super) placement: Option<Placement>,
+    /// The workload of the transaction clients, if the run has any.
+    pub(super) transactions: Option<Workload>,
     /// The faults of single nodes.
     pub(super) hazards: Hazards,
     /// Whether these are a restarted process's options, which differ from those that the run began with.
@@ -217,6 +220,7 @@ impl Options {
             replaces_splitting_voters: false,
             merges: every(&mut rng.fork("merges"), 700, (60, 500), (1, 1)),
             placement: None,
+            transactions: None,
             safety: rng.between(1500, 4000) * MS,
             restless: match rng.fork("rest").below(8) {
                 0 => nodes,
@@ -461,6 +465,9 @@ impl fmt::Display for Options {
         )?;
         if let Some(placement) = &self.placement {
             write!(f, "; {placement:?}")?;
+        }
+        if let Some(workload) = &self.transactions {
+            write!(f, "; transactions: {workload:?}")?;
         }
         write!(f, "{}", self.hazards)
     }

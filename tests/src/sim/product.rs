@@ -5,10 +5,13 @@
 
 use super::bugs::Bug;
 use super::keys;
-use super::machine::{Applied, Command, Heard, List, Merging, Played, Query, Seen, State, Step};
+use super::machine::{Applied, Command, Executed, Heard, List, Merging, Played, Query, Seen, State, Step};
 use super::rng::fold;
+use super::transactions::bugs::FaultyRange;
+use super::transactions::operation::is_list_or_account;
 use bytes::Bytes;
 use flotilla::apply::{Expiries, Machine, Watch};
+use flotilla::kv::txn::locks::intent_row;
 use flotilla::kv::{self, Slice, Span};
 use flotilla::meta;
 use flotilla::meta::descriptor::RangeDescriptor;
@@ -22,20 +25,36 @@ use multiraft::{
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use store_redb::{Store, WorkerState};
 
-/// The metrics of all nodes in all runs. They can be shared because the simulator never reads them.
-static METRICS: LazyLock<Arc<Metrics>> = LazyLock::new(|| {
-    Arc::new(Metrics::new(&Identity {
+thread_local! {
+    /// The metrics of all nodes in all runs of this thread, which are shared because they are costly to create.
+    static METRICS: Arc<Metrics> = Arc::new(Metrics::new(&Identity {
         cluster: "simulation".to_owned(),
         node: 0,
-    }))
-});
+    }));
+}
 
-/// Returns the shared metrics.
+/// Returns the metrics that this thread's runs share.
 pub(super) fn metrics() -> Arc<Metrics> {
-    Arc::clone(&METRICS)
+    METRICS.with(Arc::clone)
+}
+
+/// Returns the lock waits, the recovered commits and the recovered aborts of all runs of this thread so far.
+pub(super) fn transaction_counts() -> [u64; 3] {
+    let text = String::from_utf8(metrics().render()).expect("metrics are text");
+    let count = |name: &str, label: &str| {
+        let mut lines = text.lines();
+        let line = lines.find(|line| line.starts_with(name) && line.contains(label));
+        let count = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+        count.expect("the metric exists")
+    };
+    [
+        count("flotilla_lock_waits_total", ""),
+        count("flotilla_transactions_recovered_total", "committed"),
+        count("flotilla_transactions_recovered_total", "aborted"),
+    ]
 }
 
 /// An upper bound on the number of keys in a run.
@@ -71,7 +90,7 @@ impl Product {
         bug: Option<Bug>,
     ) -> Product {
         let watch = Watch {
-            metrics: Arc::clone(&METRICS),
+            metrics: metrics(),
             trace: Arc::default(),
             expiries: Arc::default(),
             audits: Arc::default(),
@@ -216,12 +235,27 @@ impl Product {
         }
     }
 
+    /// Returns a range as the seeded bug of transactions makes it behave, if there is such a bug.
+    fn faulty(&mut self, group: GroupId) -> Option<FaultyRange<'_>> {
+        Some(FaultyRange {
+            bug: self.bug.filter(|bug| bug.needs_transactions())?,
+            group,
+            machine: &mut self.machine,
+            rows: &mut self.rows,
+        })
+    }
+
     /// Returns a group's state after the entry `applied`.
     fn state(&mut self, group: GroupId, applied: EntryId) -> State {
         let descriptor = self.machine.descriptor(group);
         let mut checksum = fold(0, &descriptor);
+        let (mut rows, intent) = (BTreeMap::new(), intent_row(0));
         self.rows.scan(group, &[], None, &mut |key, value| {
             checksum = fold(fold(checksum, key), value);
+            // The rows of intents and commit records share their first two bytes.
+            if key.starts_with(&intent[..2]) || is_list_or_account(key) {
+                rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            }
             ControlFlow::Continue(())
         });
         let known = self.ranges.get(&group).filter(|known| known.0 == descriptor);
@@ -235,6 +269,7 @@ impl Product {
             checksum,
             range,
             is_frozen: self.view.frozen(group).is_some(),
+            rows,
         }
     }
 }
@@ -262,7 +297,10 @@ impl StateMachine for Product {
                 let harm = super::orders::apply_and_check(&mut self.machine, entries, answers, bug);
                 self.news.extend(harm.into_iter().map(Step::HarmfulOrder));
             }
-            _ => self.machine.apply(group, entries, answers),
+            _ => match self.faulty(group) {
+                Some(mut range) => answers.extend(entries.iter().map(|entry| range.apply(entry))),
+                None => self.machine.apply(group, entries, answers),
+            },
         }
         match self.bug {
             Some(Bug::FrozenRangeAnswers) if group != GroupId::META => self.listen(group),
@@ -274,6 +312,8 @@ impl StateMachine for Product {
             if self.bug == Some(Bug::FileLosesRows) {
                 self.lose(group, &applied, answer);
             }
+            self.news
+                .extend(executed(group, entry, answer).map(Step::Executed));
             self.news.push(Step::Applied(applied));
             if let Some(split::Answer::Done(ranges)) = split::Answer::decode(answer) {
                 let mut ranges: Vec<RangeDescriptor> = ranges.into_iter().map(|range| range.0).collect();
@@ -329,7 +369,13 @@ impl StateMachine for Product {
                 let queried = self.machine.try_query(group, query, stamp);
                 Ok(queried.unwrap_or_else(|_| Queried::Answer(kv::Answer::Nil.encode())))
             }
-            _ => self.machine.try_query(group, query, stamp),
+            _ => {
+                let queried = self.machine.try_query(group, query, stamp)?;
+                Ok(match self.faulty(group) {
+                    Some(range) => range.answer(query, stamp, queried),
+                    None => queried,
+                })
+            }
         }
     }
 
@@ -458,6 +504,19 @@ fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> Applied {
         command,
         membership,
     }
+}
+
+/// Returns an entry's command with its answer, if the entry has a command for a range.
+fn executed(group: GroupId, entry: &Entry, answer: &Bytes) -> Option<Executed> {
+    let Payload::Command(_, payload) = &entry.payload else {
+        return None;
+    };
+    (group != GroupId::META).then(|| Executed {
+        group,
+        id: entry.id,
+        payload: payload.clone(),
+        answer: answer.clone(),
+    })
 }
 
 /// Returns the effect of a merge entry, or `None` if it did not change which range serves which keys.

@@ -64,6 +64,12 @@ impl Progress {
             .map_or(self.since, |mark| mark.moved)
     }
 
+    /// Returns the time of the last progress of any replica, or the start of the phase.
+    pub(super) fn of_all(&self) -> Nanos {
+        let marks = self.marks.values();
+        marks.map(|mark| mark.moved).max().unwrap_or(self.since)
+    }
+
     /// Returns the time of the last progress of any replica of the group, or the start of the phase.
     pub(super) fn of_group(&self, group: GroupId) -> Nanos {
         let marks = self

@@ -69,6 +69,21 @@ pub struct Totals {
     pub halts: u64,
     pub revisions: u64,
     pub left_out: u64,
+    pub operations_answered: u64,
+    pub operations_rejected: u64,
+    pub operations_unknown: u64,
+    pub marked_retries: u64,
+    pub kept_answers: u64,
+    pub commits_across_ranges: u64,
+    pub recovered_commits: u64,
+    pub recovered_aborts: u64,
+    pub suspicions: u64,
+    pub commits_after_abort: u64,
+    pub locks_below_floor: u64,
+    pub entries_locked_out: u64,
+    pub lock_waits: u64,
+    pub splits_waited: u64,
+    pub merges_waited: u64,
 }
 
 macro_rules! fields {
@@ -133,7 +148,22 @@ macro_rules! fields {
             wrong_clocks,
             halts,
             revisions,
-            left_out
+            left_out,
+            operations_answered,
+            operations_rejected,
+            operations_unknown,
+            marked_retries,
+            kept_answers,
+            commits_across_ranges,
+            recovered_commits,
+            recovered_aborts,
+            suspicions,
+            commits_after_abort,
+            locks_below_floor,
+            entries_locked_out,
+            lock_waits,
+            splits_waited,
+            merges_waited
         )
     };
 }

@@ -16,7 +16,7 @@ use super::world::World;
 use bytes::Bytes;
 use flotilla::kv::feature_level::FENCING_LEVEL;
 use flotilla::requests::{CallFailed, Done, Requests, Wiring};
-use flotilla::service::{self, Target};
+use flotilla::service::{self, Service, Target};
 use flotilla::telemetry::metrics::Api;
 use flotilla::view::View;
 use multiraft::{Event, GroupId, NodeId};
@@ -63,6 +63,8 @@ impl Outbox {
 /// The request router of one process.
 pub(super) struct Router {
     pub(super) requests: Requests,
+    /// The handle through which clients submit requests.
+    pub(super) service: Arc<dyn Service>,
     pub(super) meta_client: MetaProxy,
     pub(super) view: View,
     outbox: Outbox,
@@ -118,6 +120,7 @@ impl Router {
         requests.set_level_check(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
         Router {
             meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
+            service: requests.service(Api::Native),
             requests,
             view,
             outbox,
@@ -169,10 +172,7 @@ impl World {
             payload: request.bytes.clone(),
             timeout: Duration::from_nanos(self.clients.patience()),
         };
-        self.router(node)
-            .requests
-            .service(Api::Native)
-            .submit(request, ticket);
+        self.router(node).service.submit(request, ticket);
         self.keep_attended(node);
         self.route(node);
     }
@@ -218,6 +218,10 @@ impl World {
             for errand in errands {
                 self.run_errand(node, errand);
             }
+        }
+        let router = self.node(node).router.as_ref();
+        if router.is_some_and(|router| router.requests.needs_attention()) {
+            self.keep_attended(node);
         }
         self.collect_answers();
     }

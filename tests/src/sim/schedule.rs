@@ -5,6 +5,7 @@ use super::clock::Nanos;
 use super::disk::Work;
 use super::faults::Fault;
 use super::routing::Passing;
+use super::transactions::ClientEvent;
 use multiraft::wire::Contents;
 use multiraft::{NodeId, Outcome};
 use slab::Slab;
@@ -42,6 +43,8 @@ pub(super) enum Happening {
     Answer { number: u64, outcome: Outcome },
     /// A client stops waiting.
     GiveUp { number: u64 },
+    /// A transaction client acts, or its request reaches a node.
+    Transaction(ClientEvent),
     /// A fault is injected.
     Fault(Fault),
     /// A process starts again.

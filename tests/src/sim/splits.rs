@@ -10,7 +10,9 @@ use bytes::Bytes;
 use flotilla::kv::Slice;
 use flotilla::meta::descriptor::RangeDescriptor;
 use flotilla::range_ops::split::{Answer, Part, Split};
-use multiraft::{Event, GroupId, MemberChange, NodeId};
+use flotilla::service::{Kind, Request, Target};
+use multiraft::{Event, GroupId, MemberChange, NodeId, Ticket};
+use std::time::Duration;
 
 /// The share of splits, in permille, in which a follower is paused before it applies the split and is removed
 /// from the child in the meantime. It applies only to runs with membership changes.
@@ -19,6 +21,11 @@ const STRAGGLER_PAUSE: Nanos = 400 * MS;
 
 /// The time for which a leader receives nothing after it has proposed a split whose voters are to be replaced.
 const DEAFNESS: Nanos = 500 * MS;
+
+/// The share of splits, in permille, that pass through the leader's router in a run with transactions. The
+/// others go straight to the worker.
+const ROUTED: u64 = 800;
+const ROUTED_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Returns `true` if the answer reports that the range was split.
 pub(super) fn is_done(answer: &Bytes) -> bool {
@@ -50,10 +57,14 @@ impl World {
             let start = Slice(key);
             split.parts.push(Part { start, group });
         }
+        let (payload, ticket) = (split.encode(), self.ticket(number));
+        if self.transactions.is_some() && self.plan.rng().chance(ROUTED) {
+            return self.route_split((node, group), payload, ticket);
+        }
         let order = Event::Propose {
             group,
-            payload: split.encode(),
-            ticket: self.ticket(number),
+            payload,
+            ticket,
         };
         let worker = self.node(node).home(group);
         self.node(node).seats[worker].sender.push(order);
@@ -62,6 +73,19 @@ impl World {
         if self.options.replaces_splitting_voters {
             self.deafen_leader(node, group);
         }
+    }
+
+    /// Submits a split to the node's router, where it waits for the range's transactions to end.
+    fn route_split(&mut self, (node, group): (NodeId, GroupId), payload: Bytes, ticket: Ticket) {
+        let request = Request {
+            target: Target::Group(group),
+            kind: Kind::Write,
+            payload,
+            timeout: ROUTED_TIMEOUT,
+        };
+        self.router(node).service.submit(request, ticket);
+        self.keep_attended(node);
+        self.route(node);
     }
 
     /// Cuts the links to `leader` for a while, if `group` has learners that could replace its voters. The leader then

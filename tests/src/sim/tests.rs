@@ -114,8 +114,22 @@ fn every_fault_happens(disk: DiskKind) {
     for (name, count) in counts {
         assert!(count > 0, "{RUNS} runs without {name}: {sum}");
     }
-    let of_store = [sum.loads, sum.run_merges, sum.sweeps, sum.conversions];
-    assert!(disk == DiskKind::Model || !of_store.contains(&0), "{sum}");
+    assert!(disk == DiskKind::Model || !of_product(&sum).contains(&0), "{sum}");
+}
+
+/// Returns the counts of the events that need the product's store and state machine.
+fn of_product(sum: &super::Totals) -> [u64; 9] {
+    [
+        sum.loads,
+        sum.run_merges,
+        sum.sweeps,
+        sum.conversions,
+        sum.commits_across_ranges,
+        sum.kept_answers,
+        sum.lock_waits,
+        sum.recovered_commits,
+        sum.recovered_aborts,
+    ]
 }
 
 /// A slow link fills up too rarely to be expected in a fixed sample of `RUNS` seeds, so this test searches for it.
@@ -201,6 +215,24 @@ fn reads_that_overtake_entries_during_slow_loads_are_linearizable() {
     assert!(overtaking_reads > 0);
 }
 
+#[test]
+fn splits_and_merges_wait_for_transactions() {
+    let settings = Settings {
+        faults_of: Some(Bug::SplitDropsIntents),
+        ..Settings::default()
+    };
+    let mut sum = super::Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if sum.splits_waited > 0 && sum.merges_waited > 0 {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("no split or no merge waited in {RUNS} runs: {sum}");
+}
+
 /// Runs seeds with `bug` until `checker` reports a violation. In some runs, other checkers may report one
 /// first.
 fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
@@ -208,17 +240,34 @@ fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
         bug: Some(bug),
         ..Settings::default()
     };
+    search(&settings, checker, usual_seeds);
+}
+
+/// Runs seeds with `bug` until the history of the transaction clients shows it without any other checker of
+/// transactions.
+fn history_finds(bug: Bug, usual_seeds: u64) {
+    let checker = "strict serializability";
+    let settings = Settings {
+        bug: Some(bug),
+        only: Some(checker.to_owned()),
+        ..Settings::default()
+    };
+    search(&settings, checker, usual_seeds);
+}
+
+fn search(settings: &Settings, checker: &str, usual_seeds: u64) {
     let mut others = Vec::new();
     // Allow four times the usual number of seeds, because any change to the product shifts what each seed
     // does. The margin costs nothing, because the search ends at the first hit.
     let seeds_max = 4 * usual_seeds;
     for seed in 1..=seeds_max {
-        match run(seed, &settings).violation {
+        match run(seed, settings).violation {
             Some(violation) if violation.to_string().contains(checker) => return,
             other => others.extend(other.map(|violation| violation.invariant)),
         }
     }
-    panic!("{bug}: `{checker}` did not fire in {seeds_max} seeds; others: {others:?}");
+    let bug = settings.bug;
+    panic!("{bug:?}: `{checker}` did not fire in {seeds_max} seeds; others: {others:?}");
 }
 
 macro_rules! finds {
@@ -301,6 +350,39 @@ finds! {
     an_older_read_breaks_its_bound: GatewayStretchesBounds, "bounded staleness", 20;
     an_unknown_called_refused_is_found: GatewayRefusesUnknowns, "refused means without effect", 10;
     a_lost_answer_is_found: GatewayLosesAnswers, "every request is answered once", 10;
+    a_lock_that_returns_old_rows_breaks_changes_fit: LockReturnsOldRows, "changes_fit", 10;
+    a_resolve_without_changes_breaks_one_outcome: ResolveDropsChanges, "one_outcome", 10;
+    an_abort_that_ignores_the_record_breaks_one_outcome: AbortIgnoresRecord, "one_outcome", 10;
+    a_commit_after_an_abort_breaks_one_outcome: CommitIgnoresAbort, "one_outcome", 10;
+    a_lock_that_ignores_the_kept_answer_breaks_once_per_mark: LockIgnoresKeptAnswer, "once_per_mark", 10;
+    a_record_without_its_branches_breaks_record_outlives: RecordOmitsBranches, "record_outlives", 20;
+    a_write_of_a_locked_key_breaks_locks_exclude: WritesIgnoreLocks, "locks_exclude", 10;
+    a_read_of_a_locked_key_breaks_serializability: ReadsIgnoreLocks, "strict serializability", 20;
+    a_split_that_drops_intents_breaks_drained: SplitDropsIntents, "drained", 10;
+    a_record_that_stays_breaks_nothing_left: ForgetIsRejected, "nothing_left", 10;
+    a_read_that_ignores_ages_breaks_the_constant_sum: GatewayIgnoresAges, "constant_sum", 20;
+}
+
+macro_rules! history_finds {
+    ($($name:ident: $bug:ident, $seeds:literal;)*) => {
+        $(
+            #[test]
+            fn $name() {
+                history_finds(Bug::$bug, $seeds);
+            }
+        )*
+    };
+}
+
+history_finds! {
+    the_history_alone_shows_a_lock_that_returns_old_rows: LockReturnsOldRows, 10;
+    the_history_alone_shows_a_resolve_without_changes: ResolveDropsChanges, 10;
+    the_history_alone_shows_an_abort_that_ignores_the_record: AbortIgnoresRecord, 20;
+    the_history_alone_shows_a_commit_after_an_abort: CommitIgnoresAbort, 10;
+    the_history_alone_shows_a_lock_that_ignores_the_kept_answer: LockIgnoresKeptAnswer, 10;
+    the_history_alone_shows_a_record_without_its_branches: RecordOmitsBranches, 20;
+    the_history_alone_shows_a_write_of_a_locked_key: WritesIgnoreLocks, 10;
+    the_history_alone_shows_a_split_that_drops_intents: SplitDropsIntents, 20;
 }
 
 #[test]

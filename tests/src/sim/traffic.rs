@@ -160,6 +160,13 @@ impl World {
 
     /// Delivers the outcome of a request to its client.
     pub(super) fn finish(&mut self, number: u64, outcome: &Outcome) {
+        if self
+            .transactions
+            .as_ref()
+            .is_some_and(|clients| clients.has_sent(number))
+        {
+            return self.finish_copy(number, outcome);
+        }
         let Some(request) = self.clients.finish(number, outcome) else {
             self.note_order(number, outcome);
             return;

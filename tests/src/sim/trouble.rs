@@ -1,5 +1,6 @@
 //! Injects faults, heals them first for some nodes and then for all, and checks that the cluster recovers.
 
+use super::check::NOTHING_LEFT;
 use super::clock::{MS, Nanos};
 use super::faults::{ALL, Fault};
 use super::progress::Progress;
@@ -421,7 +422,7 @@ impl World {
             Phase::Aftermath { .. } => return self.phase = Phase::Over,
             Phase::Service { since, silent } => {
                 let missing = self.silence(silent).or_else(|| self.unfound(*since));
-                (*since, missing)
+                (*since, missing.or_else(|| self.uncommitted(*since)))
             }
             Phase::Core { since, silent } | Phase::Waking { since, silent } => (*since, self.silence(silent)),
             &Phase::Placing { since } => {
@@ -430,7 +431,13 @@ impl World {
                 (since, missing)
             }
             Phase::Rest { since } => (*since, self.noise(*since)),
-            Phase::Agreement { since } | Phase::Settling { since } => (*since, self.disagreement(*since)),
+            &Phase::Agreement { since } | &Phase::Settling { since } => match self.checkers.locks_left() {
+                Some(left) => {
+                    name = NOTHING_LEFT;
+                    (since, Some((self.progress.of_all(), left)))
+                }
+                None => (since, self.disagreement(since)),
+            },
         };
         // With automatic placement, snapshot transfers count as progress, because the meta group's journal of
         // operations makes its snapshot take seconds in the simulator.
@@ -588,6 +595,7 @@ impl World {
                 let groups = self.members.groups().into_iter();
                 let homes: Vec<_> = groups.map(|group| (group, self.homes(group))).collect();
                 self.checkers.at_end(&homes);
+                self.end_transactions();
                 Phase::Over
             }
         };

@@ -23,6 +23,7 @@ use super::rng::Rng;
 use super::routing::Calls;
 use super::schedule::{Happening, Place, Schedule};
 use super::streams::Streams;
+use super::transactions::TransactionClients;
 use super::transcript::{Transcript, describe};
 use super::trouble::{Core, Phase, at};
 use super::wrong_clocks::WrongClocks;
@@ -44,7 +45,7 @@ pub(super) struct World {
     pub(super) bug: Option<Bug>,
     pub(super) now: Nanos,
     /// The true time, shared with the nodes.
-    time: Time,
+    pub(super) time: Time,
     pub(super) schedule: Schedule,
     pub(super) rng: Rng,
     pub(super) nodes: Vec<Node>,
@@ -52,6 +53,7 @@ pub(super) struct World {
     pub(super) bandwidth: Bandwidth,
     pub(super) plan: Plan,
     pub(super) clients: Clients,
+    pub(super) transactions: Option<TransactionClients>,
     pub(super) answered: Answered,
     pub(super) checkers: Checkers,
     pub(super) totals: Totals,
@@ -104,6 +106,8 @@ impl World {
             bandwidth: Bandwidth::default(),
             plan: Plan::new(rng.fork("faults"), options),
             clients: Clients::new(rng.fork("clients"), options),
+            transactions: (options.transactions.clone())
+                .map(|workload| TransactionClients::new(rng.fork("transactions"), workload)),
             answered: Answered::default(),
             checkers: Checkers::new(
                 view,
@@ -149,6 +153,7 @@ impl World {
             let at = self.now + self.rng.below(100 * MS);
             self.schedule.push(at, Happening::Call { client });
         }
+        self.begin_transactions();
     }
 
     /// Runs events until the run is over or a property fails.
@@ -172,6 +177,7 @@ impl World {
             Happening::Arrive { number } => self.arrive(number),
             Happening::Answer { number, outcome } => self.finish(number, &outcome),
             Happening::GiveUp { number } => self.give_up(number),
+            Happening::Transaction(event) => self.transact(&event),
             Happening::Fault(fault) => {
                 self.break_something(fault);
                 self.check_verdict();
@@ -330,6 +336,7 @@ impl World {
                 Step::Installed(_) => self.totals.installs += 1,
                 Step::Overtaken => self.totals.overtaking_reads += 1,
                 Step::Over(group) => self.members.end(*group, true),
+                Step::Executed(entry) => self.suspect(node, entry),
                 Step::Merged(..) | Step::Opened(_) | Step::Reached(_) => {}
             }
             self.checkers.on_step(node, self.now, &step);

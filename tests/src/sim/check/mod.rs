@@ -9,6 +9,7 @@ mod committed;
 mod durability;
 mod durable_acks;
 mod election_safety;
+mod history;
 mod linearizable;
 mod log_matching;
 mod one_vote;
@@ -17,11 +18,15 @@ mod own_term;
 mod positions;
 mod ranges;
 mod state_machine;
+mod transactions;
 mod write_order;
 
 use super::clock::Nanos;
 use super::disk::{GroupLog, Held, Ledger};
 use super::machine::{Heard, List, Step};
+use super::report::Totals;
+use crate::history::serializable::{Fate, Transaction};
+use bytes::Bytes;
 use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::wire::GroupMessage;
 use multiraft::{Birth, EntryId, GroupId, GroupWrite, Index, NodeId, ReplicaId, Status};
@@ -140,6 +145,10 @@ pub(super) struct Checkers {
     linearizable: linearizable::Linearizable,
     write_order: write_order::WriteOrder,
     answers: answers::Answers,
+    transactions: transactions::Transactions,
+    history: history::History,
+    /// The only invariant of transactions whose violations count. With `None`, all count.
+    pub(super) only: Option<String>,
     /// The first property that did not hold.
     pub(super) found: Option<Violation>,
     /// Whether checking has stopped, because no guarantee applies to the rest of the run.
@@ -161,6 +170,9 @@ impl Checkers {
             linearizable: linearizable::Linearizable::default(),
             write_order: write_order::WriteOrder::default(),
             answers: answers::Answers::default(),
+            transactions: transactions::Transactions::default(),
+            history: history::History::default(),
+            only: None,
             found: None,
             is_over: false,
         }
@@ -171,6 +183,14 @@ impl Checkers {
             && !self.is_over
         {
             self.found.get_or_insert(violation);
+        }
+    }
+
+    /// Keeps the verdict of a checker of transactions, unless the run ignores its invariant.
+    fn keep_selected(&mut self, verdict: Verdict) {
+        let is_ignored = |found: &Violation| self.only.as_ref().is_some_and(|only| only != found.invariant);
+        if !verdict.as_ref().is_err_and(is_ignored) {
+            self.keep(verdict);
         }
     }
 
@@ -252,6 +272,14 @@ impl Checkers {
     pub(super) fn on_step(&mut self, node: NodeId, now: Nanos, step: &Step) {
         let verdict = self.check_step(node, now, step);
         self.keep(verdict);
+        let verdict = match step {
+            Step::Executed(entry) if entry.id.index > self.last_applied(entry.group) => {
+                self.transactions.on_executed(entry)
+            }
+            Step::Reached(state) => self.transactions.on_state(state),
+            _ => Ok(()),
+        };
+        self.keep_selected(verdict);
     }
 
     fn check_step(&mut self, node: NodeId, now: Nanos, step: &Step) -> Verdict {
@@ -259,6 +287,7 @@ impl Checkers {
             Step::Applied(applied) => {
                 if self.state_machine.is_first(applied) {
                     self.linearizable.on_applied(now, applied);
+                    self.transactions.on_advanced(applied.group);
                     self.write_order.on_applied(applied)?;
                     self.ranges.on_applied(applied)?;
                 }
@@ -266,7 +295,7 @@ impl Checkers {
             }
             Step::Split(id, ranges) => self.ranges.on_split(*id, ranges),
             Step::Merged(group, id, merging) => self.ranges.on_merge(node, (*group, *id), merging),
-            Step::Over(_) | Step::HarmfulOrder(_) | Step::Overtaken => Ok(()),
+            Step::Executed(_) | Step::Over(_) | Step::HarmfulOrder(_) | Step::Overtaken => Ok(()),
             Step::Reached(state) => {
                 self.ranges.on_state(node, state, true)?;
                 self.state_machine.on_state(node, state)
@@ -381,6 +410,40 @@ impl Checkers {
         self.keep(verdict);
     }
 
+    /// Records the finished operation `id` of a transaction client.
+    pub(super) fn on_transaction(&mut self, id: u64, transaction: Transaction) {
+        if transaction.fate == Fate::Rejected {
+            let verdict = self.transactions.on_rejected(id);
+            self.keep_selected(verdict);
+        }
+        self.history.on_transaction(transaction);
+    }
+
+    /// Checks the balances of all accounts, as the operation `id` has read them.
+    pub(super) fn on_balances(&mut self, id: u64, balances: &[i64]) {
+        self.keep_selected(history::on_balances(id, balances));
+    }
+
+    /// Checks that the recorded transactions are strictly serializable.
+    pub(super) fn check_history(&mut self) {
+        self.keep_selected(self.history.check());
+    }
+
+    /// Returns the value of a list or an account, as of the last entries that any replica applied.
+    pub(super) fn stored(&self, key: &[u8]) -> Option<&Bytes> {
+        self.transactions.stored.get(key)
+    }
+
+    /// Describes some range that has an intent or a commit record.
+    pub(super) fn locks_left(&self) -> Option<String> {
+        self.transactions.left()
+    }
+
+    /// Returns the counts of the events that only the checkers see.
+    pub(super) fn totals(&self) -> Totals {
+        self.transactions.totals
+    }
+
     /// Runs the final checks once every node is up. No request may be unanswered, and every member must have
     /// applied everything.
     pub(super) fn at_end(&mut self, homes: &[(GroupId, Vec<NodeId>)]) {
@@ -414,6 +477,7 @@ impl Checkers {
 }
 
 pub(super) use linearizable::{Call, Kind};
+pub(super) use transactions::NOTHING_LEFT;
 
 /// Formats the contents of a log position for a message.
 fn show(held: Option<Held>) -> String {

@@ -1,0 +1,97 @@
+//! The workload of the transaction clients: the options that a seed determines, and the random operations.
+
+use super::operation::{ListStep, NUMBERS_EACH, Operation};
+use crate::sim::clock::{MS, Nanos};
+use crate::sim::rng::Rng;
+
+/// The options of the transaction clients.
+#[derive(Clone, Debug)]
+pub(in crate::sim) struct Workload {
+    /// The number of clients. Each runs one operation at a time.
+    pub(super) clients: u64,
+    /// The numbers of the keys that a list follows.
+    pub(super) lists: Vec<u8>,
+    /// The numbers of the keys that an account follows.
+    pub(super) accounts: Vec<u8>,
+    /// The share of operations, in permille, that use the accounts.
+    pub(super) banking: u64,
+    /// The share of the operations on lists, in permille, that are plain requests for one key.
+    plain: u64,
+    /// The share of writes, in permille, that are wrapped in `Command::Once` and retried.
+    pub(super) marked: u64,
+    /// The share of the applied `Lock` entries, in permille, after which the replica's node aborts the attempt.
+    pub(super) suspicions: u64,
+    /// The longest pause between two operations of a client.
+    pub(super) think: Nanos,
+    /// The timeout of a request.
+    pub(super) timeout: Nanos,
+}
+
+impl Workload {
+    /// Draws a workload whose lists and accounts follow some of `keys`, of which there must be at least two.
+    pub(super) fn draw(rng: &mut Rng, keys: &[u8]) -> Workload {
+        let (lists, accounts) = (rng.pick(&[3, 5, 8]), rng.pick(&[2, 3, 5]));
+        Workload {
+            clients: rng.pick(&[2, 3, 5]),
+            lists: sample(rng, keys, lists),
+            accounts: sample(rng, keys, accounts),
+            banking: rng.pick(&[100, 400]),
+            plain: rng.pick(&[100, 300, 500]),
+            marked: rng.pick(&[100, 400, 800]),
+            suspicions: rng.pick(&[0, 10, 50]),
+            think: rng.pick(&[10, 40, 80]) * MS,
+            timeout: rng.pick(&[200, 700, 1500]) * MS,
+        }
+    }
+
+    /// Returns a workload on few of `keys` with short pauses, so that its operations often meet.
+    pub(super) fn contended(keys: &[u8]) -> Workload {
+        let spread: Vec<u8> = keys.iter().copied().step_by(2).collect();
+        Workload {
+            clients: 5,
+            lists: spread.clone(),
+            accounts: spread,
+            banking: 0,
+            plain: 400,
+            marked: 400,
+            suspicions: 0,
+            think: 10 * MS,
+            timeout: 700 * MS,
+        }
+    }
+
+    /// Draws an operation. `id` must be unique.
+    pub(super) fn operation(&self, rng: &mut Rng, id: u64) -> Operation {
+        if rng.chance(self.banking) {
+            let pair = sample(rng, &self.accounts, 2);
+            let (from, to, amount) = (pair[0], pair[1], id.cast_signed());
+            return match rng.chance(500) {
+                true => Operation::Transfer { from, to, amount },
+                false => Operation::Balances {
+                    accounts: sample(rng, &self.accounts, usize::MAX),
+                    is_dated: rng.chance(600),
+                },
+            };
+        }
+        let steps = if rng.chance(self.plain) {
+            1
+        } else {
+            rng.between(2, 4)
+        };
+        let steps = (0..steps).map(|step| {
+            let (key, number) = (rng.pick(&self.lists), id * NUMBERS_EACH + step);
+            match rng.chance(600) {
+                true => ListStep::Append { key, number },
+                false => ListStep::Read { key },
+            }
+        });
+        Operation::Lists(steps.collect())
+    }
+}
+
+/// Returns up to `count` different elements of `keys`, in random order.
+fn sample(rng: &mut Rng, keys: &[u8], count: usize) -> Vec<u8> {
+    let mut left = keys.to_vec();
+    let picks = (0..count.min(keys.len())).map(|_| left.swap_remove(rng.index(left.len())));
+    picks.collect()
+}
