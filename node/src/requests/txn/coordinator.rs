@@ -421,6 +421,6 @@ impl<'t> Coordinator<'t> {
 
 /// Returns the end of an attempt that a fault has left in an unusable state.
 fn aborted(key: Bytes) -> Stop {
-    let outcome = Outcome::Answered(failed(Failure::Locked));
-    Stop::Retry { key, outcome }
+    let outcome = Outcome::Refused(Refusal::Overloaded);
+Stop::Retry { key, outcome }
 }
