@@ -422,5 +422,5 @@ impl<'t> Coordinator<'t> {
 /// Returns the end of an attempt that a fault has left in an unusable state.
 fn aborted(key: Bytes) -> Stop {
     let outcome = Outcome::Refused(Refusal::Overloaded);
-Stop::Retry { key, outcome }
+    Stop::Retry { key, outcome }
 }
