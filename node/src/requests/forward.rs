@@ -141,9 +141,9 @@ impl AnswerSink for Arrived {
             place: Place::Here,
             lock_wait: self.locked_at.map(LockWait::since),
         };
-        // Keep two kinds of call out of the request metrics: those that only ask who leads, which have no
-        // payload, and writes that were rejected because of their fence.
-        if !self.payload.is_empty() && self.rejected.get().is_none() {
+        // Keep three kinds of call out of the request metrics and the slow log: those that only ask who leads,
+        // which have no payload, and those that their sender repeats because of a fence or a lock.
+        if !self.payload.is_empty() && self.rejected.get().is_none() && !met_lock(self.group, &outcome) {
             self.shared.note_end(&way, &outcome);
         }
         self.take_reply()(match self.rejected.get() {

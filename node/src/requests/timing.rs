@@ -2,11 +2,11 @@
 //! and slow requests go into the slow log.
 
 use super::open::{LockWait, Place};
-use super::{Shared, code_of, op_of};
+use super::{Shared, code_of, met_lock, op_of};
 use crate::kv::Touched;
 use crate::service::slow::{Slow, shortened};
 use crate::service::{Kind, Source};
-use crate::telemetry::metrics::{Api, Stage};
+use crate::telemetry::metrics::{Api, Code, Stage};
 use crate::time::wall_clock;
 use bytes::Bytes;
 use multiraft::{GroupId, Outcome};
@@ -26,12 +26,23 @@ pub(super) struct Way<'a> {
     pub(super) lock_wait: Option<LockWait>,
 }
 
+impl Way<'_> {
+    /// Returns the label of `outcome`. A client's request that timed out behind a lock counts as overloaded,
+    /// because the client is told to try again.
+    fn code(&self, outcome: &Outcome) -> Code {
+        match self.api != Api::Internal && met_lock(self.group, outcome) {
+            true => Code::Overloaded,
+            false => code_of(outcome),
+        }
+    }
+}
+
 impl Shared {
     pub(super) fn note_end(&self, way: &Way<'_>, outcome: &Outcome) {
         let (took, metrics) = ((self.now)() - way.submitted, &self.metrics);
         metrics
             .requests
-            .finished(way.api, op_of(way.kind), code_of(outcome), took);
+            .finished(way.api, op_of(way.kind), way.code(outcome), took);
         let is_answered = matches!(outcome, Outcome::Answered(_));
         if is_answered
             && way.lock_wait.is_none()
@@ -76,7 +87,7 @@ impl Shared {
             micros: took.as_micros() as u64,
             command: way.source.command.to_uppercase(),
             key: touched.map(|touched| shortened(touched.first)),
-            outcome: code_of(outcome).name().to_owned(),
+            outcome: way.code(outcome).name().to_owned(),
             range: way.group.0,
             node: self.node.0,
             leader: (!matches!(way.place, Place::Waiting(_))).then(|| self.node_at(way.place).0),
