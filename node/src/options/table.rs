@@ -420,8 +420,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "resp.strict",
         form: SWITCH,
         default: "false",
-        doc: "Execute the commands of a Redis pipeline in order even if their keys differ, and make MGET, \
-             EXISTS and DEL atomic across ranges. This slows down pipelines and those commands.",
+        doc: "Execute the commands of a Redis pipeline in order, even if their keys differ. MGET, EXISTS and \
+             DEL also become atomic across ranges. This slows down pipelines and those commands.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.resp.strict = on),
     },
