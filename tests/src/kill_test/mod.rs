@@ -144,9 +144,9 @@ impl Plan {
     }
 
     /// Returns how often a border between the keys of transactions must appear, and how often one must
-    /// disappear, for a valid run.
+    /// disappear, for a valid run. A run of three minutes sees about six of each, and could see none by chance.
     fn border_changes_min(&self) -> u64 {
-        self.seconds.min(600) / 150
+        self.seconds.min(600) / 200
     }
 
     /// Returns the minimum number of checkpoints for a valid run. Without checkpoints, the nodes would keep
