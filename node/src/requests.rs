@@ -399,7 +399,7 @@ impl Shared {
 
     /// Sends the request to the presumed leader of its group.
     fn dispatch(&self, mut open: Open) {
-        if matches!(open.request.target, Target::Keys(_)) && self.spans_ranges(&open.request) {
+        if matches!(open.request.target, Target::Keys(_)) && self.needs_branches(&open.request) {
             open.place = Place::Here;
             return self.coordinate(open);
         }

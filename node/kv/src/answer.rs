@@ -101,7 +101,9 @@ pub enum Failure {
     #[error("another transaction held a lock on a key until the timeout: nothing was changed, try again")]
     Locked = 12,
     /// A transaction across ranges has more than `limits::TRANSACTION_KEYS_MAX` keys.
-    #[error("a transaction across ranges may have at most {TRANSACTION_KEYS_MAX} keys: nothing was changed")]
+    #[error(
+        "a transaction whose keys do not share a tag may have at most {TRANSACTION_KEYS_MAX} keys: nothing was changed"
+    )]
     TooManyKeys = 13,
     /// The keys of a transaction lie in more than `limits::TRANSACTION_RANGES_MAX` ranges.
     #[error("a transaction may have keys in at most {TRANSACTION_RANGES_MAX} ranges: nothing was changed")]

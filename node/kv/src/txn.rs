@@ -1,8 +1,8 @@
 //! Transactions, within one range and across ranges.
 //!
-//! A transaction whose keys lie in one range is a single log entry (`transaction.rs`). Any other command is
-//! run by a *coordinator*, which is the node that received it. Its keys in one range form a *branch*, and the
-//! branch with the routing key is the *home*.
+//! A small transaction whose keys lie in one range is a single log entry (`transaction.rs`). Any other one is
+//! run by a *coordinator*, which is the node that received it. The coordinator divides the keys into *branches*,
+//! each of which lies within one range. The branch with the routing key is the *home*.
 //!
 //! ```text
 //!   log of the home          coordinator             log of another branch

@@ -5,14 +5,14 @@ use crate::kv::limits::TRANSACTION_RANGES_MAX;
 use crate::kv::txn::footprint::Footprint;
 use crate::kv::txn::protocol::{Reply, Row};
 use crate::kv::txn::run::{Effects, Input, Transaction};
-use crate::requests::limits::SKEW_IGNORED;
+use crate::requests::limits::{BRANCH_KEYS_MAX, SKEW_IGNORED};
 use crate::service::{Kind, Request};
 use crate::view::Routes;
 use bytes::Bytes;
 use multiraft::GroupId;
 use std::time::{Duration, Instant};
 
-/// The keys of a transaction that lie in one range, according to the route table.
+/// Up to `BRANCH_KEYS_MAX` keys of a transaction that lie in one range, according to the route table.
 pub(super) struct Branch<'t> {
     /// The keys in ascending order, each with whether its value is needed. There is at least one.
     pub(super) keys: &'t [(Bytes, bool)],
@@ -81,13 +81,17 @@ impl Grant {
     }
 }
 
-/// Returns `true` if the keys of `request` lie in more than one range.
-pub(super) fn spans_ranges(request: &Request, routes: &Routes) -> bool {
+/// Returns `true` if `request` must run as a transaction, because its keys lie in several ranges or are too many
+/// for one log entry.
+pub(super) fn needs_branches(request: &Request, routes: &Routes) -> bool {
     let footprint = match request.kind {
         Kind::Read => Footprint::of_read(&request.payload),
         Kind::Write => Footprint::of_write(&request.payload).unwrap_or_default(),
     };
     let mut groups = footprint.keys().map(|key| routes.group_of(key));
+    if groups.len() > BRANCH_KEYS_MAX {
+        return true;
+    }
     groups
         .next()
         .zip(groups.next_back())
@@ -99,6 +103,10 @@ pub(super) fn divide<'t>(transaction: &'t Transaction, routes: &Routes) -> Resul
     let by_range = transaction
         .keys()
         .chunk_by(|(one, _), (next, _)| routes.group_of(one) == routes.group_of(next));
+    let by_range: Vec<_> = by_range.collect();
+    if by_range.len() > TRANSACTION_RANGES_MAX {
+        return Err(Failure::TooManyRanges);
+    }
     let branch = |keys: &'t [(Bytes, bool)]| {
         let (group, generation) = routes.of_key(&keys[0].0).ok_or(Failure::WrongRange)?;
         Ok(Branch {
@@ -108,11 +116,11 @@ pub(super) fn divide<'t>(transaction: &'t Transaction, routes: &Routes) -> Resul
             grant: None,
         })
     };
-    let branches: Vec<_> = by_range.map(branch).collect::<Result<_, _>>()?;
-    match branches.len() > TRANSACTION_RANGES_MAX {
-        true => Err(Failure::TooManyRanges),
-        false => Ok(branches),
-    }
+    by_range
+        .into_iter()
+        .flat_map(|keys| keys.chunks(BRANCH_KEYS_MAX))
+        .map(branch)
+        .collect()
 }
 
 /// Runs `transaction` on the rows of its `branches`, which must all be locked.

@@ -31,8 +31,8 @@ const PARALLEL_TRIES: u32 = 2;
 
 impl Shared {
     /// Returns `true` if a request for `Target::Keys` must run as a transaction.
-    pub(in crate::requests) fn spans_ranges(&self, request: &Request) -> bool {
-        branches::spans_ranges(request, &self.view.routes())
+    pub(in crate::requests) fn needs_branches(&self, request: &Request) -> bool {
+        branches::needs_branches(request, &self.view.routes())
     }
 
     /// Runs `open` as a transaction, and answers it.

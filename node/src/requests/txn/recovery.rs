@@ -28,7 +28,7 @@ pub(super) type Watchlist = BTreeMap<(GroupId, Attempt), Remnant>;
 #[derive(Clone)]
 pub(super) struct Remnant {
     home: Bytes,
-    /// The attempt's intents. There are several only if its coordinator did not know of a merge.
+    /// The attempt's intents. There are several if it has many keys here, or did not know of a merge.
     intents: Vec<Arc<Intent>>,
     has_record: bool,
     /// The first keys of the branches that have confirmed a `Resolve` of this recovery.

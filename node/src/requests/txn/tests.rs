@@ -9,7 +9,7 @@ use crate::kv::{
     Answer, BitOperation, Command, Failure, KeyCommand, Mark, Query, Slice, Step, StringCommand,
 };
 use crate::meta::descriptor::RangeDescriptor;
-use crate::requests::limits::FINISH_TIMEOUT;
+use crate::requests::limits::{BRANCH_KEYS_MAX, FINISH_TIMEOUT};
 use crate::service::Kind::{Read, Write};
 use bytes::Bytes;
 use cluster::{Cluster, GATEWAY, LEADER, STEP, TIMEOUT, answer};
@@ -431,4 +431,34 @@ fn the_values_of_all_branches_share_one_limit() {
     );
     assert_eq!(first_bytes(&keys), Answer::Failed(Failure::TooMuch));
     cluster.settle();
+}
+
+#[test]
+fn many_keys_in_one_range_are_locked_and_written_in_several_entries() {
+    let keys: Vec<String> = (0..=2 * BRANCH_KEYS_MAX)
+        .rev()
+        .map(|at| format!("{at:04}"))
+        .collect();
+    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+    let mut cluster = Cluster::new(&[]);
+    cluster.refuses = |message| matches!(message, Message::Resolve(_));
+    assert_eq!(cluster.run(GATEWAY, Write, &mset(&keys, "v")), Answer::Integer(1));
+    assert_eq!(cluster.entries, 4, "three locks and the commit");
+
+    // The coordinator gives up, so the recovery resolves the other two branches.
+    cluster.pass(FINISH_TIMEOUT + MOMENT);
+    cluster.refuses = |_| false;
+    cluster.settle();
+    assert_eq!(
+        cluster.run(
+            LEADER,
+            Read,
+            &Query::CountSpan {
+                start: slice(""),
+                end: None
+            }
+            .encode()
+        ),
+        Answer::Integer(keys.len() as i64)
+    );
 }
