@@ -6,6 +6,7 @@
 
 use crate::kv::txn::footprint::Footprint;
 use crate::kv::txn::locks::{Locks, Update};
+use crate::kv::txn::protocol::Attempt;
 use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -134,6 +135,14 @@ impl LockBoard {
                 Need::Drained => true,
             }
         })
+    }
+
+    /// Returns `true` if `attempt` has an intent in `group`.
+    pub(crate) fn has_intent(&self, group: GroupId, attempt: Attempt) -> bool {
+        let groups = lock(&self.groups);
+        groups
+            .get(&group)
+            .is_some_and(|held| held.locks.intents().any(|intent| intent.attempt == attempt))
     }
 
     /// Returns the number of the newest intent of `group`, or 0 if it has none.

@@ -9,6 +9,9 @@
 //! starved by requests for few. A split claims all keys, which drains the range. A count claims
 //! nothing, and waits only for the intents that existed when it arrived.
 //!
+//! Claims do not hold back a transaction that already has a lock in the range, because the claimant may be waiting
+//! for that lock. This happens to a transaction with many keys, and to one whose ranges have just merged.
+//!
 //! A request is returned to its sender with `Locked` after a short time, and the sender repeats it if it has time
 //! left. So the queue needs no knowledge of the sender's deadline, of lost links or of changes of leader.
 
@@ -18,7 +21,7 @@ use crate::kv::Failure;
 use crate::kv::answer::{failed, is_locked};
 use crate::kv::txn::footprint::Footprint;
 use crate::kv::txn::locks::ignoring_locks;
-use crate::kv::txn::protocol::{Commit, Lock, Message, Resolve};
+use crate::kv::txn::protocol::{Attempt, Commit, Lock, Message, Resolve};
 use crate::requests::limits::{DRAIN_WAIT_MAX, LOCK_WAIT_MAX};
 use crate::requests::{Shared, event};
 use crate::service::Kind;
@@ -71,6 +74,8 @@ struct Waiter {
     footprint: Footprint,
     need: Need,
     position: Position,
+    /// The attempt, if the request is a `Lock`.
+    attempt: Option<Attempt>,
     since: Instant,
     until: Instant,
     /// Whether the request has been in the queue, and counts in the metrics.
@@ -79,12 +84,13 @@ struct Waiter {
 
 impl Queue {
     /// Returns the waiting requests that may go to the worker, and marks them as sent or removes them.
-    fn take_ready(&mut self, is_blocked: impl Fn(&Waiter) -> bool) -> Vec<Arc<Waiter>> {
+    /// `must_wait` receives a request, and a function that returns `true` if one of its keys is claimed.
+    fn take_ready(&mut self, must_wait: impl Fn(&Waiter, &dyn Fn() -> bool) -> bool) -> Vec<Arc<Waiter>> {
         let (sent, waiting): (Vec<_>, Vec<_>) = self.entries.values().partition(|entry| entry.is_sent);
         let (mut claims, mut ready) = (Claims::default(), Vec::new());
         sent.iter().for_each(|entry| claims.add(&entry.waiter.footprint));
         for Entry { waiter, .. } in waiting {
-            let must_wait = is_blocked(waiter) || waiter.is_lock() && claims.overlap(&waiter.footprint);
+            let must_wait = must_wait(waiter, &|| claims.overlap(&waiter.footprint));
             if must_wait || waiter.claims_while_sent() {
                 claims.add(&waiter.footprint);
             }
@@ -102,7 +108,7 @@ impl Queue {
 
 impl Waiter {
     fn is_lock(&self) -> bool {
-        self.position.began.is_some()
+        self.attempt.is_some()
     }
 
     /// Returns `true` if the `Lock`s behind this request must also wait while it is with the worker. They need not
@@ -164,7 +170,7 @@ impl Shared {
     fn push_lock(&self, group: GroupId, message: &Lock<'_>, payload: &Bytes, ticket: Ticket) {
         let waiter = self.waiter((group, Kind::Write, payload.clone()), ticket, Some(message), None);
         // The locks of a follower may be outdated, and its worker names the leader.
-        if self.view.leads(group).is_none() || !self.must_wait(&waiter) {
+        if self.view.leads(group).is_none() || !self.must_wait(&waiter, &|| self.is_claimed(&waiter)) {
             self.send_waiter(&waiter);
         } else if message.waits {
             self.enqueue(waiter);
@@ -212,14 +218,21 @@ impl Shared {
             footprint,
             need,
             position: Position { began, arrival },
+            attempt: message.map(|lock| lock.attempt),
             since: now,
             until: deadline.map_or(now + wait, |deadline| deadline.min(now + wait)),
             has_waited: AtomicBool::new(false),
         })
     }
 
-    /// Returns `true` if a key of a new `Lock` is held, or is claimed by a request that goes before it.
-    fn must_wait(&self, new: &Waiter) -> bool {
+    /// Returns `true` if a key of the request is held, or if it is a `Lock` that must respect a claim.
+    fn must_wait(&self, waiter: &Waiter, is_claimed: &dyn Fn() -> bool) -> bool {
+        let is_behind = |attempt| is_claimed() && !self.view.locks().has_intent(waiter.group, attempt);
+        self.is_blocked(waiter) || waiter.attempt.is_some_and(is_behind)
+    }
+
+    /// Returns `true` if a request that goes before a new `Lock` claims one of its keys.
+    fn is_claimed(&self, new: &Waiter) -> bool {
         let queues = lock(&self.transactions.queues);
         let mut entries = queues
             .get(&new.group)
@@ -228,7 +241,7 @@ impl Shared {
         let is_in_the_way = |(position, entry): (&Position, &Entry)| {
             (entry.is_sent || *position < new.position) && entry.waiter.footprint.overlaps(&new.footprint)
         };
-        entries.any(is_in_the_way) || self.is_blocked(new)
+        entries.any(is_in_the_way)
     }
 
     fn is_blocked(&self, waiter: &Waiter) -> bool {
@@ -291,7 +304,7 @@ impl Shared {
         while covered > 0 {
             let mut ready = Vec::new();
             self.change_queue(group, |queue| {
-                ready = queue.take_ready(|waiter| self.is_blocked(waiter))
+                ready = queue.take_ready(|waiter, is_claimed| self.must_wait(waiter, is_claimed))
             });
             ready.iter().for_each(|waiter| self.send_waiter(waiter));
             self.change_queue(group, |queue| {

@@ -9,7 +9,7 @@ use crate::kv::{
     Answer, BitOperation, Command, Failure, KeyCommand, Mark, Query, Slice, Step, StringCommand,
 };
 use crate::meta::descriptor::RangeDescriptor;
-use crate::requests::limits::{BRANCH_KEYS_MAX, FINISH_TIMEOUT};
+use crate::requests::limits::{BRANCH_KEYS_MAX, FINISH_TIMEOUT, LOCK_WAIT_MAX};
 use crate::service::Kind::{Read, Write};
 use bytes::Bytes;
 use cluster::{Cluster, GATEWAY, LEADER, STEP, TIMEOUT, answer};
@@ -461,4 +461,25 @@ fn many_keys_in_one_range_are_locked_and_written_in_several_entries() {
         ),
         Answer::Integer(keys.len() as i64)
     );
+}
+
+#[test]
+fn a_transaction_whose_ranges_have_merged_passes_the_requests_that_wait_for_it() {
+    let mut cluster = Cluster::new(&["b"]);
+    cluster.holds = |message| matches!(message, Message::Lock(lock) if lock.as_home.is_none());
+    let planned_before = cluster.submit(LEADER, Write, &transfer("a", "b"));
+    cluster.pass(MOMENT / 10);
+    cluster.absorb(GroupId(2), GroupId(3));
+    let plain = cluster.submit(LEADER, Write, &transfer("b", "a"));
+    cluster.pass(MOMENT / 10);
+    cluster.resend_held();
+    cluster.pass(MOMENT);
+    assert_eq!(cluster.values(&["a", "b"]), ["0", "0"]);
+    assert!(
+        cluster.elapsed() < LOCK_WAIT_MAX,
+        "no request had to leave the queue first"
+    );
+    for outcome in [planned_before, plain] {
+        assert!(matches!(answer(cluster.wait(outcome)), Answer::Many(_)));
+    }
 }

@@ -143,6 +143,26 @@ impl Cluster {
         );
     }
 
+    /// Lets the range `left` take over the keys of its empty neighbour `right`. Only the leader learns of it.
+    pub(super) fn absorb(&mut self, left: GroupId, right: GroupId) {
+        let end = self.ranges.remove(&right).unwrap().descriptor.end;
+        let descriptor = &mut self.ranges.get_mut(&left).unwrap().descriptor;
+        (descriptor.end, descriptor.generation) = (end, descriptor.generation + 1);
+        self.nodes[LEADER].shared.view.note(descriptor);
+    }
+
+    /// Refuses the entries that are held back, so that they are routed again, and holds no more.
+    pub(super) fn resend_held(&mut self) {
+        self.holds = |_| false;
+        let events = std::mem::take(&mut self.wires.lock().unwrap().events);
+        for event in events {
+            let Event::Propose { ticket, .. } = event else {
+                panic!("{event:?}")
+            };
+            ticket.answer(Outcome::Refused(Refusal::Overloaded));
+        }
+    }
+
     pub(super) fn elapsed(&self) -> Duration {
         self.wires.lock().unwrap().elapsed
     }
