@@ -94,7 +94,7 @@ pub enum Failure {
     /// A `Command::Exec` would read and write more than `limits::EXEC_ROWS_BYTES_MAX` at once, or `Combine`
     /// would read more than `limits::COMBINE_BYTES_MAX`. The commands that release 0.1.0 knows never fail in
     /// this way.
-    #[error("it would read and write more than 64 MiB at once: nothing was changed")]
+    #[error("the request would read and write more than 64 MiB at once: nothing was changed")]
     TooMuch = 11,
     /// A transaction across ranges holds a lock on one of the keys. A client sees this only if the lock was
     /// still held when its request timed out.
