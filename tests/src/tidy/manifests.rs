@@ -39,6 +39,7 @@ const RULES: &[Rule] = &[
             "multiraft",
             "transport-quic",
             "store-redb",
+            "flotilla-backup",
             "flotilla-client",
             "flotilla-kv",
             "flotilla-service",
@@ -46,6 +47,11 @@ const RULES: &[Rule] = &[
             "flotilla-meta",
             "flotilla-placement",
         ],
+        forbidden: &["redb"],
+    },
+    Rule {
+        folder: "node/backup",
+        ours: &["flotilla-client"],
         forbidden: &["redb"],
     },
     Rule {
