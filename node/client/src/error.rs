@@ -1,6 +1,6 @@
 //! The client's errors, classified by what the caller can conclude about the request's effect.
 
-use crate::protocol::{Malformed, Reason, Rejection, UNSUPPORTED};
+use crate::protocol::{LOADING, Malformed, Reason, Rejection, UNSUPPORTED};
 use thiserror::Error;
 
 /// The message with which a node of 0.1.0 rejects a request that it does not know.
@@ -53,6 +53,12 @@ impl Error {
             return false;
         };
         why.starts_with(UNSUPPORTED) || why == UNSUPPORTED_BY_FIRST_RELEASE
+    }
+
+    /// Returns `true` if a restore has fenced one of the request's keys. The request had no effect, and can be
+    /// repeated when the restore has ended.
+    pub fn is_loading(&self) -> bool {
+        matches!(self, Error::BadRequest(why) if why.starts_with(LOADING))
     }
 
     /// Replaces the error with which a node of 0.1.0 rejects an unknown request as malformed with one that

@@ -36,6 +36,7 @@ pub mod protocol;
 pub mod ranges;
 mod rows;
 mod session;
+mod spans;
 mod tls;
 mod transaction;
 mod via;
@@ -49,6 +50,7 @@ pub use protocol::{
     ReplicaRole, ReplicaRow, SplitBy, SplitOrder, SplitReport, Status,
 };
 pub use rows::Rows;
+pub use spans::SpanError;
 pub use tls::{Tls, TlsError};
 pub use transaction::{FailedCondition, Transaction, TransactionOutcome};
 

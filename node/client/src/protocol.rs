@@ -14,11 +14,13 @@
 //! has.
 
 pub mod added;
+mod blob;
 mod envelope;
 #[cfg(test)]
 mod growth_tests;
 mod payload;
 mod reader;
+pub mod spans;
 mod transaction;
 mod writer;
 
@@ -43,6 +45,8 @@ pub const HEAD_BYTES: usize = 12;
 pub const NUMBER_BYTES: usize = 8;
 /// The start of the message in [`Rejection::BadRequest`] when the node is too old to support the request.
 pub const UNSUPPORTED: &str = "the node does not know this request and did nothing: upgrade the node";
+/// The start of the message in [`Rejection::BadRequest`] when a restore has fenced one of the request's keys.
+pub const LOADING: &str = "the keys are being restored";
 /// The bytes with which the stored keys of all databases but 0 start. The database's number follows (u16, big
 /// endian), and then the key. Requests for keys never include this prefix, but the bounds of ranges do.
 pub const DATABASE_PREFIX: &[u8] = b"\xff\xff\x9c\x4e\xd1\x07\xb3\x6a\xe8\x15\xa2\x5d";

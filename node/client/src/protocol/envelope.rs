@@ -6,6 +6,7 @@
 //! understand every request that they support.
 
 use super::payload::{frame, read};
+use super::spans::SpanRequest;
 use super::{Call, Mark, Operation, Request, Slice, Steps, Unreadable, Version};
 use crate::limits::REQUEST_BYTES_MAX;
 use bytes::BytesMut;
@@ -25,6 +26,8 @@ pub enum Action<'a> {
     Request(#[serde(borrow)] Request<'a>),
     /// Runs a transaction. The response is a [`Transacted`](super::Transacted).
     Transaction(Steps<'a>),
+    /// Executes a request for a span of keys. The response is a [`SpanResponse`](super::spans::SpanResponse).
+    Span(SpanRequest),
 }
 
 /// A request in any of its encoded forms.
@@ -48,6 +51,7 @@ impl<'a> Action<'a> {
         match self {
             Action::Request(request) => request.is_write(),
             Action::Transaction(steps) => !steps.writes.is_empty(),
+            Action::Span(request) => request.is_write(),
         }
     }
 
@@ -56,6 +60,7 @@ impl<'a> Action<'a> {
         match self {
             Action::Request(request) => request.is_repeatable(),
             Action::Transaction(_) => self.is_write(),
+            Action::Span(_) => false,
         }
     }
 
@@ -66,6 +71,7 @@ impl<'a> Action<'a> {
             Action::Request(Get { .. } | GetMany { .. } | Scan { .. } | Ttl { .. }) => true,
             Action::Request(request) => request.is_repeatable(),
             Action::Transaction(_) => true,
+            Action::Span(_) => false,
         }
     }
 
@@ -87,7 +93,7 @@ impl<'a> Action<'a> {
                     visit(*key);
                 }
             }
-            Action::Request(_) => {}
+            Action::Request(_) | Action::Span(_) => {}
             Action::Transaction(steps) => steps.writes.iter().map(|write| write.key).for_each(visit),
         }
     }

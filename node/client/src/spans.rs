@@ -1,0 +1,251 @@
+//! The calls for spans of keys, on which watches, backups and restores are built.
+//!
+//! [`protocol::spans`](crate::protocol::spans) describes the requests. Most programs need only
+//! [`Client::watch`].
+
+use crate::client::{Client, understand, unexpected};
+use crate::error::Error;
+use crate::protocol::Action;
+use crate::protocol::spans::{
+    Changes, Cut, CutRange, Effect, KeySpan, Listing, Position, Record, Segment, SpanRefusal, SpanRequest,
+    SpanResponse,
+};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The number of ranges to which a call for a whole span sends its requests at once.
+const RANGES_AT_ONCE: usize = 64;
+/// The difference between a range's clock and the time of a cut up to which deadlines are not corrected.
+const SKEW_IGNORED_MS: u64 = 5000;
+
+/// The reason why a call for a span failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SpanError {
+    /// The request failed as any other request can. It may be repeated, even after [`Error::Unknown`].
+    #[error(transparent)]
+    Request(#[from] Error),
+    /// The node evaluated the request, and refused it.
+    #[error(transparent)]
+    Refused(#[from] SpanRefusal),
+}
+
+impl SpanError {
+    /// Returns `true` if the same request may succeed later without any intervention.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            SpanError::Refused(refusal) => matches!(refusal, SpanRefusal::CutFailed(_)),
+            SpanError::Request(error) => matches!(
+                error,
+                Error::Refused(_)
+                    | Error::Unknown
+                    | Error::TimedOut
+                    | Error::CannotConnect(_)
+                    | Error::Disconnected
+                    | Error::Dropped
+            ),
+        }
+    }
+}
+
+impl Client {
+    /// Sends one request for a span, and returns any response other than `Refused`. The client's database
+    /// has no effect, because the request names stored keys.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails or is refused. It is not retried.
+    pub async fn span_call(&self, request: SpanRequest) -> Result<SpanResponse, SpanError> {
+        let is_write = request.is_write();
+        let read = |payload: &Bytes| match SpanResponse::read(payload) {
+            Some(response) => Ok(response),
+            None => understand(payload, is_write, |_, other| unexpected(&other)),
+        };
+        match self.perform(Action::Span(request), read).await? {
+            SpanResponse::Refused(refusal) => Err(refusal.into()),
+            response => Ok(response),
+        }
+    }
+
+    /// Sends the request that `request` builds for each part of `span`, to many ranges at once. Returns the
+    /// responses in key order. The request must be one whose response is `Done` or `Segments`.
+    ///
+    /// # Errors
+    ///
+    /// Fails as soon as one request fails. Other parts may have been served by then.
+    pub async fn span_call_all(
+        &self,
+        span: &KeySpan,
+        request: impl Fn(KeySpan) -> SpanRequest,
+    ) -> Result<Vec<SpanResponse>, SpanError> {
+        let serve = async |part: KeySpan| {
+            let (mut responses, mut rest) = (Vec::new(), Some(part));
+            while let Some(part) = rest {
+                let response = self.span_call(request(part.clone())).await?;
+                let (SpanResponse::Done { end } | SpanResponse::Segments { end, .. }) = &response else {
+                    return Err(wrong_response());
+                };
+                rest = part.after(end.clone());
+                responses.push(response);
+            }
+            Ok(responses)
+        };
+        let parts = stream::iter(self.divide(span).await?);
+        parts.map(serve).buffered(RANGES_AT_ONCE).try_concat().await
+    }
+
+    /// Divides `span` at the borders of the ranges that the connected node knows. The result may be outdated.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node does not respond.
+    pub async fn divide(&self, span: &KeySpan) -> Result<Vec<KeySpan>, Error> {
+        let (mut parts, mut rest) = (Vec::new(), span.clone());
+        for range in self.routes(true).await?.ranges {
+            if range.start[..] > rest.start[..] && rest.contains(&range.start) {
+                let border = Bytes::from(range.start);
+                let start = std::mem::replace(&mut rest.start, border.clone());
+                let end = Some(border);
+                parts.push(KeySpan { start, end });
+            }
+        }
+        parts.extend((!rest.is_empty()).then_some(rest));
+        Ok(parts)
+    }
+
+    /// Returns the parts of `span` that have a feed or a fence, in key order. None extends over two ranges.
+    ///
+    /// # Errors
+    ///
+    /// Fails if one of the span's ranges does not respond.
+    pub async fn segments(&self, span: &KeySpan) -> Result<Vec<Segment>, SpanError> {
+        let responses = self.span_call_all(span, SpanRequest::Describe).await?;
+        let segments = responses.into_iter().flat_map(|response| match response {
+            SpanResponse::Segments { segments, .. } => segments,
+            _ => Vec::new(),
+        });
+        Ok(segments.collect())
+    }
+
+    /// Returns the next changes after the given positions. If there are none, waits for one for up to `wait`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no feed covers the keys, if the changes are no longer kept, or if the request fails.
+    pub async fn changes(&self, after: Vec<Position>, wait: Duration) -> Result<Changes, SpanError> {
+        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        let client = self.with_timeout(self.timeout + wait);
+        match client.span_call(SpanRequest::Changes { after, wait_ms }).await? {
+            SpanResponse::Changes(changes) => Ok(changes),
+            _ => Err(wrong_response()),
+        }
+    }
+
+    /// Makes one attempt to take a cut of `span`. With `pin`, the nodes keep its state for [`Client::read_cut`]
+    /// until it is released, or until it has been neither read nor kept for ten minutes.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `CutFailed` if a range has no leader, or if a leader or a border changes meanwhile. Fails
+    /// with `Fenced` during a restore.
+    pub async fn cut(&self, span: KeySpan, pin: bool) -> Result<Cut, SpanError> {
+        match self.span_call(SpanRequest::Cut { span, pin }).await? {
+            SpanResponse::Cut(cut) => Ok(cut),
+            _ => Err(wrong_response()),
+        }
+    }
+
+    /// Reads the next page of a pinned cut, from the start of `span`. The page includes the cut's pending
+    /// changes, and its deadlines are those of [`Cut::deadline`].
+    ///
+    /// # Errors
+    ///
+    /// Fails with `CutLost` if the node has restarted or has given the cut up. Fails with `BadRequest` if the
+    /// cut does not cover the start of `span`.
+    pub async fn read_cut(&self, cut: &Cut, span: KeySpan) -> Result<Listing, SpanError> {
+        let outside = || Error::BadRequest("the span does not start within the cut".to_owned());
+        let range = cut.range_of(&span.start).ok_or_else(outside)?;
+        let span = span.overlap(&range.position.span).ok_or_else(outside)?;
+        let (start, node) = (span.start.clone(), range.node);
+        let request = SpanRequest::ReadCut {
+            cut: cut.id,
+            node,
+            span,
+        };
+        match self.span_call(request).await? {
+            SpanResponse::Listing(listing) => Ok(cut.complete(range, start, listing)),
+            _ => Err(wrong_response()),
+        }
+    }
+}
+
+impl Cut {
+    /// Returns the range that holds `key`, or `None` if the cut does not cover it.
+    pub fn range_of(&self, key: &[u8]) -> Option<&CutRange> {
+        let after = self
+            .ranges
+            .partition_point(|range| range.position.span.start[..] <= *key);
+        Some(&self.ranges[after.checked_sub(1)?]).filter(|range| range.position.span.contains(key))
+    }
+
+    /// Converts a deadline from the clock of `range` to the clock of the cut, so that the key keeps its
+    /// remaining time. The deadline does not change unless the two clocks are seconds apart.
+    pub fn deadline(&self, range: &CutRange, deadline: u64) -> u64 {
+        match range.time_ms.abs_diff(self.time_ms) <= SKEW_IGNORED_MS {
+            true => deadline,
+            false => self
+                .time_ms
+                .saturating_add(deadline.saturating_sub(range.time_ms)),
+        }
+    }
+
+    /// Turns a page of the pinned rows of `range`, which begins at `start`, into a page of the cut. It applies the
+    /// pending changes, drops the keys that had expired, and converts the deadlines.
+    pub fn complete(&self, range: &CutRange, start: Bytes, mut page: Listing) -> Listing {
+        let span = KeySpan {
+            start,
+            end: page.end.clone(),
+        };
+        let first = self.pending.partition_point(|event| event.key < span.start);
+        let mut pending = self.pending[first..]
+            .iter()
+            .take_while(|event| span.contains(&event.key))
+            .peekable();
+        if pending.peek().is_some() {
+            let keyed = page
+                .records
+                .into_iter()
+                .map(|record| (record.key.clone(), record));
+            let mut records: BTreeMap<Bytes, Record> = keyed.collect();
+            for event in pending {
+                records.remove(&event.key);
+                if let Effect::Put { value, deadline } = event.effect.clone() {
+                    let (key, version) = (event.key.clone(), page.version);
+                    records.insert(
+                        key.clone(),
+                        Record {
+                            key,
+                            value,
+                            version,
+                            deadline,
+                        },
+                    );
+                }
+            }
+            page.records = records.into_values().collect();
+        }
+        page.records
+            .retain(|record| record.deadline.is_none_or(|deadline| deadline > range.time_ms));
+        for record in &mut page.records {
+            record.deadline = record.deadline.map(|deadline| self.deadline(range, deadline));
+        }
+        page
+    }
+}
+
+/// Returns the error for a response of another kind than the request demands.
+pub(crate) fn wrong_response() -> SpanError {
+    Error::Protocol("the response does not match the request".to_owned()).into()
+}
