@@ -24,5 +24,8 @@ pub const FENCING_LEVEL: u16 = 4;
 /// The level that introduced transactions across ranges, `Command::Atomic` and numbered databases.
 pub const TRANSACTION_LEVEL: u16 = 5;
 
+/// The level that introduced feeds, cuts, the fences of restores, and the meta group's notes of backups.
+pub const FEED_LEVEL: u16 = 6;
+
 /// The highest level that this build can apply.
-pub const CURRENT_LEVEL: u16 = TRANSACTION_LEVEL;
+pub const CURRENT_LEVEL: u16 = FEED_LEVEL;
