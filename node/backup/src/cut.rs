@@ -1,0 +1,137 @@
+//! Takes cuts of a cluster, and reads their keys.
+//!
+//! A [`Scope`] names the keys, and a [`Cluster`] holds the connections. A [`PinnedCut`] is the state of those keys
+//! at one moment, which the nodes keep until it is released.
+
+mod cluster;
+mod pages;
+mod scope;
+
+pub use cluster::Cluster;
+pub use pages::Pages;
+pub use scope::Scope;
+
+use flotilla_client::protocol::spans::{Cut, CutId, KeySpan, SpanRequest, SpanResponse};
+use flotilla_client::{Client, Error, SpanError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+
+/// The time between two `KeepCut` requests. A node may evict a cut that was silent for three times as long.
+const KEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of nodes through which a release is attempted.
+const RELEASE_ATTEMPTS: usize = 2;
+
+/// A cut whose state the nodes have pinned. A background task keeps it alive for as long as this value exists.
+///
+/// Do the work within [`PinnedCut::release_after`]. A cut that is only dropped occupies disk space on the nodes
+/// for another ten minutes.
+pub struct PinnedCut {
+    cluster: Cluster,
+    cut: Arc<Cut>,
+    keeper: JoinHandle<()>,
+}
+
+impl PinnedCut {
+    /// Takes and pins a cut of `scope`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a restore has fenced some of the keys, or if all attempts fail for 30 seconds.
+    pub async fn take(cluster: &Cluster, scope: &Scope) -> Result<PinnedCut, SpanError> {
+        Ok(PinnedCut::keep(cluster, cluster.cut(scope, true).await?))
+    }
+
+    /// Fetches a cut that another process has pinned. Only that process should release it.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `CutLost` if the cut was released or given up, and if no node responds for 30 seconds.
+    pub async fn join(cluster: &Cluster, id: CutId) -> Result<PinnedCut, SpanError> {
+        let cut = cluster.retry(Some(id.node), |client| keep_cut(client, id));
+        Ok(PinnedCut::keep(cluster, cut.await?))
+    }
+
+    fn keep(cluster: &Cluster, cut: Cut) -> PinnedCut {
+        PinnedCut {
+            keeper: tokio::spawn(keep_alive(cluster.clone(), cut.id)),
+            cluster: cluster.clone(),
+            cut: Arc::new(cut),
+        }
+    }
+
+    /// Returns the cut's time, ranges and positions.
+    pub fn cut(&self) -> &Cut {
+        &self.cut
+    }
+
+    /// Returns the approximate size of the cut's keys and values in bytes, or `None` if the size of a range is
+    /// unknown. Ranges count in full even if the cut covers only a part of them.
+    pub fn bytes(&self) -> Option<u64> {
+        self.cut.ranges.iter().map(|range| range.bytes).sum()
+    }
+
+    /// Starts to read the keys of `spans`, one span after the other. Keys outside the cut are left out.
+    pub fn pages(&self, spans: &[KeySpan]) -> Pages {
+        Pages::new(self.cluster.clone(), self.cut.clone(), spans)
+    }
+
+    /// Runs `work` until it ends or `stop` completes, and then releases the cut. Returns the result of `work`, or
+    /// `None` if it was stopped.
+    pub async fn release_after<T>(&self, stop: impl Future, work: impl Future<Output = T>) -> Option<T> {
+        let outcome = tokio::select! {
+            outcome = work => Some(outcome),
+            _ = stop => None,
+        };
+        self.release().await;
+        outcome
+    }
+
+    /// Releases the cut. A failure is not reported, because the nodes give up a cut that is no longer kept.
+    pub async fn release(&self) {
+        self.keeper.abort();
+        for attempt in 0..RELEASE_ATTEMPTS {
+            let client = self.cluster.connection(Some(self.cut.id.node), attempt);
+            if client
+                .span_call(SpanRequest::ReleaseCut(self.cut.id))
+                .await
+                .is_ok()
+            {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for PinnedCut {
+    fn drop(&mut self) {
+        self.keeper.abort();
+    }
+}
+
+/// Keeps a cut until the task is aborted. Errors are ignored, because the loss of a node's pin matters only if one
+/// of its ranges is still to be read, and that read then fails.
+async fn keep_alive(cluster: Cluster, id: CutId) {
+    loop {
+        // pace: the interval that the protocol asks for.
+        tokio::time::sleep(KEEP_INTERVAL).await;
+        let _ = cluster.retry(Some(id.node), |client| keep_cut(client, id)).await;
+    }
+}
+
+async fn keep_cut(client: Client, id: CutId) -> Result<Cut, SpanError> {
+    match client.span_call(SpanRequest::KeepCut(id)).await? {
+        SpanResponse::Cut(cut) => Ok(cut),
+        _ => Err(Error::Protocol("the response to KeepCut is not a cut".to_owned()).into()),
+    }
+}
+
+/// Divides `span` at the borders of the cut's ranges. Returns each part with the index of its range, in key order.
+pub(crate) fn divide<'a>(cut: &'a Cut, span: &'a KeySpan) -> impl Iterator<Item = (usize, KeySpan)> + 'a {
+    let ends_before = |end: &Option<bytes::Bytes>| end.as_ref().is_some_and(|end| *end <= span.start);
+    let first = cut
+        .ranges
+        .partition_point(|range| ends_before(&range.position.span.end));
+    let ranges = cut.ranges.iter().enumerate().skip(first);
+    ranges.map_while(|(index, range)| Some((index, range.position.span.overlap(span)?)))
+}

@@ -1,0 +1,144 @@
+//! The connections to the nodes of a cluster, and the retries of requests across them.
+
+use super::Scope;
+use flotilla_client::protocol::spans::Cut;
+use flotilla_client::{Client, ClientOptions, NodeRow, SpanError};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time for which a request is retried after its first transient error.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The shortest and the longest wait between two attempts, before the jitter.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// A connection to a cluster, and direct connections to those of its nodes that this machine can reach. It is
+/// cheap to clone.
+///
+/// The direct connections are opened in the background, so nothing waits for a node whose advertised address is
+/// not reachable from here. Its requests go through the other nodes.
+#[derive(Clone)]
+pub struct Cluster {
+    client: Client,
+    options: ClientOptions,
+    direct: Arc<Mutex<BTreeMap<u64, Direct>>>,
+}
+
+/// The direct connection to one node.
+struct Direct {
+    address: String,
+    /// Empty during the dial, and `None` if the dial has failed.
+    client: Arc<OnceLock<Option<Client>>>,
+}
+
+impl Direct {
+    fn client_if_up(&self) -> Option<&Client> {
+        self.client.get()?.as_ref().filter(|client| client.is_up())
+    }
+}
+
+impl Cluster {
+    /// Starts to connect to all nodes that `client` knows, with the certificates and the timeout of `options`.
+    pub async fn new(client: Client, options: ClientOptions) -> Cluster {
+        let cluster = Cluster {
+            client,
+            options,
+            direct: Arc::default(),
+        };
+        cluster.refresh().await;
+        cluster
+    }
+
+    /// Returns a connection that is up, if there is one. It prefers the connection that was given to `new`.
+    pub fn client(&self) -> Client {
+        self.connection(None, 0)
+    }
+
+    /// Starts to connect to the nodes that are new, have moved or could not be reached, and forgets those that have
+    /// left. If the list of nodes is not available, the connections stay as they are.
+    pub async fn refresh(&self) {
+        let Ok(nodes) = self.client().nodes().await else {
+            return;
+        };
+        let mut direct = self.direct();
+        direct.retain(|id, known| {
+            let is_listed = |node: &NodeRow| node.id == *id && node.address == known.address;
+            nodes.iter().any(is_listed) && !matches!(known.client.get(), Some(None))
+        });
+        for node in nodes {
+            direct.entry(node.id).or_insert_with(|| self.dial(node.address));
+        }
+    }
+
+    fn dial(&self, address: String) -> Direct {
+        let options = ClientOptions {
+            endpoints: vec![address.clone()],
+            ..self.options.clone()
+        };
+        let client = Arc::new(OnceLock::new());
+        let outcome = client.clone();
+        tokio::spawn(async move {
+            let _ = outcome.set(Client::connect(options).await.ok());
+        });
+        Direct { address, client }
+    }
+
+    /// Returns the connection for one attempt of a request. The first attempt goes to the `preferred` node if it
+    /// is connected, and later ones take all connections in turn.
+    pub(super) fn connection(&self, preferred: Option<u64>, attempt: usize) -> Client {
+        let direct = self.direct();
+        let first = preferred.and_then(|node| direct.get(&node)?.client_if_up());
+        let given = Some(&self.client).filter(|client| client.is_up());
+        let others = direct.values().filter_map(Direct::client_if_up);
+        let mut turns = first.into_iter().chain(given).chain(others).cycle();
+        turns.nth(attempt).unwrap_or(&self.client).clone()
+    }
+
+    /// Runs `request` until it succeeds, first on the `preferred` node and then on the others.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error that is not transient, or the last one after 30 seconds of retries.
+    pub async fn retry<T, F>(
+        &self,
+        preferred: Option<u64>,
+        request: impl Fn(Client) -> F,
+    ) -> Result<T, SpanError>
+    where
+        F: Future<Output = Result<T, SpanError>>,
+    {
+        let (mut attempt, mut backoff, mut first_failure) = (0, BACKOFF_MIN, None);
+        loop {
+            let error = match request(self.connection(preferred, attempt)).await {
+                Err(error) if error.is_transient() => error,
+                outcome => return outcome,
+            };
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
+                return Err(error);
+            }
+            // pace: the jitter keeps two cuts that have collided from colliding again.
+            tokio::time::sleep(jittered(backoff)).await;
+            (attempt, backoff) = (attempt + 1, BACKOFF_MAX.min(backoff * 2));
+        }
+    }
+
+    /// Takes a cut of `scope`, with retries on other coordinators.
+    pub(crate) async fn cut(&self, scope: &Scope, pin: bool) -> Result<Cut, SpanError> {
+        let span = &scope.hull();
+        let attempt = |client: Client| async move { client.cut(span.clone(), pin).await };
+        self.retry(None, attempt).await
+    }
+
+    fn direct(&self) -> MutexGuard<'_, BTreeMap<u64, Direct>> {
+        self.direct.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns a random duration from half of `backoff` to one and a half times as much.
+fn jittered(backoff: Duration) -> Duration {
+    let thousandths = 500 + RandomState::new().hash_one(()) % 1000;
+    backoff * thousandths as u32 / 1000
+}
