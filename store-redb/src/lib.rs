@@ -67,6 +67,7 @@ pub use options::{
 pub use recovery::files::Files;
 pub use snapshot::incoming::Staging;
 pub use snapshot::outgoing::{Aborted, NoSnapshot, Snapshot};
+pub use snapshot::pin::Pin;
 pub use state::assignment::{divide, worker_of};
 pub use state::stagings::Rows;
 pub use store::{Closed, Opened, Stats, Store};

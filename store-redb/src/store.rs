@@ -457,6 +457,7 @@ impl Drop for Store {
             return;
         }
         self.stop_threads();
+        self.engine.abort_pins();
         self.engine.guard.end_watch();
         if let Some(guard) = lock(&self.guard).take() {
             let _ = guard.join();
@@ -475,6 +476,7 @@ impl Engine {
             self.memory(worker).version = None;
         }
         self.abort_snapshots(Duration::ZERO);
+        self.abort_pins();
         self.runs.set_view(None);
         let database = self
             .database

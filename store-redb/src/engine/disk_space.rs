@@ -97,7 +97,8 @@ impl Engine {
         );
     }
 
-    /// Queries the free disk space, and calls `Options::on_space` if its level changed.
+    /// Queries the free disk space, and calls `Options::on_space` if its level changed. If space is not ample,
+    /// aborts the pins that hold some of it, because no time limit would end them.
     pub(crate) fn look_at_space(&self) {
         self.read_free_space();
         self.count_unapplied();
@@ -114,6 +115,10 @@ impl Engine {
         if now > reported.level || now < reported.level && !is_paused {
             (reported.level, reported.at) = (now, Some(Instant::now()));
             self.options.on_space.iter().for_each(|tap| tap(now));
+        }
+        drop(reported);
+        if now != Space::Ample {
+            self.abort_pins_of_replaced_data();
         }
     }
 
@@ -295,7 +300,8 @@ impl Engine {
     ///
     /// The test is optimistic, because `flush_bound` ignores compression and dropped tombstones, and the
     /// flush checks the space again before each write. If `flush_bound` exceeds the free space, snapshots
-    /// that are being sent are aborted, because they may pin extents that merges have replaced.
+    /// that are being sent are aborted, because they may hold extents that merges have replaced. So are the
+    /// pins that hold such extents.
     pub(crate) fn may_flush(&self, size: Size) -> bool {
         let (spare, bound) = (
             self.read_free_space().checked_sub(self.commit_reserve()),
@@ -303,6 +309,7 @@ impl Engine {
         );
         if spare < Some(bound) {
             self.abort_snapshots(Duration::ZERO);
+            self.abort_pins_of_replaced_data();
         }
         let may_fit = spare >= Some(bound / FLUSH_BOUND_EXCESS);
         self.space.is_blocked.fetch_or(!may_fit, Ordering::Relaxed);

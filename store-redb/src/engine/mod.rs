@@ -11,7 +11,7 @@
 //!   the return of free pages to the file system (`sweep.rs`).
 //! * `transaction.rs` serializes the write transactions on the state file.
 //! * `read_pool.rs` reads from disk for the workers.
-//! * `readers.rs` aborts outgoing snapshots.
+//! * `readers.rs` aborts outgoing snapshots and pins.
 //! * `backpressure.rs` slows or rejects writes, and `disk_space.rs` keeps the disk from filling up.
 //! * `scrubber.rs` verifies checksums in the background.
 //! * `failure.rs` exits the process or halts the store after a fatal error.
@@ -73,7 +73,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
 /// 3. the memtables of one worker, and never those of two workers at once
 /// 4. `database`
 /// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, `scrub_sleep`, and the locks
-///    in `runs` and `read_holds`
+///    in `runs`, `read_holds` and `snapshots.pins`
 ///
 /// The log thread holds `log.writing` while it delivers completions. No other lock is held during a delivery.
 pub(crate) struct Engine {

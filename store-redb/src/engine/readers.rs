@@ -1,10 +1,11 @@
-//! Aborts the snapshots that are being read, so that their extents can be deleted.
+//! Aborts outgoing snapshots and pins, so that their extents can be deleted.
 
 use super::Engine;
 use crate::locks::lock;
 use crate::log::index::Row;
 use multiraft::GroupId;
-use std::sync::Weak;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 impl Engine {
@@ -29,5 +30,31 @@ impl Engine {
         let open = readers.open.iter().filter_map(Weak::upgrade);
         open.filter(|reader| reader.begun.elapsed() >= age)
             .for_each(|reader| reader.abort());
+    }
+
+    /// Aborts all pins.
+    pub(crate) fn abort_pins(&self) {
+        self.snapshots.pins.live().iter().for_each(|pin| pin.abort());
+    }
+
+    /// Aborts the pins that keep replaced data on the disk. The other pins take no disk space, so a store
+    /// whose disk is short can still be read through a pin.
+    pub(crate) fn abort_pins_of_replaced_data(&self) {
+        let pins = self.snapshots.pins.live();
+        let Ok(newest) = self.runs.view().map(|view| Arc::clone(&view.version)) else {
+            return;
+        };
+        // Thousands of pins may share a version, so each version is compared only once. The map holds the
+        // versions, so that no address is reused.
+        let mut compared = BTreeMap::new();
+        for pin in pins {
+            let Some(rows) = pin.rows() else { continue };
+            let (holds_more, _) = compared
+                .entry(Arc::as_ptr(&rows.version))
+                .or_insert_with(|| (rows.version.holds_more_than(&newest), Arc::clone(&rows.version)));
+            if *holds_more {
+                pin.abort();
+            }
+        }
     }
 }

@@ -6,6 +6,7 @@
 use super::extent::Extent;
 use super::legacy::Legacy;
 use super::range::KeyRange;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -155,14 +156,22 @@ impl Version {
         }
     }
 
+    /// Returns `true` if this version keeps data on the disk that `newer` does not need.
+    pub(crate) fn holds_more_than(&self, newer: &Version) -> bool {
+        // The rows of format 2 are read through a transaction of redb, which holds every page of its commit.
+        let holds_commit = self.legacy.is_some() && !std::ptr::eq(self, newer);
+        let needed: BTreeSet<u64> = newer.parts().map(|part| part.extent.object.id).collect();
+        holds_commit || self.parts().any(|part| !needed.contains(&part.extent.object.id))
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &Part> {
+        let runs = self.partitions.iter().flat_map(|partition| &partition.runs);
+        runs.flat_map(|run| &run.parts)
+    }
+
     /// Returns an estimate of the rows in all runs, including tombstones and hidden rows.
     pub(crate) fn stored_rows(&self) -> u64 {
-        let parts = self
-            .partitions
-            .iter()
-            .flat_map(|partition| &partition.runs)
-            .flat_map(|run| &run.parts);
-        parts
+        self.parts()
             .map(|part| part.extent.rows * part.bytes / part.extent.bytes())
             .sum()
     }

@@ -31,7 +31,7 @@ pub enum NoSnapshot {
 }
 
 /// The error for a snapshot that was aborted, because it was open for too long or the store needs its disk
-/// space. Open a new snapshot to retry.
+/// space. Open a new snapshot to retry. A [`Pin`](crate::Pin) fails with this error too, but has no time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the snapshot was aborted, because it was open for too long or the store needs its disk space")]
 pub struct Aborted;

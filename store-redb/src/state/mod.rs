@@ -10,6 +10,7 @@
 //! * `merge_work.rs` holds pending work for the merge thread.
 //! * `loads.rs` queues the reads that a worker must not wait for.
 //! * `readers.rs` and `stagings.rs` track outgoing and incoming snapshots.
+//! * `pins.rs` holds the rows that pins have captured.
 //! * `space_ledger.rs` holds the figures about disk space.
 
 pub(crate) mod assignment;
@@ -17,18 +18,21 @@ pub(crate) mod checkpoints;
 pub(crate) mod loads;
 pub(crate) mod memtable;
 pub(crate) mod merge_work;
+pub(crate) mod pins;
 pub(crate) mod readers;
 pub(crate) mod space_ledger;
 pub(crate) mod stagings;
 
+use pins::Pins;
 use readers::Readers;
 use stagings::Stagings;
 use std::sync::{Condvar, Mutex};
 
-/// The snapshots that are being read or staged.
+/// The snapshots that are being read or staged, and the pins.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     pub(crate) readers: Mutex<Readers>,
+    pub(crate) pins: Pins,
     pub(crate) stagings: Mutex<Stagings>,
     /// Notified when staged rows become durable, or when the store stops.
     pub(crate) staged: Condvar,

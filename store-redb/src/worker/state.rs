@@ -15,8 +15,10 @@ use crate::limits::READS_AHEAD_MAX;
 use crate::locks::lock;
 use crate::log::index::lifecycle::SplitOutcome;
 use crate::runs::{Access, Depth, Direction, KeyRange, ReadError};
+use crate::snapshot::pin::Pin;
 use crate::state::loads::Load;
 use crate::state::memtable::{MemtableLookup, WorkerMemtables};
+use crate::state::pins::PinnedRows;
 use bytes::Bytes;
 use multiraft::{CutId, EntryId, GroupId, LoadId, ReplicaId};
 use std::fmt;
@@ -306,6 +308,16 @@ impl WorkerState {
             }
         }
         Ok(())
+    }
+
+    /// Captures the group's rows in `span` as they are now, so that other threads can read them later.
+    ///
+    /// The call does not use the disk. It copies the keys in `span` that were written since the last freeze,
+    /// and shares everything else. The number of pins and their lifetime are not limited.
+    pub fn pin(&self, group: GroupId, span: KeySpan<'_>) -> Pin {
+        let span = Span::between(Bytes::copy_from_slice(span.0), span.1.map(Bytes::copy_from_slice));
+        let rows = PinnedRows::capture(&self.engine.memory(self.worker), group, span.as_ref());
+        Pin::new(&self.engine, group, rows)
     }
 
     /// Returns the number of deleted keys that scans have passed so far. Tests use it to measure the cost of

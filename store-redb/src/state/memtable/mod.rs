@@ -53,7 +53,7 @@ impl AddAssign for Size {
 }
 
 /// Tracks which log entries of one group a memtable reflects.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     /// The last entry that the state machine has marked as applied.
     pub(crate) applied: Option<EntryId>,
@@ -66,7 +66,7 @@ pub(crate) struct Progress {
 /// The applied writes of all groups of one worker.
 ///
 /// Writes are keyed by slot instead of by group, so the child of a split sees the earlier writes to its keys.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Memtable {
     pub(crate) slots: BTreeMap<Slot, Pairs>,
     pub(crate) groups: BTreeMap<GroupId, Progress>,
@@ -79,7 +79,7 @@ pub(crate) struct Memtable {
 }
 
 /// A memtable that was frozen for a checkpoint, and accepts no more writes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Frozen {
     pub(crate) cut: CutId,
     pub(crate) table: Memtable,
@@ -223,7 +223,8 @@ impl WorkerMemtables {
     /// stop cancels the pending checkpoint.
     pub(crate) fn unfreeze(&mut self) {
         let Some(frozen) = self.frozen.take() else { return };
-        let frozen = Arc::into_inner(frozen).expect("no checkpoint is running");
+        // The memtable is copied only if a pin still shares it.
+        let frozen = Arc::unwrap_or_clone(frozen);
         let newer = std::mem::replace(&mut self.active, frozen.table);
         self.active.absorb(newer);
     }

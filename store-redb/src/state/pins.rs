@@ -1,0 +1,134 @@
+//! Holds the rows that pins have captured, and tracks the live pins so that the store can abort them.
+
+use super::memtable::{Frozen, Key, Pairs, WorkerMemtables};
+use crate::format::span::{Piece, Span};
+use crate::locks::lock;
+use crate::runs::Version;
+use bytes::Bytes;
+use multiraft::GroupId;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+/// A write in a memtable. A value of `None` is a tombstone.
+pub(crate) type Write<'a> = (&'a Key, &'a Option<Bytes>);
+
+/// The rows of one group within one span, as of one moment.
+pub(crate) struct PinnedRows {
+    pub(crate) version: Arc<Version>,
+    /// The frozen memtable, which is shared instead of copied because it does not change.
+    frozen: Option<Arc<Frozen>>,
+    /// A copy of the span's writes in the active memtable, in key order. The values are shared.
+    active: Vec<(Key, Option<Bytes>)>,
+    /// The parts of the span that the group owned, in key order.
+    pub(crate) pieces: Vec<Piece>,
+}
+
+impl PinnedRows {
+    /// Captures the rows of `group` in `span`, where `None` is an empty span. Returns `None` if the store is
+    /// closed.
+    pub(crate) fn capture(
+        memory: &WorkerMemtables,
+        group: GroupId,
+        span: Option<&Span>,
+    ) -> Option<PinnedRows> {
+        let places = memory.places.get(&group).zip(span);
+        let pieces = places.map_or_else(Vec::new, |(places, span)| places.within(span));
+        let active = pieces
+            .iter()
+            .flat_map(|piece| writes_in(memory.active.slots.get(&piece.slot), &piece.span))
+            .map(|(key, value)| (Key::from_slice(key), value.clone()));
+        Some(PinnedRows {
+            version: memory.version.clone()?,
+            frozen: memory.frozen.clone(),
+            active: active.collect(),
+            pieces,
+        })
+    }
+
+    /// Returns the newest write to each key of `piece` that the memtables held, in key order. `piece` must
+    /// lie within one of the captured pieces.
+    pub(crate) fn writes(&self, piece: &Piece) -> impl Iterator<Item = Write<'_>> {
+        let first = self
+            .active
+            .partition_point(|(key, _)| key[..] < piece.span.start[..]);
+        let active = self.active[first..].iter().map(|(key, value)| (key, value));
+        let mut active = active.take_while(|(key, _)| piece.span.contains(key)).peekable();
+        let frozen = self.frozen.as_ref();
+        let frozen = frozen.and_then(|frozen| frozen.table.slots.get(&piece.slot));
+        let mut frozen = writes_in(frozen, &piece.span).peekable();
+        std::iter::from_fn(move || {
+            let Some(&(newer, _)) = active.peek() else {
+                return frozen.next();
+            };
+            let older = frozen.next_if(|(older, _)| *older <= newer);
+            older
+                .filter(|(older, _)| *older < newer)
+                .or_else(|| active.next())
+        })
+    }
+}
+
+/// Returns the writes of one slot that lie in `span`.
+fn writes_in<'m>(pairs: Option<&'m Pairs>, span: &Span) -> impl Iterator<Item = Write<'m>> + use<'m> {
+    let end = span.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let bounds = (Bound::Included(&span.start[..]), end);
+    pairs
+        .map(|pairs| pairs.range::<[u8], _>(bounds))
+        .unwrap_or_default()
+}
+
+/// The part of a pin that its owner shares with the store.
+pub(crate) struct PinState {
+    /// The captured rows, or `None` once the pin is aborted. A scan clones the `Arc` and releases the lock, so
+    /// an abort never waits for the disk or for a visitor.
+    rows: Mutex<Option<Arc<PinnedRows>>>,
+    /// Set by an abort. A running scan checks it at each row, without taking the lock.
+    is_aborted: AtomicBool,
+}
+
+impl PinState {
+    /// Returns the captured rows, or `None` if the pin is aborted.
+    pub(crate) fn rows(&self) -> Option<Arc<PinnedRows>> {
+        lock(&self.rows).clone()
+    }
+
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn abort(&self) {
+        self.is_aborted.store(true, Ordering::Relaxed);
+        let rows = lock(&self.rows).take();
+        // Drop the rows after the lock is released, because that may free a whole memtable.
+        drop(rows);
+    }
+}
+
+/// The pins of all workers. The list may still contain pins that were dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Pins(Mutex<Vec<Weak<PinState>>>);
+
+impl Pins {
+    /// Registers a pin of `rows` in amortized constant time. Without rows, the pin is already aborted.
+    pub(crate) fn add(&self, rows: Option<PinnedRows>) -> Arc<PinState> {
+        let pin = Arc::new(PinState {
+            is_aborted: AtomicBool::new(rows.is_none()),
+            rows: Mutex::new(rows.map(Arc::new)),
+        });
+        let mut pins = lock(&self.0);
+        if pins.len() == pins.capacity() {
+            // Leave at least half of the list free, so that the following calls need not search it again.
+            pins.retain(|pin| pin.strong_count() > 0);
+            let live = pins.len();
+            pins.reserve(live);
+        }
+        pins.push(Arc::downgrade(&pin));
+        pin
+    }
+
+    /// Returns the pins that have not been dropped.
+    pub(crate) fn live(&self) -> Vec<Arc<PinState>> {
+        lock(&self.0).iter().filter_map(Weak::upgrade).collect()
+    }
+}
