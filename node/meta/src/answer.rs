@@ -1,7 +1,7 @@
 //! The meta group's answers to commands and queries, and their encoding.
 
 use crate::encoding::{self, Described, Undecodable, node_id};
-use crate::record::{JournalEntry, NodeRecord, Operation, Settings};
+use crate::record::{JournalEntry, LastBackup, NodeRecord, Operation, Settings};
 use bytes::Bytes;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
@@ -53,6 +53,8 @@ pub enum Answer {
     Maintenance(BTreeMap<u64, u64>),
     /// The meta group's clock as of its last applied entry, in milliseconds since 1970.
     Clock(u64),
+    /// The last successful backup of each repository, ordered by the repository's name.
+    Backups(Vec<LastBackup>),
 }
 
 /// The state that is needed to move replicas: the running operations and the placement rules.

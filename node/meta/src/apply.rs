@@ -7,6 +7,7 @@
 //! Every text that is passed to `Applier::note` is stored in the journal, and must not change (see the
 //! crate's documentation).
 
+pub(crate) mod backups;
 mod conditional;
 pub(crate) mod maintenance;
 
@@ -112,6 +113,8 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             Command::Maintain { node, milliseconds } => self.maintain(node, milliseconds),
             Command::EndMaintenance { node } => self.end_maintenance(node),
             Command::Stay { node } => self.stay(node),
+            Command::NoteBackup(backup) => self.note_backup(backup),
+            Command::ForgetBackup { repository } => self.forget_backup(&repository),
         }
     }
 

@@ -2,9 +2,9 @@
 
 use crate::condition::Condition;
 use crate::encoding::{self, Described, Undecodable, group_id, node_id};
-use crate::record::{Ending, JournalKind, Member, NodeState, OperationKind, Planned, Settings};
+use crate::record::{Ending, JournalKind, LastBackup, Member, NodeState, OperationKind, Planned, Settings};
 use bytes::Bytes;
-use flotilla_kv::feature_level::{BASE_LEVEL, FENCING_LEVEL, PLACEMENT_LEVEL};
+use flotilla_kv::feature_level::{BASE_LEVEL, FEED_LEVEL, FENCING_LEVEL, PLACEMENT_LEVEL};
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -149,6 +149,14 @@ pub enum Command {
         #[serde(with = "node_id")]
         node: NodeId,
     },
+    /// Records a successful backup, unless its repository has a newer one. A backup without an expected
+    /// interval keeps the recorded interval. Answers `Done`.
+    NoteBackup(LastBackup),
+    /// Deletes the record of a repository's last backup. Answers `Done`, even if there was none.
+    ForgetBackup {
+        /// The repository's name in the record.
+        repository: String,
+    },
 }
 
 /// A range as its leader reports it.
@@ -168,6 +176,7 @@ impl Command {
             | Command::Maintain { .. }
             | Command::EndMaintenance { .. }
             | Command::Stay { .. } => return FENCING_LEVEL,
+            Command::NoteBackup(_) | Command::ForgetBackup { .. } => return FEED_LEVEL,
             Command::Begin(Planned { kind, .. })
             | Command::Record {
                 planned: Planned { kind, .. },
@@ -199,6 +208,8 @@ impl Command {
                 | Command::Conditional { .. }
                 | Command::Maintain { .. }
                 | Command::Stay { .. }
+                | Command::NoteBackup(_)
+                | Command::ForgetBackup { .. }
         )
     }
 

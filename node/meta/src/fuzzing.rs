@@ -7,9 +7,9 @@ use crate::condition::{Condition, Majorities};
 use crate::descriptor::RangeDescriptor;
 use crate::encoding::Described;
 use crate::{
-    Addresses, Answer, Applier, Command, Ending, JournalEntry, JournalKind, KnownRange, Member, News,
-    NodeList, NodeRecord, NodeState, Operation, OperationKind, OperationState, Overview, Placement, Planned,
-    Query, Refused, Reported, Settings, Summary, evaluate,
+    Addresses, Answer, Applier, Command, Ending, JournalEntry, JournalKind, KnownRange, LastBackup, Member,
+    News, NodeList, NodeRecord, NodeState, Operation, OperationKind, OperationState, Overview, Placement,
+    Planned, Query, Refused, Reported, Settings, Summary, evaluate,
 };
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, ReplicaId, Stamp};
@@ -202,9 +202,29 @@ fn conditional_commands() -> Vec<Command> {
     ]
 }
 
+fn last_backup() -> LastBackup {
+    LastBackup {
+        repository: "s3://bucket/prod".to_owned(),
+        time_ms: 7_200_000,
+        expect_every_ms: Some(60_000),
+    }
+}
+
+/// Returns the commands that need `FEED_LEVEL`.
+fn backup_commands() -> [Command; 2] {
+    let repository = last_backup().repository;
+    [
+        Command::NoteBackup(last_backup()),
+        Command::ForgetBackup { repository },
+    ]
+}
+
 /// Returns encoded commands of every kind, as initial inputs for a fuzzer.
 pub fn command_seeds() -> Vec<Vec<u8>> {
-    let all = commands().into_iter().chain(conditional_commands());
+    let all = commands()
+        .into_iter()
+        .chain(conditional_commands())
+        .chain(backup_commands());
     all.map(|one| one.encode().to_vec()).collect()
 }
 
@@ -224,6 +244,7 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         Query::Merged { groups: vec![5, 300] },
         Query::Maintenance,
         Query::Clock,
+        Query::Backups,
     ];
     queries.iter().map(|one| one.encode().to_vec()).collect()
 }
@@ -286,6 +307,7 @@ pub fn answer_seeds() -> Vec<Vec<u8>> {
         Answer::Maintenance(BTreeMap::from([(3, 7_200_900)])),
         Answer::Refused(Refused::Changed("range 5 has changed".to_owned())),
         Answer::Clock(7_200_000),
+        Answer::Backups(vec![last_backup()]),
     ];
     let all = others.into_iter().chain(refusals).chain(newest);
     all.map(|one| one.encode().to_vec()).collect()

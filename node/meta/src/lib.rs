@@ -1,8 +1,9 @@
 //! The state machine of the meta group, the Raft group that stores the cluster's metadata.
 //!
-//! It holds the nodes, the range map, the ID allocator, the placement rules, the operations in flight, and a
-//! journal of decisions. The crate is deterministic and uses no tokio, redb, clock or random numbers. It
-//! accesses rows through `flotilla_kv::State`, and takes the time from the timestamps of log entries.
+//! It holds the nodes, the range map, the ID allocator, the placement rules, the operations in flight, the
+//! times of the last backups, and a journal of decisions. The crate is deterministic and uses no tokio, redb,
+//! clock or random numbers. It accesses rows through `flotilla_kv::State`, and takes the time from the
+//! timestamps of log entries.
 //!
 //! *Each range's own group is the authority for that range.* The map contains only what leaders have
 //! reported, ordered by generation. It may lag and have gaps, and no data group needs it to read, write,
@@ -56,8 +57,8 @@ pub use failed::Failed;
 pub use map::{contents, generations};
 pub use query::Query;
 pub use record::{
-    Addresses, Ending, JournalEntry, JournalKind, Member, NodeRecord, NodeState, Operation, OperationKind,
-    OperationState, Planned, Settings,
+    Addresses, Ending, JournalEntry, JournalKind, LastBackup, Member, NodeRecord, NodeState, Operation,
+    OperationKind, OperationState, Planned, Settings,
 };
 
 #[cfg(test)]

@@ -23,6 +23,8 @@ pub const SPREAD_MAX: usize = 4;
 pub const TEXT_BYTES_MAX: usize = 1024;
 /// The longest maintenance that can be announced, in milliseconds: 30 days.
 pub const MAINTENANCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
+/// The maximum number of repositories whose last backup is recorded.
+pub const REPOSITORIES_MAX: usize = 32;
 /// The maximum number of operations in flight.
 pub const OPERATIONS_MAX: u64 = 256;
 /// The number of finished operations that are kept.

@@ -50,6 +50,8 @@ pub enum Query {
     Maintenance,
     /// Reads the meta group's clock. Answers `Clock`.
     Clock,
+    /// Reads the last successful backup of each repository. Answers `Backups`.
+    Backups,
 }
 
 impl Query {

@@ -1,4 +1,4 @@
-//! The records that the meta group stores: nodes, operations, journal entries and placement rules.
+//! The records that the meta group stores: nodes, operations, journal entries, placement rules and backups.
 //!
 //! The order of fields and variants is part of the format.
 
@@ -47,6 +47,17 @@ impl Member {
             version: String::new(),
         }
     }
+}
+
+/// The last successful backup to one repository.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    /// The repository's location, without secrets.
+    pub repository: String,
+    /// The time of the state that the backup holds, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The interval in milliseconds at which the operator expects backups, if there is a schedule.
+    pub expect_every_ms: Option<u64>,
 }
 
 /// A node's membership state.

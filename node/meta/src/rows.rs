@@ -17,6 +17,7 @@
 //! * `0x2a`: the placement rules
 //! * `0x2b`: groups that were merged away
 //! * `0x2c`: announced maintenance, by node
+//! * `0x2d`: the last backup of each repository, all in one row
 
 use crate::answer::KnownRange;
 use crate::record::{NodeRecord, Settings};
@@ -47,6 +48,7 @@ pub(crate) enum Table {
     Settings,
     Merged,
     Maintenance,
+    Backups,
 }
 
 /// The meta group's counters, which are stored together in one row.

@@ -7,6 +7,7 @@ use crate::condition::{Condition, Majorities, node_digest};
 use crate::record::{Operation, Planned};
 use crate::rows::{self, Table};
 use flotilla_kv::State;
+use flotilla_kv::feature_level::FENCING_LEVEL;
 use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
@@ -33,6 +34,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// even the journal, because the sender retries.
     pub(super) fn run_if(&mut self, condition: &Condition, order: &[u8]) -> Outcome {
         let order = Command::decode(order).map_err(|_| Refused::Undecodable)?;
+        // Replicas at `FENCING_LEVEL` apply a conditional command, but cannot decode a newer request inside it.
+        // All replicas must reach the same result.
+        if order.feature_level() > FENCING_LEVEL {
+            return Err(Refused::Undecodable);
+        }
         if !order.is_order() || matches!(order, Command::Conditional { .. }) {
             return Err(Refused::Impossible(
                 "a condition can only be attached to an unconditional admin request".to_owned(),
