@@ -1,6 +1,7 @@
 //! Reports the state of this node and of the cluster to the command line, the status page and the metrics. It
 //! also handles admin requests, split requests and join requests.
 
+pub(crate) mod backups;
 mod heat;
 pub(crate) mod history;
 pub(crate) mod inquiry;
@@ -24,7 +25,7 @@ use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
 use crate::gateway::native::{Admin, Done, Ordered};
 use crate::meta::descriptor::RangeDescriptor;
-use crate::meta::{Command, Failed, Member, NodeList, NodeState, Placement, Refused};
+use crate::meta::{Command, Failed, LastBackup, Member, NodeList, NodeState, Placement, Refused};
 use crate::meta_client::{Ids, MetaClient};
 use crate::options::NodeOptions;
 use crate::range_ops::audit::Verdict;
@@ -70,6 +71,8 @@ pub(crate) struct Overview {
     pub(crate) node_list: watch::Receiver<NodeList>,
     /// The latest running operations and placement rules from the meta group.
     pub(crate) placement: watch::Receiver<Option<Placement>>,
+    /// The last backup of each repository, or `None` until the meta group has responded.
+    pub(crate) backups: watch::Receiver<Option<Vec<LastBackup>>>,
     /// This node's exclusive supply of IDs for new groups and replicas.
     pub(crate) ids: Arc<Ids>,
     pub(crate) rafts: Rafts,

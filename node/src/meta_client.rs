@@ -16,7 +16,7 @@ use crate::meta::command::{Command, Reported};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::limits::PAGE_ROWS_MAX;
 use crate::meta::query::Query;
-use crate::meta::record::{Ending, JournalEntry, Member, Operation, Planned};
+use crate::meta::record::{Ending, JournalEntry, LastBackup, Member, Operation, Planned};
 use crate::service::{self, Kind, Request, Service, Target};
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId, Outcome};
@@ -212,6 +212,16 @@ impl MetaClient {
     pub async fn clock(&self) -> Result<u64, Failed> {
         match self.read(&Query::Clock).await? {
             Answer::Clock(clock) => Ok(clock),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Returns the last successful backup of each repository.
+    pub async fn backups(&self) -> Result<Vec<LastBackup>, Failed> {
+        match self.read(&Query::Backups).await? {
+            Answer::Backups(backups) => Ok(backups),
+            // The leader has an older version, so no backup can have been recorded.
+            Answer::Refused(Refused::Undecodable) => Ok(Vec::new()),
             other => Err(unexpected(other)),
         }
     }

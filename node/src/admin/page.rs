@@ -3,16 +3,16 @@
 //! The meta group is needed only for the list of completed operations, so the page works without it.
 //! Iterating over thousands of ranges takes milliseconds, so that work runs off the gateways' thread.
 
-use super::Overview;
 use super::heat::rounded;
 use super::inquiry::{Question, Responses};
 use super::stats::Stats;
 use super::warnings::warnings;
+use super::{Overview, backups};
 use crate::cluster::ANSWER_TIMEOUT;
 use crate::gateway::native::Admin;
 use crate::gateway::page::{PageSource, PendingJson};
 use crate::meta::descriptor::RangeDescriptor;
-use crate::meta::{NodeState, Operation, OperationKind, OperationState};
+use crate::meta::{LastBackup, NodeState, Operation, OperationKind, OperationState};
 use crate::placement::health::{TROUBLES, Verdict};
 use crate::service::slow::escape_key;
 use crate::time::wall_clock;
@@ -42,6 +42,8 @@ impl Overview {
 
     fn cluster_of(&self, told: &Responses<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
         let now = wall_clock();
+        let last_backups = self.backups.borrow().clone();
+        let late = backups::warnings(last_backups.as_deref().unwrap_or_default(), now).collect();
         let node = |node: NodeRow| {
             let facts = verdict.facts.nodes.get(&node.id);
             let stats = told.get(&node.id).and_then(|stats| stats.clone().ok());
@@ -64,10 +66,11 @@ impl Overview {
             "node": self.node.0,
             "now": now,
             "healthy": verdict.is_healthy(),
-            "problems": ([verdict.problems.clone(), warnings(told, now)].concat()),
+            "problems": ([verdict.problems.clone(), warnings(told, now), late].concat()),
             "notes": verdict.notes,
             "replicas": verdict.replicas_text(),
             "zones": verdict.zones_text(),
+            "backups": last_backups.map(|all| backup_notes(&all, now)).unwrap_or_default(),
             "ranges": verdict.counts(),
             "nodes": self.nodes().into_iter().map(node).collect::<Vec<_>>(),
             "operations": operations.iter().map(operation).collect::<Vec<_>>(),
@@ -148,6 +151,16 @@ impl Overview {
             .filter(|operation| operation.state == OperationState::Running);
         all.truncate(running.count() + ENDED);
         all
+    }
+}
+
+fn backup_notes(all: &[LastBackup], now: u64) -> Vec<String> {
+    match all {
+        [] => vec!["no backup is recorded".to_owned()],
+        _ => all
+            .iter()
+            .map(|backup| format!("last backup {}", backups::summary(backup, now)))
+            .collect(),
     }
 }
 

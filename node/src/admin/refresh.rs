@@ -61,6 +61,9 @@ impl Overview {
                 gauge.set(running.filter(|it| it.planned.kind.to_string() == *kind).count() as i64);
             }
         }
+        self.metrics
+            .backups
+            .export(self.backups.borrow().as_deref().unwrap_or_default());
         let (state, faults) = (self.state_of(self.node), self.gatherer.fitness.condition().faults);
         own.state
             .iter()

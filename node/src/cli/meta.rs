@@ -10,6 +10,7 @@ use crate::exit::{Code, Failure};
 use crate::meta::{Answer, KnownRange, NodeRecord, NodeState, Overview, Query, Refused};
 use crate::placement::orders::is_majority;
 use crate::placement::words::{counted, named};
+pub(super) use crate::time::age;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use multiraft::GroupId;
@@ -203,18 +204,6 @@ pub(super) fn not_understood() -> Failure {
 pub(super) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Formats the time from `when` to `now`, both in milliseconds, such as `90s` or `3h`. Returns `0s` if `when`
-/// is later, which happens if clocks differ.
-pub(super) fn age(when: u64, now: u64) -> String {
-    let seconds = Duration::from_millis(now.saturating_sub(when)).as_secs();
-    match seconds {
-        0..=119 => format!("{seconds}s"),
-        120..=7199 => format!("{}m", seconds / 60),
-        7200..=172_799 => format!("{}h", seconds / 3600),
-        _ => format!("{}d", seconds / 86_400),
-    }
 }
 
 fn render_status(overview: &Overview, now: u64, output: Format) -> String {

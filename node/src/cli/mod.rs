@@ -6,6 +6,7 @@
 //! The doc comments of the clap types are the help text. The first paragraph is the short help (`-h`). The
 //! manual pages, the shell completions and docs/reference/cli.md are generated from the same declarations.
 
+mod backup_note;
 mod balance;
 mod bench;
 mod cert;

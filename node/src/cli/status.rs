@@ -5,10 +5,12 @@ use super::output::{self, Format, json_list};
 use super::range_table::listed;
 use super::survey::glance;
 use super::watch::WatchArguments;
-use super::{inquire, meta, survey};
+use super::{backup_note, inquire, meta, survey};
+use crate::admin::backups;
 use crate::admin::inquiry::Question;
 use crate::admin::warnings::warnings;
 use crate::exit::{Code, Failure};
+use crate::meta::LastBackup;
 use crate::placement::health::Verdict;
 use crate::placement::redundancy::outlook;
 use crate::placement::words::counted;
@@ -33,6 +35,10 @@ struct ClusterStatus {
     /// The status of the connected node.
     asked: Status,
     clocks: Vec<ClockRow>,
+    /// The last backup of each repository, or `None` if the meta group did not respond.
+    backups: Option<Vec<LastBackup>>,
+    /// The time at which the data was read, in milliseconds since 1970.
+    now: u64,
 }
 
 pub(super) fn run(arguments: &StatusArguments, output: Format) -> Result<(), Failure> {
@@ -51,17 +57,26 @@ pub(super) fn run(arguments: &StatusArguments, output: Format) -> Result<(), Fai
 
 async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     let stats = inquire::through(client, &Question::Stats);
-    let (verdict, clocks, cluster_state, stats) =
-        tokio::join!(survey::verdict(client), client.clocks(), glance(client), stats);
+    let (verdict, clocks, cluster_state, stats, backups) = tokio::join!(
+        survey::verdict(client),
+        client.clocks(),
+        glance(client),
+        stats,
+        backup_note::glance(client)
+    );
     let asked = client.status().await.map_err(failure)?;
-    let verdict = verdict?;
+    let (verdict, now) = (verdict?, meta::now());
+    // Default to empty lists, because an older node reports neither statistics nor clocks.
+    let mut warnings = warnings(&stats.unwrap_or_default(), now);
+    warnings.extend(backups::warnings(backups.as_deref().unwrap_or_default(), now));
     Ok(ClusterStatus {
-        // Default to empty lists, because an older node reports neither statistics nor clocks.
-        warnings: warnings(&stats.unwrap_or_default(), meta::now()),
+        warnings,
         clocks: clocks.unwrap_or_default(),
         outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state.ok()?, &verdict)),
         verdict,
         asked,
+        backups,
+        now,
     })
 }
 
@@ -92,31 +107,68 @@ fn clock_json(clock: &ClockRow) -> serde_json::Value {
     json!({ "node": clock.node, "aheadMs": clock.ahead_ms, "verdict": verdict })
 }
 
+fn backups_json(all: &[LastBackup], now: u64) -> Vec<serde_json::Value> {
+    let item = |backup: &LastBackup| {
+        json!({
+            "repository": backup.repository,
+            "timeMs": backup.time_ms,
+            "ageMs": now.saturating_sub(backup.time_ms),
+            "expectEveryMs": backup.expect_every_ms,
+            "late": backups::is_late(backup, now),
+        })
+    };
+    all.iter().map(item).collect()
+}
+
+/// Returns a phrase for the last backup of each repository, or one that explains why there is none to show.
+fn backups_text(status: &ClusterStatus) -> Vec<String> {
+    match status.backups.as_deref() {
+        None => vec!["unknown, because the meta group does not respond".to_owned()],
+        Some([]) => vec!["none recorded".to_owned()],
+        Some(all) => all
+            .iter()
+            .map(|backup| backups::summary(backup, status.now))
+            .collect(),
+    }
+}
+
 fn render(status: &ClusterStatus, output: Format) -> String {
+    match output {
+        Format::Json => render_json(status),
+        Format::Table | Format::Wide => render_text(status),
+    }
+}
+
+fn render_json(status: &ClusterStatus) -> String {
     let ClusterStatus { verdict, asked, .. } = status;
     let ((live, nodes), ranges) = (verdict.live_nodes(), verdict.counts());
     let led = ranges.total - ranges.no_leader - ranges.unknown;
-    if output == Format::Json {
-        let item = json!({
-            "clusterId": asked.cluster_id,
-            "healthy": verdict.is_healthy(),
-            "problems": ([&verdict.problems[..], &status.warnings[..]].concat()),
-            "warnings": status.warnings,
-            "notes": verdict.notes,
-            "ready": asked.ready,
-            "node": asked.node,
-            "version": asked.version,
-            "uptimeSeconds": asked.uptime_seconds,
-            "leads": asked.leads,
-            "idsLeft": asked.ids_left,
-            "nodes": { "total": nodes, "live": live },
-            "ranges": { "total": ranges.total, "withLeader": led },
-            "clocks": status.clocks.iter().map(clock_json).collect::<Vec<_>>(),
-            "replicas": verdict.replicas_json(),
-            "zones": verdict.zones_json(),
-        });
-        return json_list("ClusterStatusList", vec![item]);
-    }
+    let item = json!({
+        "clusterId": asked.cluster_id,
+        "healthy": verdict.is_healthy(),
+        "problems": ([&verdict.problems[..], &status.warnings[..]].concat()),
+        "warnings": status.warnings,
+        "notes": verdict.notes,
+        "ready": asked.ready,
+        "node": asked.node,
+        "version": asked.version,
+        "uptimeSeconds": asked.uptime_seconds,
+        "leads": asked.leads,
+        "idsLeft": asked.ids_left,
+        "nodes": { "total": nodes, "live": live },
+        "ranges": { "total": ranges.total, "withLeader": led },
+        "clocks": status.clocks.iter().map(clock_json).collect::<Vec<_>>(),
+        "replicas": verdict.replicas_json(),
+        "zones": verdict.zones_json(),
+        "backups": status.backups.as_deref().map(|all| backups_json(all, status.now)),
+    });
+    json_list("ClusterStatusList", vec![item])
+}
+
+fn render_text(status: &ClusterStatus) -> String {
+    let ClusterStatus { verdict, asked, .. } = status;
+    let ((live, nodes), ranges) = (verdict.live_nodes(), verdict.counts());
+    let led = ranges.total - ranges.no_leader - ranges.unknown;
     let health = verdict
         .problems
         .first()
@@ -148,6 +200,11 @@ fn render(status: &ClusterStatus, output: Format) -> String {
         ),
     ]);
     lines.extend(verdict.zones_text().map(|zones| format!("zones     {zones}")));
+    lines.extend(
+        backups_text(status)
+            .iter()
+            .map(|backup| format!("backup    {backup}")),
+    );
     lines.extend(verdict.notes.iter().map(|note| format!("note      {note}")));
     lines.push(format!(
         "asked     node {} (version {}, up {} s, leads {})",
@@ -167,6 +224,8 @@ mod tests {
     use crate::meta::NodeState;
     use crate::placement::testing::Cluster;
     use ClockVerdict::{Right, Unclear, Wrong};
+
+    const HOUR_MS: u64 = 3_600_000;
 
     fn sample_status() -> Status {
         Status {
@@ -202,6 +261,13 @@ mod tests {
             outlook: None,
             asked: sample_status(),
             clocks,
+            backups: Some(Vec::new()),
+            now: 100 * HOUR_MS,
+        };
+        let backup = |repository: &str, hour: u64, expect_every_ms| LastBackup {
+            repository: repository.to_owned(),
+            time_ms: hour * HOUR_MS,
+            expect_every_ms,
         };
         let whole = Cluster::new(3, &[&[1, 2, 3], &[1, 2, 3]]).zones("abc");
         let drained = whole.clone().zones("aab").state(2, NodeState::Draining);
@@ -209,10 +275,15 @@ mod tests {
             status(&whole, clocks([Right, Right, Right])),
             ClusterStatus {
                 warnings: vec!["node 2: its clock is wrong".to_owned()],
+                backups: Some(vec![
+                    backup("/backups", 4, None),
+                    backup("s3://bucket/prod", 97, Some(24 * HOUR_MS)),
+                ]),
                 ..status(&drained, clocks([Right, Wrong, Right]))
             },
             ClusterStatus {
                 outlook: Some("replicas that are not back in 291 s will be replaced".to_owned()),
+                backups: None,
                 ..status(&whole.clone().down(3), clocks([Unclear, Unclear]))
             },
         ];

@@ -1,8 +1,8 @@
 //! Keeps this node in sync with the meta group.
 //!
 //! The task founds the cluster if this node leads the meta group, joins the cluster, refills the ID pool,
-//! reports the ranges that this node leads, and fetches the node list. It also exits the process if the
-//! cluster rejects this node.
+//! reports the ranges that this node leads, and fetches the node list and the times of the last backups. It
+//! also exits the process if the cluster rejects this node.
 //!
 //! *No client request waits for any of this.* While the meta group has no majority, the task retries and the
 //! rest of the node keeps working.
@@ -13,8 +13,8 @@ use crate::cluster::{gossip, live_peers, recovery};
 use crate::meta::descriptor::RangeDescriptor;
 use crate::meta::encoding::Described;
 use crate::meta::{
-    Addresses, Command, Failed, KnownRange, Member, NodeList, NodeRecord, NodeState, Placement, Refused,
-    Reported,
+    Addresses, Command, Failed, KnownRange, LastBackup, Member, NodeList, NodeRecord, NodeState, Placement,
+    Refused, Reported,
 };
 use crate::meta_client::{Due, Ids, MetaClient};
 use crate::options::NodeOptions;
@@ -40,6 +40,8 @@ const GATHER: Duration = Duration::from_millis(100);
 const RIVALS_CALL: Duration = Duration::from_secs(10);
 /// The interval for reading the range map while it keeps changing.
 const MAP_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval for polling the times of the last backups.
+const BACKUPS_INTERVAL: Duration = Duration::from_secs(5);
 /// For this long after its start, a node of a recovered cluster reads the map whenever it has changed.
 const AFTER_RECOVERY: Duration = Duration::from_secs(60);
 /// The timeout for one request to the meta group.
@@ -64,6 +66,8 @@ pub(crate) struct MetaSync {
     pub(crate) node_list: watch::Sender<NodeList>,
     /// Publishes the latest running operations and placement rules.
     pub(crate) placement: watch::Sender<Option<Placement>>,
+    /// Publishes the last backup of each repository.
+    pub(crate) backups: watch::Sender<Option<Vec<LastBackup>>>,
     /// Notified when an unknown node tries to connect.
     pub(crate) unknown_nodes: Arc<Notify>,
     pub(crate) cluster_file: Arc<ClusterFile>,
@@ -84,6 +88,8 @@ struct Done {
     has_joined: bool,
     /// The version of the range map that was last read, and the time of that read.
     map: (u64, Option<Instant>),
+    /// The time at which the last backups were last read.
+    backups: Option<Instant>,
 }
 
 impl MetaSync {
@@ -269,10 +275,14 @@ impl MetaSync {
             Err(Failed::Refused(_)) => {
                 // The meta group's leader runs an older version, which uses the default placement rules.
                 self.placement.send_replace(Some(Placement::default()));
-                Ok(())
             }
-            placement => self.follow(placement?, &mut done.map).await,
+            placement => self.follow(placement?, &mut done.map).await?,
         }
+        if done.backups.is_none_or(|at| at.elapsed() >= BACKUPS_INTERVAL) {
+            self.backups.send_replace(Some(self.client.backups().await?));
+            done.backups = Some(Instant::now());
+        }
+        Ok(())
     }
 
     /// Publishes `placement`, and rereads the range map at a limited rate if it has changed. This node is not

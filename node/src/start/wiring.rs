@@ -12,7 +12,7 @@ use crate::cluster::usage::{Notes, UsageSource};
 use crate::exit::Failure;
 use crate::gateway::resp::RespCounters;
 use crate::meta::descriptor::RangeDescriptor;
-use crate::meta::{NodeList, NodeState, Placement};
+use crate::meta::{LastBackup, NodeList, NodeState, Placement};
 use crate::meta_client::{Due, Ids};
 use crate::options::NodeOptions;
 use crate::requests::{Call, CallFailed, LevelCheck, Push, Requests, Wiring, WorkerOf};
@@ -87,6 +87,8 @@ pub(super) struct ClusterInfo {
     pub(super) node_list: watch::Sender<NodeList>,
     /// The latest placement information from the meta group, including the moves that it has ordered.
     pub(super) placement: watch::Sender<Option<Placement>>,
+    /// The last backup of each repository, or `None` until the meta group has responded.
+    pub(super) backups: watch::Sender<Option<Vec<LastBackup>>>,
     pub(super) ids: Arc<Ids>,
     /// Notified when an unknown node tries to connect.
     pub(super) unknown_nodes: Arc<Notify>,

@@ -413,6 +413,7 @@ pub struct Metrics {
     pub tls: Tls,
     /// The number of log lines that were dropped because standard error was not read in time.
     pub log_dropped: Counter,
+    pub(crate) backups: backups::Backups,
     pub(crate) cluster: cluster::Cluster,
     pub(crate) own: cluster::Own,
     pub(crate) runs: runs::Runs,
@@ -437,6 +438,7 @@ impl Metrics {
             clock: maker.clock(),
             clients: maker.clients(),
             tls: maker.tls(),
+            backups: maker.backups(),
             cluster: maker.cluster(),
             own: maker.own(),
             runs: maker.runs(),
@@ -971,6 +973,7 @@ fn count_buckets() -> Vec<f64> {
     prometheus::exponential_buckets(1.0, 2.0, 13).expect("a positive start, a factor above 1, some buckets")
 }
 
+mod backups;
 pub(crate) mod cluster;
 #[cfg(test)]
 mod page;

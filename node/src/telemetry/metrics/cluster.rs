@@ -202,7 +202,7 @@ impl Maker<'_> {
         })
     }
 
-    fn float_gauges(&self, name: &str, text: &str, label: &str) -> GaugeVec {
+    pub(super) fn float_gauges(&self, name: &str, text: &str, label: &str) -> GaugeVec {
         self.made(GaugeVec::new(Opts::new(name, text), &[label]))
     }
 }

@@ -1,6 +1,7 @@
 //! Generates docs/reference/metrics.md from the metrics that a node exports.
 
 use super::{Identity, Metrics};
+use crate::meta::LastBackup;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -36,6 +37,11 @@ fn markdown() -> String {
         node: 1,
     });
     metrics.peer(2);
+    metrics.backups.export(&[LastBackup {
+        repository: "r".to_owned(),
+        time_ms: 1,
+        expect_every_ms: Some(1),
+    }]);
     metrics.own.option("workers", "2");
     metrics.health("live", "workers", true);
     let text = String::from_utf8(metrics.render()).expect("metrics are text");
