@@ -22,6 +22,7 @@
 pub mod blocking;
 mod client;
 mod counters;
+mod cursor;
 mod dial;
 mod error;
 mod expiry;
@@ -42,6 +43,7 @@ mod transaction;
 mod via;
 
 pub use client::{Client, ClientOptions, Condition, Found, Page, Swapped, Write};
+pub use cursor::{Cursor, CursorError};
 pub use error::{ConnectCause, ConnectError, Error, Incomplete};
 pub use expiry::Ttl;
 pub use pool::Pool;

@@ -77,6 +77,19 @@ impl KeySpan {
         (!both.is_empty()).then_some(both)
     }
 
+    /// Returns `true` if `next` starts exactly where this span ends.
+    pub fn touches(&self, next: &KeySpan) -> bool {
+        self.end.as_ref() == Some(&next.start)
+    }
+
+    /// Returns the part of the span below `key`, or `None` if there is none.
+    pub fn before(&self, key: &[u8]) -> Option<KeySpan> {
+        self.overlap(&KeySpan {
+            start: Bytes::new(),
+            end: Some(Bytes::copy_from_slice(key)),
+        })
+    }
+
     /// Returns the rest of the span after a response that covered it up to `end`, or `None` if nothing is left.
     pub fn after(&self, end: Option<Bytes>) -> Option<KeySpan> {
         self.overlap(&KeySpan {
