@@ -1,3 +1,38 @@
-//! Backups.
+//! Flotilla's backups: their format, their repositories, and the procedures that create and restore them.
+//!
+//! A **backup** is the state that a cluster had at one moment. A *full* backup holds all keys of its scope, and
+//! an *incremental* one holds the changes since its parent. A full backup with its descendants is a **chain**.
+//! A **repository** is a directory or a prefix in S3, with one folder for each backup:
+//!
+//! * **Parts** hold the records, sorted, compressed and optionally encrypted ([`PartWriter`], [`PartReader`]).
+//! * **Indexes** say which keys each part holds. They are encrypted like the parts, because they contain keys.
+//! * The **manifest** names all other files with their hashes, and is never encrypted. So a machine without the
+//!   secret key can list, verify, extend and prune backups.
+//!
+//! Three rules keep a repository sound:
+//!
+//! 1. No file of a backup is ever overwritten, and each file appears atomically.
+//! 2. The manifest is written last and deleted first. A folder without one is not a backup, so a command that
+//!    fails or is killed leaves nothing that looks complete.
+//! 3. Every byte is covered by a checksum, which is checked before the byte is interpreted. So damage is never
+//!    mistaken for data, or for a newer format.
+//!
+//! The format is logical: it knows keys and values, but no ranges, nodes or rows. `docs/reference/backup-format.md`
+//! specifies it. This crate reaches a cluster only through `flotilla-client`, and prints nothing.
 
 pub mod cut;
+mod encryption;
+mod error;
+pub mod format;
+mod part;
+mod progress;
+mod rate_limit;
+pub mod repository;
+mod task;
+
+pub use encryption::{Encryption, Identity};
+pub use error::{Error, ErrorKind, Result};
+pub use part::{PART_BYTES, PartReader, PartWriter};
+pub use progress::Progress;
+pub use rate_limit::RateLimit;
+pub use repository::{Repository, S3Options};

@@ -1,0 +1,114 @@
+//! The error type of this crate.
+
+use flotilla_client::protocol::spans::SpanRefusal;
+use flotilla_client::{Error as ClientError, SpanError};
+
+/// The result of an operation on backups.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The class of an [`Error`]. The command line derives its exit code from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The operation failed for a reason that has no class of its own.
+    Failed,
+    /// An argument is invalid.
+    Usage,
+    /// The repository, the backup or the file does not exist.
+    NotFound,
+    /// A precondition failed, such as that a file does not exist yet.
+    Conflict,
+    /// The cluster is reachable, but cannot serve the request now.
+    Unavailable,
+    /// The cluster or the S3 server is unreachable, or rejects the request.
+    CannotConnect,
+    /// A file of a backup is damaged or missing.
+    Damaged,
+    /// A newer version has written something that this version cannot read.
+    NewerFormat,
+    /// A program, a key, a permission or a setting is missing or wrong.
+    Configuration,
+    /// Reading or writing a local file failed.
+    Io,
+    /// The user interrupted the operation.
+    Interrupted,
+}
+
+/// A failure with its class, its description and optional advice.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    kind: ErrorKind,
+    message: String,
+    hint: Option<String>,
+}
+
+impl Error {
+    /// Creates an error without a hint. The message is one sentence without a full stop.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
+        Error {
+            kind,
+            message: message.into(),
+            hint: None,
+        }
+    }
+
+    /// Returns this error with `hint` as its advice.
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Error {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Returns this error with `context` and a colon before its message.
+    #[must_use]
+    pub fn context(mut self, context: impl std::fmt::Display) -> Error {
+        self.message = format!("{context}: {}", self.message);
+        self
+    }
+
+    /// Returns the error's class.
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Returns advice on how to fix the problem, if there is any.
+    pub fn hint(&self) -> Option<String> {
+        self.hint.clone()
+    }
+
+    /// Returns `true` if the error is a property of a backup's files, so that other backups may still be readable.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self.kind, ErrorKind::Damaged | ErrorKind::NewerFormat)
+    }
+}
+
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Error {
+        let new = |kind| Error::new(kind, error.to_string());
+        match &error {
+            ClientError::Refused(_) | ClientError::Unknown | ClientError::TimedOut => {
+                new(ErrorKind::Unavailable).with_hint("run `flotilla status` to see what is wrong")
+            }
+            ClientError::CannotConnect(_) | ClientError::Disconnected | ClientError::Dropped => {
+                new(ErrorKind::CannotConnect)
+            }
+            _ if error.is_loading() => new(ErrorKind::Conflict),
+            _ => new(ErrorKind::Failed),
+        }
+    }
+}
+
+impl From<SpanError> for Error {
+    fn from(error: SpanError) -> Error {
+        let message = error.to_string();
+        match error {
+            SpanError::Request(error) => error.into(),
+            SpanError::Refused(SpanRefusal::CutFailed(_) | SpanRefusal::CutLost(_)) => {
+                Error::new(ErrorKind::Unavailable, message)
+                    .with_hint("run `flotilla status` to see what is wrong, and then try again")
+            }
+            SpanError::Refused(_) => Error::new(ErrorKind::Conflict, message),
+            _ => Error::new(ErrorKind::Failed, message),
+        }
+    }
+}

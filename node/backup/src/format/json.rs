@@ -1,0 +1,79 @@
+//! The JSON conventions that manifests and indexes share.
+
+use super::{DecodeError, check_format};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// A document with the version of its format as the first member.
+#[derive(Serialize)]
+pub(super) struct Versioned<'a, T> {
+    format: u32,
+    #[serde(flatten)]
+    document: &'a T,
+}
+
+/// Returns `document` with the version of the format that this program writes.
+pub(super) fn versioned<T>(document: &T) -> Versioned<'_, T> {
+    Versioned {
+        format: super::FORMAT,
+        document,
+    }
+}
+
+/// Decodes a document. Its version is checked first, because a newer format may have other members.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    #[derive(Deserialize)]
+    struct Version {
+        format: u64,
+    }
+    let Version { format } = serde_json::from_slice(bytes).map_err(DecodeError::damaged)?;
+    check_format(format)?;
+    serde_json::from_slice(bytes).map_err(DecodeError::damaged)
+}
+
+/// Encodes bytes as a string in standard Base64.
+pub(super) mod base64 {
+    use ::base64::Engine;
+    use ::base64::engine::general_purpose::STANDARD;
+    use bytes::Bytes;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(bytes))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+        let bytes = STANDARD.decode(String::deserialize(deserializer)?);
+        bytes.map(Bytes::from).map_err(D::Error::custom)
+    }
+}
+
+/// Encodes a cursor as a list of `[start, end, version]`, independently of the native protocol's encoding.
+pub(super) mod cursor {
+    use bytes::Bytes;
+    use flotilla_client::protocol::spans::{KeySpan, Position};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    struct Bound(#[serde(with = "super::base64")] Bytes);
+
+    pub(crate) fn serialize<S: Serializer>(cursor: &[Position], serializer: S) -> Result<S::Ok, S::Error> {
+        let entries = cursor.iter().cloned();
+        serializer.collect_seq(
+            entries.map(|Position { span, version }| (Bound(span.start), span.end.map(Bound), version)),
+        )
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Position>, D::Error> {
+        let entries = Vec::<(Bound, Option<Bound>, u64)>::deserialize(deserializer)?;
+        let positions = entries.into_iter().map(|(Bound(start), end, version)| Position {
+            span: KeySpan {
+                start,
+                end: end.map(|end| end.0),
+            },
+            version,
+        });
+        Ok(positions.collect())
+    }
+}

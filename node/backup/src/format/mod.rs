@@ -1,0 +1,82 @@
+//! The encodings of a backup's files. Nothing in this module does I/O.
+//!
+//! Every later version must read what this version writes. `docs/reference/backup-format.md` is the
+//! specification, and a test checks its examples.
+
+pub(crate) mod block;
+mod id;
+mod index;
+mod json;
+mod manifest;
+pub(crate) mod record;
+
+pub use id::{BackupId, format_time};
+pub use index::{Index, Part};
+pub use manifest::{Contents, Counts, Manifest, Scope, StoredFile};
+pub use record::{Key, Record, State};
+
+use crate::error::{Error, ErrorKind};
+
+/// The version of the format that this program writes, and the highest that it reads.
+pub const FORMAT: u32 = 1;
+/// The end of the name of an encrypted file.
+pub(crate) const ENCRYPTED_SUFFIX: &str = ".age";
+
+/// The reason why a file cannot be decoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DecodeError {
+    /// The file is damaged in the given way.
+    Damaged(String),
+    /// The file is intact, but uses the given feature of a newer format.
+    Newer(String),
+}
+
+impl DecodeError {
+    pub(crate) fn damaged(how: impl ToString) -> DecodeError {
+        DecodeError::Damaged(how.to_string())
+    }
+
+    /// Converts this error into one that names the `file`.
+    pub fn in_file(self, file: &str) -> Error {
+        match self {
+            DecodeError::Damaged(how) => Error::new(ErrorKind::Damaged, format!("{file} is damaged: {how}"))
+                .with_hint("run `flotilla backup verify` to find the newest sound backup"),
+            DecodeError::Newer(feature) => Error::new(
+                ErrorKind::NewerFormat,
+                format!("{file} was written by a newer version of Flotilla: it has {feature}"),
+            )
+            .with_hint("use the version that wrote the backup, or a later one"),
+        }
+    }
+}
+
+/// Accepts the versions of the format that this program reads.
+fn check_format(format: u64) -> Result<(), DecodeError> {
+    match format {
+        0 => Err(DecodeError::damaged("it has format 0")),
+        _ if format <= u64::from(FORMAT) => Ok(()),
+        _ => Err(DecodeError::Newer(format!(
+            "format {format}, but this version reads up to format {FORMAT}"
+        ))),
+    }
+}
+
+/// Returns the SHA-256 hash of `bytes` in lower-case hexadecimal digits.
+pub(crate) fn sha256(bytes: &[u8]) -> String {
+    hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref())
+}
+
+/// Encodes `bytes` as lower-case hexadecimal digits.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
+        .collect()
+}
+
+/// Returns eight random hexadecimal digits, which make a name unique.
+pub(crate) fn random_tag() -> String {
+    let mut bytes = [0; 4];
+    aws_lc_rs::rand::fill(&mut bytes).expect("the system has a source of randomness");
+    hex(&bytes)
+}

@@ -1,0 +1,214 @@
+//! Finds the backups in a repository, and commits new ones.
+//!
+//! A backup is chosen by its ID alone, and only then is its manifest read. So a damaged manifest affects only the
+//! chains that contain it, and it is reported instead of being passed over for an older backup.
+
+use super::{Object, Repository};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::{BackupId, DecodeError, Manifest, format_time};
+use futures_util::{Stream, StreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of manifests that are fetched at once.
+const MANIFESTS_AT_ONCE: usize = 32;
+
+impl Object {
+    /// Returns the backup in whose folder the object lies, and the object's name there.
+    pub fn in_backup(&self) -> Option<(BackupId, &str)> {
+        let (folder, name) = self.path.split_once('/')?;
+        Some((folder.parse().ok()?, name))
+    }
+}
+
+impl Repository {
+    /// Completes a backup by writing its manifest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest is inconsistent, if its parent or one of its files is missing, or if it exists.
+    pub async fn commit(&self, manifest: &Manifest) -> Result<()> {
+        let id = &manifest.id;
+        let failed =
+            |why: String| Error::new(ErrorKind::Failed, format!("cannot complete backup {id}: {why}"));
+        manifest.check().map_err(failed)?;
+        let listed = self.list(&id.to_string()).await?;
+        let sizes: BTreeMap<String, u64> = listed
+            .into_iter()
+            .map(|object| (object.path, object.bytes))
+            .collect();
+        if let Some(file) = manifest
+            .contents
+            .files()
+            .find(|file| sizes.get(&id.path(&file.name)) != Some(&file.bytes))
+        {
+            return Err(failed(format!(
+                "{} is missing or incomplete",
+                self.locate(&id.path(&file.name))
+            ))
+            .with_hint("check that all processes of the backup use the same repository"));
+        }
+        if let Some(parent) = &manifest.parent
+            && self.read(&parent.path(Manifest::FILE), 0..1).await?.is_none()
+        {
+            return Err(self.missing_parent(id, parent));
+        }
+        self.put_new(&id.path(Manifest::FILE), manifest.encode()).await
+    }
+
+    /// Returns the IDs of all backups that have a manifest, from the oldest to the newest. Reads no manifest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository cannot be listed.
+    pub async fn ids(&self) -> Result<Vec<BackupId>> {
+        let objects = self.list("").await?;
+        let files = objects.iter().filter_map(Object::in_backup);
+        Ok(files
+            .filter(|(_, name)| *name == Manifest::FILE)
+            .map(|(id, _)| id)
+            .collect())
+    }
+
+    /// Returns the manifest of a backup.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NotFound` if there is no such backup, and with `Damaged` or `NewerFormat` if its manifest
+    /// cannot be read.
+    pub async fn manifest(&self, id: &BackupId) -> Result<Manifest> {
+        let path = id.path(Manifest::FILE);
+        let Some(bytes) = self.get(&path).await? else {
+            return Err(Error::new(
+                ErrorKind::NotFound,
+                format!("{} has no backup {id}", self.location),
+            )
+            .with_hint("run `flotilla backup ls` to list the backups"));
+        };
+        let decoded = Manifest::decode(&bytes).and_then(|manifest| match manifest.id == *id {
+            true => Ok(manifest),
+            false => Err(DecodeError::Damaged(format!(
+                "it describes backup {}",
+                manifest.id
+            ))),
+        });
+        decoded.map_err(|error| error.in_file(&self.locate(&path)))
+    }
+
+    /// Returns the result of [`Repository::manifest`] for each of `ids` in turn, and fetches several at once.
+    pub fn manifests(
+        &self,
+        ids: Vec<BackupId>,
+    ) -> impl Stream<Item = (BackupId, Result<Manifest>)> + Send + Unpin + use<> {
+        let repository = self.clone();
+        let fetches = stream::iter(ids).map(move |id| {
+            let repository = repository.clone();
+            async move {
+                let manifest = repository.manifest(&id).await;
+                (id, manifest)
+            }
+        });
+        fetches.buffered(MANIFESTS_AT_ONCE)
+    }
+
+    /// Returns the manifest of the newest backup, or `None` if the repository has no backup.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository cannot be listed, or if that manifest cannot be read.
+    pub async fn newest(&self) -> Result<Option<Manifest>> {
+        match self.ids().await?.last() {
+            Some(id) => self.manifest(id).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the manifest of the newest backup that is not later than `time_ms`. Pass `u64::MAX` for the newest.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NotFound` if there is no such backup, and otherwise like [`Repository::manifest`].
+    pub async fn at(&self, time_ms: u64) -> Result<Manifest> {
+        let ids = self.ids().await?;
+        match (ids.iter().rfind(|id| id.time_ms() <= time_ms), ids.first()) {
+            (Some(id), _) => self.manifest(id).await,
+            (None, Some(oldest)) => {
+                let (wanted, oldest) = (format_time(time_ms), format_time(oldest.time_ms()));
+                let message = format!("no backup is as old as {wanted}: the oldest is of {oldest}");
+                Err(Error::new(ErrorKind::NotFound, message)
+                    .with_hint("run `flotilla backup ls` to list the backups"))
+            }
+            (None, None) => Err(self.empty()),
+        }
+    }
+
+    /// Returns the manifests that a restore of backup `id` needs: the full backup first, and `id` last.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Repository::manifest`] for any of them, and with `Damaged` if a parent is missing or foreign.
+    pub async fn chain(&self, id: &BackupId) -> Result<Vec<Manifest>> {
+        let mut chain = vec![self.manifest(id).await?];
+        if id.is_full() {
+            return Ok(chain);
+        }
+        // A parent is usually the preceding incremental backup, so those are fetched ahead.
+        let earlier = self
+            .ids()
+            .await?
+            .into_iter()
+            .rev()
+            .filter(|other| other < id && !other.is_full());
+        let mut ahead = self.manifests(earlier.collect()).peekable();
+        let mut seen = BTreeSet::from([id.clone()]);
+        while let Some((child, parent)) = chain
+            .last()
+            .and_then(|child| Some((child, child.parent.clone()?)))
+        {
+            if !seen.insert(parent.clone()) {
+                return Err(self.wrong_parent(&child.id, &parent));
+            }
+            let mut fetched = None;
+            while !parent.is_full() && fetched.is_none() {
+                match std::pin::Pin::new(&mut ahead)
+                    .next_if(|(other, _)| *other >= parent)
+                    .await
+                {
+                    Some((other, manifest)) => fetched = (other == parent).then_some(manifest),
+                    None => break,
+                }
+            }
+            let fetched = match fetched {
+                Some(manifest) => manifest,
+                None => self.manifest(&parent).await,
+            };
+            match fetched {
+                Ok(manifest) if (&manifest.cluster, &manifest.scope) == (&child.cluster, &child.scope) => {
+                    chain.push(manifest)
+                }
+                Ok(_) => return Err(self.wrong_parent(&child.id, &parent)),
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    return Err(self.missing_parent(&child.id, &parent));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        chain.reverse();
+        Ok(chain)
+    }
+
+    /// Returns the error for a repository without a backup.
+    pub(crate) fn empty(&self) -> Error {
+        Error::new(ErrorKind::NotFound, format!("{} has no backup", self.location))
+            .with_hint("check the repository's name, or run `flotilla backup create`")
+    }
+
+    pub(crate) fn missing_parent(&self, child: &BackupId, parent: &BackupId) -> Error {
+        self.missing(&parent.path(Manifest::FILE))
+            .context(format!("backup {child} has lost its parent"))
+    }
+
+    pub(crate) fn wrong_parent(&self, child: &BackupId, parent: &BackupId) -> Error {
+        let how = format!("its parent {parent} has another cluster or scope, or is its descendant");
+        DecodeError::Damaged(how).in_file(&self.locate(&child.path(Manifest::FILE)))
+    }
+}

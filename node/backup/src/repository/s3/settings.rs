@@ -1,0 +1,141 @@
+//! Builds the S3 client from the `AWS_` variables and the command's options.
+//!
+//! Without static keys, `object_store` fetches credentials over the network. It tries STS with a web identity,
+//! then the addresses of ECS and EKS for containers, and otherwise the machine's metadata address. It never does
+//! so if it has an access key or a secret key. So [`builder`] demands both keys unless the user has allowed a role.
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::repository::S3Options;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, RetryConfig};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// The number of attempts for a request, unless `AWS_MAX_ATTEMPTS` is set. Their pauses add up to about 15 seconds.
+const ATTEMPTS: usize = 10;
+/// The time after the first attempt of a request from which no further one starts.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The environment's variables by name.
+pub(in crate::repository) type Variables = BTreeMap<String, String>;
+
+/// Returns the builder for a client whose requests time out after `timeout`, unless `AWS_TIMEOUT` is set.
+pub(super) fn builder(
+    options: &S3Options,
+    variables: &Variables,
+    timeout: Duration,
+) -> Result<AmazonS3Builder> {
+    let mut client = ClientOptions::new().with_timeout(timeout);
+    for certificate in options
+        .ca
+        .as_deref()
+        .map(read_certificates)
+        .transpose()?
+        .unwrap_or_default()
+    {
+        client = client.with_root_certificate(certificate);
+    }
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(client)
+        .with_retry(retries(variables)?);
+    for (name, value) in variables
+        .iter()
+        .filter(|(name, value)| name.starts_with("AWS_") && !value.trim().is_empty())
+    {
+        if let Ok(setting) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(setting, printable(name, value)?);
+        }
+    }
+    check_credentials(&builder, options)?;
+    let configured = [Setting::S3Endpoint, Setting::Endpoint]
+        .iter()
+        .find_map(|setting| builder.get_config_value(setting));
+    if let Some(endpoint) = options.endpoint.clone().or(configured) {
+        let endpoint = printable("the S3 endpoint", &endpoint)?;
+        let allows_http = is_http(endpoint)?.to_string();
+        builder = builder.with_config(Setting::S3Endpoint, endpoint);
+        builder = builder.with_config(Setting::Client(ClientConfigKey::AllowHttp), allows_http);
+    }
+    // Some servers lack the request that deletes several objects, and objects are deleted one by one anyway.
+    Ok(builder.with_config(Setting::DisableBulkDelete, "true"))
+}
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Configuration, message)
+}
+
+/// Returns `value` without surrounding blanks. Rejects what cannot be sent in a header, without showing the value.
+fn printable<'a>(name: &str, value: &'a str) -> Result<&'a str> {
+    match value.trim().contains(char::is_control) {
+        true => Err(invalid(format!("{name} contains a control character"))),
+        false => Ok(value.trim()),
+    }
+}
+
+fn check_credentials(builder: &AmazonS3Builder, options: &S3Options) -> Result<()> {
+    let has = |setting| builder.get_config_value(&setting).is_some();
+    let missing = match (has(Setting::AccessKeyId), has(Setting::SecretAccessKey)) {
+        (true, true) => return Ok(()),
+        (false, false) if options.instance_role => return Ok(()),
+        (false, false) => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are",
+        (false, true) => "AWS_ACCESS_KEY_ID is",
+        (true, false) => "AWS_SECRET_ACCESS_KEY is",
+    };
+    Err(
+        invalid(format!("there are no credentials for S3: {missing} not set")).with_hint(
+            "set both variables, or set neither and pass --s3-instance-role to fetch the credentials of this \
+         machine's or container's role",
+        ),
+    )
+}
+
+/// Returns `true` if `endpoint` is a URL with plain HTTP, and `false` if it has HTTPS.
+fn is_http(endpoint: &str) -> Result<bool> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:/[]".contains(&byte);
+    match endpoint.split_once("://") {
+        Some((scheme @ ("http" | "https"), rest)) if !rest.is_empty() && rest.bytes().all(is_allowed) => {
+            Ok(scheme == "http")
+        }
+        _ if endpoint.contains('@') => Err(invalid("the S3 endpoint contains a user name")
+            .with_hint("put the credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")),
+        _ => Err(invalid(format!("the S3 endpoint `{endpoint}` is not a URL"))
+            .with_hint("write it like https://s3.example.com:9000")),
+    }
+}
+
+fn retries(variables: &Variables) -> Result<RetryConfig> {
+    let attempts = match variables.get("AWS_MAX_ATTEMPTS").map(|text| text.trim()) {
+        None | Some("") => ATTEMPTS,
+        Some(text) => text
+            .parse()
+            .ok()
+            .filter(|attempts| *attempts > 0)
+            .ok_or_else(|| {
+                invalid(format!(
+                    "AWS_MAX_ATTEMPTS is `{text}`, but must be a whole number above zero"
+                ))
+            })?,
+    };
+    let backoff = BackoffConfig {
+        init_backoff: Duration::from_millis(250),
+        max_backoff: Duration::from_secs(5),
+        base: 3.0,
+    };
+    Ok(RetryConfig {
+        backoff,
+        max_retries: attempts - 1,
+        retry_timeout: RETRY_TIMEOUT,
+    })
+}
+
+fn read_certificates(file: &Path) -> Result<Vec<Certificate>> {
+    let unusable = |why: &dyn std::fmt::Display| {
+        invalid(format!("cannot use {} as the CA for S3: {why}", file.display()))
+    };
+    let pem = std::fs::read(file).map_err(|error| unusable(&error))?;
+    match Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))? {
+        certificates if certificates.is_empty() => Err(unusable(&"it contains no certificate in PEM format")),
+        certificates => Ok(certificates),
+    }
+}
