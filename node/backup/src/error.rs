@@ -76,9 +76,12 @@ impl Error {
         self.hint.clone()
     }
 
-    /// Returns `true` if the error is a property of a backup's files, so that other backups may still be readable.
+    /// Returns `true` if the error concerns one file of a backup, so that other backups may still be readable.
     pub fn is_unreadable(&self) -> bool {
-        matches!(self.kind, ErrorKind::Damaged | ErrorKind::NewerFormat)
+        matches!(
+            self.kind,
+            ErrorKind::Damaged | ErrorKind::NewerFormat | ErrorKind::Io
+        )
     }
 }
 

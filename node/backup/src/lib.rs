@@ -29,6 +29,7 @@ mod progress;
 mod rate_limit;
 pub mod repository;
 mod task;
+pub mod verify;
 
 pub use encryption::{Encryption, Identity};
 pub use error::{Error, ErrorKind, Result};

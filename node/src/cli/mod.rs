@@ -6,6 +6,7 @@
 //! The doc comments of the clap types are the help text. The first paragraph is the short help (`-h`). The
 //! manual pages, the shell completions and docs/reference/cli.md are generated from the same declarations.
 
+mod backup;
 mod backup_note;
 mod balance;
 mod bench;
@@ -112,6 +113,9 @@ enum Command {
     /// Read and write keys.
     #[command(subcommand)]
     Kv(kv::KvCommand),
+    /// Create, list, verify and prune backups.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Inspect the files of stopped nodes, and recover from a lost majority.
     #[command(subcommand)]
     Debug(debug::DebugCommand),
@@ -253,6 +257,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Meta(command) => meta::run(&command, output),
         Command::Ops(command) => ops::run(&command, output),
         Command::Kv(command) => kv::run(&command, output),
+        Command::Backup(command) => backup::run(&command, output),
         Command::Debug(command) => debug::run(&command, output),
         Command::Bench(arguments) => bench::run(&arguments, output),
         Command::Completions(arguments) => {

@@ -91,6 +91,11 @@ impl Manifest {
         !self.recipients.is_empty()
     }
 
+    /// Returns `true` if this backup is of the same cluster and scope as `child`, as a parent must be.
+    pub(crate) fn may_precede(&self, child: &Manifest) -> bool {
+        self.cluster == child.cluster && self.scope == child.scope
+    }
+
     /// Encodes the manifest with its checksum.
     pub fn encode(&self) -> Bytes {
         let body = serde_json::to_string(&json::versioned(self)).expect("all keys of the JSON are strings");

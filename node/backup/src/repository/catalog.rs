@@ -77,13 +77,7 @@ impl Repository {
     /// cannot be read.
     pub async fn manifest(&self, id: &BackupId) -> Result<Manifest> {
         let path = id.path(Manifest::FILE);
-        let Some(bytes) = self.get(&path).await? else {
-            return Err(Error::new(
-                ErrorKind::NotFound,
-                format!("{} has no backup {id}", self.location),
-            )
-            .with_hint("run `flotilla backup ls` to list the backups"));
-        };
+        let bytes = self.get(&path).await?.ok_or_else(|| self.no_such_backup(id))?;
         let decoded = Manifest::decode(&bytes).and_then(|manifest| match manifest.id == *id {
             true => Ok(manifest),
             false => Err(DecodeError::Damaged(format!(
@@ -108,6 +102,27 @@ impl Repository {
             }
         });
         fetches.buffered(MANIFESTS_AT_ONCE)
+    }
+
+    /// Returns the manifest of each of `ids`, or the reason why it is unreadable. Omits the cursors, which can be
+    /// large, and the backups that no longer exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage is unreachable or rejects a read.
+    pub async fn survey(&self, ids: Vec<BackupId>) -> Result<BTreeMap<BackupId, Result<Manifest>>> {
+        let (mut fetched, mut manifests) = (self.manifests(ids), BTreeMap::new());
+        while let Some((id, manifest)) = fetched.next().await {
+            match manifest.map(|manifest| Manifest {
+                cursor: Vec::new(),
+                ..manifest
+            }) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) if !error.is_unreadable() => return Err(error),
+                manifest => drop(manifests.insert(id, manifest)),
+            }
+        }
+        Ok(manifests)
     }
 
     /// Returns the manifest of the newest backup, or `None` if the repository has no backup.
@@ -182,9 +197,7 @@ impl Repository {
                 None => self.manifest(&parent).await,
             };
             match fetched {
-                Ok(manifest) if (&manifest.cluster, &manifest.scope) == (&child.cluster, &child.scope) => {
-                    chain.push(manifest)
-                }
+                Ok(manifest) if manifest.may_precede(child) => chain.push(manifest),
                 Ok(_) => return Err(self.wrong_parent(&child.id, &parent)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     return Err(self.missing_parent(&child.id, &parent));
@@ -194,6 +207,14 @@ impl Repository {
         }
         chain.reverse();
         Ok(chain)
+    }
+
+    pub(crate) fn no_such_backup(&self, id: &BackupId) -> Error {
+        Error::new(
+            ErrorKind::NotFound,
+            format!("{} has no backup {id}", self.location),
+        )
+        .with_hint("run `flotilla backup ls` to list the backups")
     }
 
     /// Returns the error for a repository without a backup.
