@@ -1,5 +1,5 @@
 //! Reports the state of this node and of the cluster to the command line, the status page and the metrics. It
-//! also handles admin requests, split requests and join requests.
+//! also handles admin requests, split requests, join requests, and the requests of feeds, backups and restores.
 
 pub(crate) mod backups;
 mod heat;
@@ -13,6 +13,7 @@ mod page;
 pub(crate) mod refresh;
 mod replica_row;
 mod report;
+pub(crate) mod spans;
 pub(crate) mod stats;
 mod survey;
 mod traffic;
@@ -41,6 +42,7 @@ use crate::telemetry::checks::{Health, Kind};
 use crate::telemetry::metrics::Metrics;
 use crate::view::View;
 use bytes::Bytes;
+use flotilla_client::protocol::spans::SpanRequest;
 use flotilla_client::protocol::{
     AuditRow, AuditVerdict, ClockRow, LoadRow, Malformed, NodeRow, RangeRow, Rejection, Response, RouteRow,
     Routes, SplitBy, SplitOrder, Status,
@@ -304,6 +306,12 @@ impl Admin for Overview {
                 told.expect("plain data always has a JSON form"),
             ));
         });
+    }
+
+    fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>) {
+        self.runtime
+            .clone()
+            .spawn(async move { done(self.serve_span(request, timeout).await) });
     }
 
     fn audits(&self) -> Vec<AuditRow> {

@@ -12,6 +12,7 @@
 
 use crate::kv::clock_repair::Repairs;
 use crate::kv::pending::PendingWrites;
+use crate::kv::spans::protocol::{Write, is_for_span};
 use crate::kv::txn::Place;
 use crate::kv::txn::locks::Locks;
 use crate::kv::txn::protocol::{Message, is_message};
@@ -19,6 +20,7 @@ use crate::kv::{self, RangeStats, Span};
 use crate::meta::{self, descriptor::RangeDescriptor};
 use crate::range_clock::{RangeClock, WallClock, shown_ahead};
 use crate::range_ops::audit::Audit;
+use crate::range_ops::capture::Capture;
 use crate::range_ops::drain::needs_drain;
 use crate::range_ops::merge::steps::Frozen;
 use crate::range_ops::merge::{self, is_merge};
@@ -32,8 +34,8 @@ use installs::Installs;
 use loads::Counted;
 use multiraft::host::HostClock;
 use multiraft::{
-    Clock, CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReplicaId,
-    RestoredGroup, SplitChild, Stamp, StateMachine, Unapplied,
+    Clock, CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReplicaId,
+    RestoredGroup, SplitChild, Stamp, StateMachine, Term, Unapplied,
 };
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -48,6 +50,7 @@ mod batch;
 mod cached;
 #[cfg(test)]
 mod cached_tests;
+mod captures;
 mod clock_repairs;
 mod installs;
 mod loads;
@@ -122,6 +125,12 @@ struct Local {
     pending: Option<Box<PendingWrites>>,
     /// The intents and commit records of transactions across ranges.
     locks: Locks,
+    /// The version of the last change that a feed has recorded, or 0.
+    last_change: u64,
+    /// The term of the last applied entry.
+    applied_term: Term,
+    /// The index of the last entry that may have changed the range's bounds.
+    reshaped: Index,
 }
 
 /// The time of each group on this node, and when its next key may expire. `cluster/expiry.rs` reads this to
@@ -240,7 +249,7 @@ impl Machine {
             .groups
             .get_mut(&group)
             .expect("groups are opened before they apply");
-        let generation = local.range.generation;
+        let (generation, last_change) = (local.range.generation, local.last_change);
         let mut left = entries;
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
@@ -286,20 +295,33 @@ impl Machine {
                 .take_if(|pending| pending.is_obsolete(last.id.index));
         }
         local.heard(entries, self.now);
+        self.notify_waiters(group, last_change);
+        self.watch.trace.applied(group, since);
+        let applied = &self.watch.metrics.raft.applied_entries;
+        applied.inc_by(entries.len() as u64);
+    }
+
+    /// Publishes the changes of the group's locks, and its last recorded change if it is not `last_change`.
+    fn notify_waiters(&mut self, group: GroupId, last_change: u64) {
+        let local = self.groups.get_mut(&group);
+        let local = local.expect("groups are opened before they apply");
         let updates = local.locks.take_updates();
         if !updates.is_empty() {
             self.installs.note(&updates, self.now);
             self.watch.view.locks().update(group, &updates);
         }
-        self.watch.trace.applied(group, since);
-        let applied = &self.watch.metrics.raft.applied_entries;
-        applied.inc_by(entries.len() as u64);
+        if local.last_change != last_change {
+            self.watch.view.feeds().publish(group, local.last_change);
+        }
     }
 }
 
 impl StateMachine for Machine {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         self.apply_stamped(group, entries, answers);
+        if let (Some(local), Some(last)) = (self.groups.get_mut(&group), entries.last()) {
+            local.applied_term = last.id.term;
+        }
     }
 
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
@@ -328,6 +350,7 @@ impl StateMachine for Machine {
         local.load.read(query);
         let state = &mut self.state;
         let queried = local.evaluate(&Rows { state, group }, query, stamp);
+        self.pin_if_captured(group, query, &queried);
         self.installs.date(query, queried, self.now)
     }
 
@@ -340,6 +363,7 @@ impl StateMachine for Machine {
         let queried = local.evaluate(&rows, query, stamp);
         rows.finish()?;
         local.load.read(query);
+        self.pin_if_captured(group, query, &queried);
         Ok(self.installs.date(query, queried, self.now))
     }
 
@@ -409,6 +433,9 @@ impl StateMachine for Machine {
         } else if is_message(command) {
             let grows = Message::decode(command).is_some_and(|message| message.grows());
             u64::from(grows) * command.len() as u64
+        } else if is_for_span(command) {
+            let grows = Write::decode(command).is_some_and(|write| write.grows());
+            u64::from(grows) * command.len() as u64
         } else {
             kv::growth(command)
         }
@@ -437,7 +464,7 @@ impl StateMachine for Machine {
         self.groups.get(&group).is_some_and(|local| local.is_barred)
     }
 
-    fn open(&mut self, group: GroupId, descriptor: &Bytes, _applied: EntryId) {
+    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
         let range = RangeDescriptor::decode(descriptor)
             .expect("descriptors were encoded by this program and their checksums verified");
         let rows = Rows {
@@ -469,6 +496,9 @@ impl StateMachine for Machine {
             frozen: None,
             pending: None,
             locks: Locks::load(&rows),
+            last_change: 0,
+            applied_term: applied.term,
+            reshaped: applied.index,
         };
         if let Some(barred) = barred {
             self.watch.audits.bar(group, barred);
@@ -482,6 +512,9 @@ impl StateMachine for Machine {
             .view
             .freeze(group, frozen.map(|frozen| GroupId(frozen.into)));
         self.watch.view.locks().reset(group, &local.locks);
+        if local.last_change > 0 {
+            self.watch.view.feeds().publish(group, local.last_change);
+        }
         self.installs.on_new_keys(self.now);
         self.groups.insert(group, local);
     }
@@ -533,12 +566,13 @@ impl Local {
         } else if self.frozen.is_some() || self.repairs.is_unfinished() {
             return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
         }
-        match group {
-            GroupId::META => Queried::Answer(meta::evaluate(rows, query)),
-            _ => self
-                .locks
-                .evaluate(rows, query, self.repairs.time(stamp), self.range.span()),
-        }
+        let (time, span) = (self.repairs.time(stamp), self.range.span());
+        Queried::Answer(match Capture::decode(query) {
+            _ if group == GroupId::META => meta::evaluate(rows, query),
+            Some(capture) => self.capture(rows, &capture, time).encode(),
+            None if is_for_span(query) => kv::spans::evaluate(rows, query, time, span),
+            None => return self.locks.evaluate(rows, query, time, span),
+        })
     }
 
     /// Returns the timestamp of `entry` if the range's intents or commit records forbid it.
@@ -615,7 +649,7 @@ impl Local {
         };
         self.expiry.store(next, Ordering::Relaxed);
         self.load.weighs(range_stats.bytes);
-        self.row_bytes = range_stats.row_bytes;
+        (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
     }
 }
 

@@ -21,8 +21,11 @@
 //!
 //! **Transactions.** `txn.rs` runs the requests that are atomic across ranges, and makes other requests wait
 //! for their locks.
+//!
+//! **Cuts.** `cut.rs` captures the state of all ranges at one moment, and holds back answers meanwhile.
 
 mod chunked;
+mod cut;
 mod deadline_timer;
 mod divide;
 mod fence;
@@ -117,6 +120,7 @@ struct Shared {
     /// A reference to this value itself, from which each ticket gets its `Arc`.
     me: Weak<Shared>,
     node: NodeId,
+    incarnation: u64,
     table: Table,
     view: View,
     call: Call,
@@ -134,6 +138,7 @@ struct Shared {
     reach: Mutex<Reach>,
     overdue: Mutex<Overdue>,
     transactions: Transactions,
+    hold: cut::Hold,
     /// The check for feature levels. Until it is set, only the original commands are allowed.
     level: OnceLock<LevelCheck>,
 }
@@ -157,6 +162,7 @@ impl Requests {
         let shared = Arc::new_cyclic(|me| Shared {
             me: me.clone(),
             node: wiring.node,
+            incarnation: wiring.incarnation,
             table: Table::default(),
             view: wiring.view,
             call: wiring.call,
@@ -173,6 +179,7 @@ impl Requests {
             reach: Mutex::new(Reach::new(wiring.node)),
             overdue: Mutex::default(),
             transactions: Transactions::new(wiring.node.0, wiring.incarnation),
+            hold: cut::Hold::default(),
             level: OnceLock::new(),
         });
         let hears = Arc::downgrade(&shared);
@@ -238,6 +245,9 @@ impl Requests {
         }
         if let Some(attempt) = wire::decode_inquiry(&request) {
             return reply(wire::encode_running(self.shared.transactions.is_running(attempt)));
+        }
+        if let Some(call) = wire::decode_cut(&request) {
+            return self.shared.serve_cut(&call, reply);
         }
         if let Some((number, start)) = wire::decode_more(&request) {
             let piece = self.shared.chunked.piece(number, start, (self.shared.now)());
@@ -312,6 +322,31 @@ impl Service for ServiceHandle {
 
 impl AnswerSink for Shared {
     fn answer(&self, number: u64, outcome: Outcome) {
+        let is_held = |open: &Open| open.place == Place::Here && open.group != GroupId::META;
+        if self.hold.is_active() && self.table.peek(number, is_held) == Some(true) {
+            let shared = self.arc();
+            return self.hold.deliver(move || shared.on_outcome(number, outcome));
+        }
+        self.on_outcome(number, outcome);
+    }
+
+    /// Returns `false` for a write that timed out while it waited for the worker.
+    fn may_propose(&self, number: u64, term: Term) -> bool {
+        let look = |open: &Open| (open.group, fence::is_absorb(&open.request.payload));
+        let open = self.table.peek(number, look);
+        open.is_some_and(|(group, is_absorb)| self.admit((group, term), None, is_absorb).is_ok())
+    }
+}
+
+impl Shared {
+    fn arc(&self) -> Arc<Shared> {
+        self.me
+            .upgrade()
+            .expect("the router is alive while its methods run")
+    }
+
+    /// Handles the outcome of one attempt of a request.
+    fn on_outcome(&self, number: u64, outcome: Outcome) {
         let Some(open) = self.table.take(number) else {
             return self.metrics.requests.late.inc();
         };
@@ -341,21 +376,6 @@ impl AnswerSink for Shared {
             ) => self.deliver(open, outcome),
             Outcome::Refused(refusal) => self.refused(open, refusal),
         }
-    }
-
-    /// Returns `false` for a write that timed out while it waited for the worker.
-    fn may_propose(&self, number: u64, term: Term) -> bool {
-        let look = |open: &Open| (open.group, fence::is_absorb(&open.request.payload));
-        let open = self.table.peek(number, look);
-        open.is_some_and(|(group, is_absorb)| self.admit((group, term), None, is_absorb).is_ok())
-    }
-}
-
-impl Shared {
-    fn arc(&self) -> Arc<Shared> {
-        self.me
-            .upgrade()
-            .expect("the router is alive while its methods run")
     }
 
     fn allows(&self, level: u16) -> bool {

@@ -18,13 +18,17 @@
 //! arrives as a snapshot. multiraft's `Homes` cannot decide this, because it names a worker for every group,
 //! local or not, and learns of a new replica only after the turn.
 
+mod feeds;
 mod locks;
+mod pins;
 mod routes;
 pub(crate) mod space_rejections;
 mod stuck;
 
+pub use feeds::FeedBoard;
 pub(crate) use locks::Need;
 pub use locks::{Crossings, LockBoard};
+pub use pins::{PinLost, Pins};
 pub use routes::MOVED_RANGES_MAX;
 pub use routes::Routes;
 pub use stuck::{FrozenRange, Stuck};
@@ -56,6 +60,8 @@ struct Shared {
     here: DashMap<GroupId, Known>,
     listeners: Mutex<Vec<Listener>>,
     locks: LockBoard,
+    feeds: FeedBoard,
+    pins: Pins,
     leader_changes: AtomicU64,
     /// Set when a request was routed to a range that no longer exists.
     missed: AtomicBool,
@@ -145,6 +151,16 @@ impl View {
         &self.shared.locks
     }
 
+    /// Returns the board on which readers of feeds wait for the changes of local replicas.
+    pub fn feeds(&self) -> &FeedBoard {
+        &self.shared.feeds
+    }
+
+    /// Returns the rows that this node has pinned for cuts.
+    pub fn pins(&self) -> &Pins {
+        &self.shared.pins
+    }
+
     /// Adds descriptors from a local replica, the meta group or another node to the route table. Stale ones
     /// are ignored.
     pub fn learn(&self, ranges: &[RangeDescriptor]) {
@@ -181,6 +197,7 @@ impl View {
     pub fn gone(&self, group: GroupId) {
         let _changing = self.listeners();
         self.shared.here.remove(&group);
+        self.shared.feeds.remove(group);
     }
 
     /// Assigns the group's replica, with or without state, to `worker`. Returns `false` if another worker
@@ -365,6 +382,7 @@ impl View {
             // The local replica learns of a new leader before any response or refusal shows it. Without this
             // update, requests would go to an isolated node until its link is lost.
             self.routes().learn_leader(group, leader);
+            self.shared.feeds.wake(group);
             listeners.iter().for_each(|listener| listener(group, leader));
         }
     }

@@ -108,6 +108,9 @@ pub enum Failure {
     /// The keys of a transaction lie in more than `limits::TRANSACTION_RANGES_MAX` ranges.
     #[error("a transaction may have keys in at most {TRANSACTION_RANGES_MAX} ranges: nothing was changed")]
     TooManyRanges = 14,
+    /// A restore has fenced one of the keys.
+    #[error("the keys are being restored: nothing was changed, try again when the restore has ended")]
+    Loading = 15,
 }
 
 impl Failure {
@@ -128,6 +131,7 @@ impl Failure {
             Locked,
             TooManyKeys,
             TooManyRanges,
+            Loading,
         ]
         .into_iter()
         .find(|failure| *failure as u8 == code)

@@ -11,6 +11,7 @@ use crate::answer::{self, Failure};
 use crate::command::Command;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
+use crate::spans::protocol::is_for_span;
 use crate::txn::locks::Locks;
 use bytes::Bytes;
 use multiraft::Stamp;
@@ -22,6 +23,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.counters.clock = self.counters.clock.max(stamp.0);
         self.purge();
         self.forget_answers();
+        self.store_history();
     }
 
     /// Applies an entry with a command to a range that has no locks, and returns the encoded answer. If the
@@ -29,11 +31,16 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub fn command(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
         self.stamp(stamp);
         let outcome = self.plain_command(&Locks::default(), payload);
+        self.store_history();
         outcome.unwrap_or_else(answer::failed)
     }
 
-    /// Decodes a command, and applies it unless one of its keys lies outside the range or is locked.
+    /// Decodes a command or a write to a span, and applies it unless one of its keys lies outside the range, is
+    /// locked or is fenced.
     pub(crate) fn plain_command(&mut self, locks: &Locks, payload: &[u8]) -> Result<Bytes, Failure> {
+        if is_for_span(payload) {
+            return self.write_span(locks, payload);
+        }
         let command = Command::decode(payload).map_err(|_| Failure::Undecodable)?;
         let keys = command.info().keys;
         if !keys.are_within(self.span) {
@@ -41,6 +48,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         if locks.blocks(keys) {
             return Err(Failure::Locked);
+        }
+        if self.is_fenced(keys) {
+            return Err(Failure::Loading);
         }
         self.run(&command)
     }

@@ -149,6 +149,7 @@ impl Repairs {
         // Until all deadlines are shifted, use the earlier of the old and the repaired clock, so that no key
         // expires too early.
         applier.counters.clock = old.min(clock);
+        applier.discard_history();
         applier.finish();
         self.count = count;
         self.unfinished = Some(Unfinished {

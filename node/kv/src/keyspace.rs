@@ -4,6 +4,7 @@ pub(crate) mod answer_rows;
 pub(crate) mod applier;
 pub mod database;
 pub(crate) mod draft;
+pub(crate) mod escaped;
 pub mod glob;
 pub mod span;
 pub mod split;

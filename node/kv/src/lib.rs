@@ -20,6 +20,7 @@
 //!   find, write and delete a key, and the counters, including their recount after a split or a merge.
 //! * [`txn`] holds transactions within and across ranges, and commands that take effect only once however
 //!   often they are retried.
+//! * [`spans`] holds feeds, which keep the changes of keys, and the fences of restores.
 //! * [`clock_repair`] corrects a range's clock, and [`limits`] bounds the work that one request can cause.
 //!
 //! # Behaviour that derives from `CommandInfo`
@@ -43,8 +44,10 @@
 //! |---|---|---|
 //! | `0x00` | internal rows, such as the clock, the counters and the locks | the group |
 //! | `0x01` | the index of keys by deadline | the group |
+//! | `0x02` | the index of changes by version | the group |
 //! | `0x10` | user keys, each with a [`record::Record`] | the key span |
 //! | `0x11` | the stored answers to [`Command::Once`] | the key span |
+//! | `0x12` | the changes that feeds keep | the key span |
 //!
 //! Rows that belong to the key span follow their keys to another range in a split or a merge.
 
@@ -63,6 +66,7 @@ pub mod pending;
 pub mod prefetch;
 pub mod query;
 pub mod record;
+pub mod spans;
 pub mod touched;
 pub mod txn;
 mod types;

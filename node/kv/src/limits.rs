@@ -66,6 +66,31 @@ pub const STEP_BYTES: usize = 256;
 pub const FLOAT_TEXT_MAX: usize = 512;
 /// The latest possible deadline in milliseconds since 1970, chosen to fit in a signed 64-bit reply.
 pub const DEADLINE_MAX: u64 = i64::MAX as u64;
+/// The maximum number of feeds that can be added to one range.
+pub const FEEDS_MAX: usize = 32;
+/// The maximum number of segments into which feeds and fences may divide one range.
+pub const SEGMENTS_MAX: usize = 1024;
+/// The number of segments from which a merge joins those that differ only in their floors.
+pub const FLOORS_MAX: usize = 64;
+/// The number of changes that one upkeep entry deletes from a history, or adds to its index.
+pub const HISTORY_STEP_ROWS: usize = 4096;
+/// The least time by which a change may outlive its feed's limit, in milliseconds.
+pub const TRIM_SLACK_MS_MIN: u64 = 1000;
+/// The time after a merge for which a history may have twice its size, in milliseconds.
+pub const MERGE_GRACE_MS: u64 = 5 * 60 * 1000;
+/// The size of a history above which its range cannot be merged into its neighbour.
+pub const MERGED_HISTORY_BYTES_MAX: u64 = 16 << 20;
+/// The maximum number of positions in one read of changes.
+pub const POSITIONS_MAX: usize = 256;
+/// The maximum number of changes that one read returns.
+pub const PAGE_CHANGES_MAX: usize = 1024;
+/// The number of changes after which a read stops, whether it has returned them or not.
+pub const EXAMINED_CHANGES_MAX: usize = 4096;
+/// The maximum number of keys that one entry of a restore writes.
+pub const LOADED_KEYS_MAX: usize = 1024;
+/// The highest value to which a restore may raise a range's version counter. Versions must fit a signed 64-bit
+/// reply.
+pub const VERSION_MIN_MAX: u64 = 1 << 62;
 
 const _: () = assert!(PURGE_KEYS_MAX > 0 && FLUSH_KEYS_MAX > PURGE_KEYS_MAX);
 const _: () =

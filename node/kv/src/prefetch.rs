@@ -20,6 +20,8 @@ use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVER
 use crate::operands::{Mark, Step, Watched};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
+use crate::spans::protocol::{Action, Write};
+use crate::spans::segments::Spans;
 use crate::txn::locks::{floor_row, record_row};
 use crate::txn::once::SWEPT;
 use crate::txn::protocol::{Commit, Message};
@@ -74,11 +76,14 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             self.write(&command);
         } else if let Some(message) = Message::decode(payload) {
             self.message(&message);
+        } else if let Some(write) = Write::decode(payload) {
+            self.write_span(&write);
         }
     }
 
-    /// Reads the expired keys and answers that the batch will remove.
+    /// Reads the range's feeds and fences, and the expired keys and answers that the batch will remove.
     pub fn finish(mut self) {
+        Spans::load(self.state, &self.counters);
         let Counters {
             clock,
             next_expiry,
@@ -100,8 +105,11 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     fn write(&mut self, command: &Command<'_>) {
         match command.info().keys {
             // A `StringCommand::Batch` without operations counts the keys that a split or a merge left
-            // uncounted, so load those keys.
-            Keys::Named(NamedKeys::Operations([])) => self.uncounted(),
+            // uncounted, and keeps up the history, so load the rows for both.
+            Keys::Named(NamedKeys::Operations([])) => {
+                self.uncounted();
+                self.history();
+            }
             Keys::Named(keys) => self.keys(keys),
             Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.flush(span),
             Keys::All => self.flush(self.span),
@@ -141,6 +149,23 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }) = message
         {
             self.sweeps += usize::from(once.mark.number.is_multiple_of(SWEEP_EVERY));
+        }
+    }
+
+    fn write_span(&mut self, write: &Write<'_>) {
+        let reads_keys = matches!(write.action, Action::Fence { .. } | Action::Load { .. });
+        if let Some(span) = self
+            .span
+            .clip(write.span.as_span())
+            .filter(|_| reads_keys && self.may_scan())
+        {
+            heads(self.state, span, FLUSH_KEYS_MAX + 1, |_, _| {});
+        }
+    }
+
+    fn history(&mut self) {
+        if let Some(spans) = Spans::load(self.state, &self.counters).filter(|_| self.may_scan()) {
+            spans.prefetch(self.state, self.span, self.counters.clock);
         }
     }
 
@@ -259,14 +284,25 @@ pub(crate) fn heads<S: State + ?Sized>(
     most: usize,
     mut visit: impl FnMut(&[u8], &Bytes),
 ) {
+    heads_with_lengths(state, span, most, |key, head, _| visit(key, head));
+}
+
+/// Visits keys as [`heads`] does, and also passes the full length of each row.
+pub(crate) fn heads_with_lengths<S: State + ?Sized>(
+    state: &S,
+    span: Span<'_>,
+    most: usize,
+    mut visit: impl FnMut(&[u8], &Bytes, usize),
+) {
     let ([(start, end), _], mut left) = (rows_of(span), most);
     state.scan_heads(
         Bound::Included(&start),
         Bound::Excluded(&end),
-        &mut |row, head, _| {
+        &mut |row, head, length| {
             visit(
                 user_key(row).expect("only user rows lie between the bounds"),
                 head,
+                length,
             );
             count_down(&mut left)
         },

@@ -20,6 +20,7 @@ use crate::limits::{
 };
 use crate::operands::Expect;
 use crate::record::Record;
+use crate::spans::segments::Spans;
 use bytes::Bytes;
 use expiring::Expiring;
 use multi_get::MultiGet;
@@ -191,6 +192,14 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp) -> Que
 /// serves the keys in `span`.
 pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, span: Span<'_>) -> Queried {
     let counters = Counters::load(state);
+    let has_fence = counters.spans.is_some_and(|summary| summary.has_fence);
+    let spans = has_fence.then(|| Spans::load(state, &counters)).flatten();
+    let Some(span) = spans
+        .as_ref()
+        .map_or(Some(span), |spans| unfenced(spans, query, span))
+    else {
+        return Queried::Answer(answer::failed(Failure::Loading));
+    };
     let reader = Reader {
         state,
         clock: counters.clock,
@@ -223,6 +232,28 @@ pub fn evaluate_within<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp,
         Ok(answer) => Queried::Answer(answer),
         Err(AdvanceClock) => Queried::AdvanceClock,
     }
+}
+
+/// Returns the part of the range's `bounds` within which `query` may run, or `None` if it needs a fenced key. A
+/// page of keys ends before the first fence.
+fn unfenced<'a>(spans: &'a Spans, query: &[u8], bounds: Span<'a>) -> Option<Span<'a>> {
+    let is_blocked = match (Query::decode(query), MultiGet::decode(query)) {
+        (Ok(Query::Scan(Scan { start, end, .. })), _) => {
+            let Some((fence, _)) = spans.fenced(Span::new(start, end)) else {
+                return Some(bounds);
+            };
+            return (start.0 < fence).then_some(Span {
+                end: bounds.end.into_iter().chain([fence]).min(),
+                ..bounds
+            });
+        }
+        // Ranges must split while they are loaded, and `Weigh` finds their split keys.
+        (Ok(Query::Weigh { .. }), _) => false,
+        (Ok(query), _) => spans.blocks(query.info().keys),
+        (_, Ok(read)) => spans.blocks(Keys::list(&read.keys, Access::Read)),
+        _ => false,
+    };
+    (!is_blocked).then_some(bounds)
 }
 
 /// Evaluates a query at the group clock, as a step of a transaction does. The clock never has to advance

@@ -57,7 +57,17 @@ impl Range {
 
     fn split(&mut self, start: [u8; 1]) -> Range {
         let mut rows = self.give(&start);
-        Inherited::of(&mut self.rows).leave(&mut rows);
+        let stays = Span {
+            start: &self.start,
+            end: Some(&start),
+        };
+        Inherited::of(&mut self.rows, stays).leave(
+            &mut rows,
+            Span {
+                start: &start,
+                end: Some(&self.end),
+            },
+        );
         let end = std::mem::replace(&mut self.end, start);
         Range { start, end, rows }
     }

@@ -111,7 +111,7 @@ impl MemoryService {
     pub fn forget_counts(&self) {
         locked(&self.groups)
             .values_mut()
-            .for_each(|rows| drop(Inherited::of(rows)));
+            .for_each(|rows| drop(Inherited::of(rows, Span::ALL)));
     }
 
     /// Writes a key immediately, bypassing any requests that are held back.

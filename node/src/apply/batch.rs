@@ -51,6 +51,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
                     bytes: None,
                     row_bytes: 0,
                     steps: 0,
+                    last_change: 0,
                 }
             }
         }

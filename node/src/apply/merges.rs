@@ -3,9 +3,9 @@
 //! The right range freezes. The left range receives its rows, and then takes over its keys.
 //! `range_ops/merge.rs` describes the protocol.
 
-use super::splits::save_roles;
+use super::splits::{key_spans, save_roles};
 use super::{Local, Rows, lock};
-use crate::kv::split::rows_of;
+use crate::kv::spans::inheritance::{self, INCOMING, moved_rows};
 use crate::kv::{self, State};
 use crate::meta::encoding::Described;
 use crate::range_ops::merge::steps::{BEHIND, DECIDED, Frozen, Merging, Neighbour};
@@ -50,12 +50,17 @@ impl Local {
         self.publish(kv::range_stats(rows));
         self.set_frozen(Frozen::load(rows));
         let clock = kv::clock(rows);
+        let moved = match &neighbour {
+            Some(Neighbour::Comes(right) | Neighbour::Declined(right)) => moved_rows(rows, right.span()),
+            Some(Neighbour::Absorbed(_)) | None => Vec::new(),
+        };
         if self.range.generation != generation {
+            self.reshaped = entry.id.index;
             state.note_new_descriptor(group);
         }
         match neighbour {
-            Some(Neighbour::Comes(right)) => state.renew(group, &spans(&rows_of(right.span()))),
-            Some(Neighbour::Declined(right)) => state.abandon(group, &spans(&rows_of(right.span()))),
+            Some(Neighbour::Comes(_)) => state.renew(group, &key_spans(&moved)),
+            Some(Neighbour::Declined(_)) => state.abandon(group, &key_spans(&moved)),
             // The absorbed range's clock was ahead, so continue from that clock. Otherwise time would stand
             // still until this range's own time caught up.
             Some(Neighbour::Absorbed(_)) if clock > self.clock => {
@@ -111,7 +116,8 @@ impl Local {
     }
 
     /// Answers an `Export` query with the next rows of a frozen range. The rows hold the range's decisions
-    /// about earlier merges, its keys, and the answers that it stores for retried writes.
+    /// about earlier merges, its keys, the answers that it stores for retried writes, and its feeds and fences with
+    /// their history.
     pub(super) fn export(&self, rows: &impl State, query: &[u8]) -> Bytes {
         let refused = |why| {
             let range = Described(self.range.clone());
@@ -122,10 +128,12 @@ impl Local {
             Ok(_) => return refused(Refused::NotFrozen),
             Err(why) => return refused(why),
         };
-        let [keys, answers] = rows_of(self.range.span());
         let decided = (Bytes::from_static(DECIDED), Bytes::from_static(BEHIND));
         let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
-        for (start, end) in [decided, keys, answers] {
+        // The first page begins with the feeds and fences, so that the receiver is marked before any history row.
+        let spans = from.is_empty().then(|| inheritance::export(rows)).flatten();
+        found.extend(spans.map(|spans| (INCOMING.to_vec(), spans.to_vec())));
+        for (start, end) in std::iter::once(decided).chain(moved_rows(rows, self.range.span())) {
             let start = start.max(Bytes::copy_from_slice(&from));
             if start >= end || next.is_some() {
                 continue;
@@ -146,8 +154,4 @@ impl Local {
         }
         Answer::Rows { rows: found, next }.encode()
     }
-}
-
-fn spans(rows: &[(Bytes, Bytes); 2]) -> [store_redb::KeySpan<'_>; 2] {
-    rows.each_ref().map(|(start, end)| (&start[..], Some(&end[..])))
 }

@@ -4,7 +4,8 @@
 //! children are then reported to the worker, which starts their replicas.
 
 use super::{Local, Rows};
-use crate::kv::{self, Inherited, State, split::rows_of};
+use crate::kv::spans::inheritance::moved_rows;
+use crate::kv::{self, Inherited, State};
 use crate::meta::encoding::Described;
 use crate::range_ops::split::{Answer, NewRange, Refused, Split, is_split};
 use crate::view::View;
@@ -92,7 +93,7 @@ impl Local {
                 return (Answer::Refused { why, range }.encode(), Vec::new());
             }
         };
-        let inherited = Inherited::of(&mut rows);
+        let inherited = Inherited::of(&mut rows, stays.span());
         let parts = others.iter().map(|new| Described(new.range.clone()));
         let answer = Answer::Done([Described(stays.clone())].into_iter().chain(parts).collect());
         let born = others.into_iter().filter_map(|new| {
@@ -105,7 +106,7 @@ impl Local {
         });
         let born = born.collect();
         self.publish(kv::range_stats(&Rows { state, group }));
-        self.range = stays;
+        (self.range, self.reshaped) = (stays, entry.id.index);
         (answer.encode(), born)
     }
 }
@@ -120,8 +121,8 @@ fn make_here(
     inherited: &Inherited,
 ) -> bool {
     let NewRange { range, membership } = new;
-    let rows = rows_of(range.span());
-    let rows = rows.each_ref().map(|(start, end)| (&start[..], Some(&end[..])));
+    let rows = moved_rows(&Rows { state, group: parent }, range.span());
+    let rows = key_spans(&rows);
     // The child has no replica here if this node joined the parent after the split, or is leaving it.
     let replica = range.replica_on(here);
     let Some(replica) = replica.filter(|_| view.settle_child(range.group, state.worker())) else {
@@ -138,8 +139,15 @@ fn make_here(
     }
     let group = range.group;
     let mut rows = Rows { state, group };
-    inherited.leave(&mut rows);
+    inherited.leave(&mut rows, range.span());
     save_roles(&mut rows, membership);
     state.mark_applied(group, SplitChild::BASE);
     true
+}
+
+/// Converts intervals of rows to the form that the store takes.
+pub(super) fn key_spans(rows: &[(Bytes, Bytes)]) -> Vec<store_redb::KeySpan<'_>> {
+    rows.iter()
+        .map(|(start, end)| (&start[..], Some(&end[..])))
+        .collect()
 }

@@ -12,6 +12,7 @@ mod answers;
 mod checks;
 mod commands;
 mod databases;
+pub mod spans;
 mod transaction;
 
 use crate::meta;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use checks::{Checks, Scope};
 use commands::Asked;
 use databases::{ScanWindow, with_stored_keys};
+use flotilla_client::protocol::spans::SpanRequest;
 use flotilla_client::protocol::{
     Action, AuditRow, ClockRow, Envelope, LoadRow, NodeRow, Rejection, Request, Response, Routes, SplitOrder,
     Status, UNSUPPORTED, Unreadable, Version,
@@ -73,6 +75,8 @@ pub trait Admin: Send + Sync {
     fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done);
     /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
     fn split(&self, order: SplitOrder, timeout: Duration, done: Done);
+    /// Serves a request for a span of keys, and passes the encoded response to `done`.
+    fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>);
 }
 
 /// A callback that receives the response to an asynchronous request.
@@ -135,6 +139,8 @@ enum Aside {
     Join(Bytes),
     /// Split ranges within the given timeout.
     Split(SplitOrder, Duration),
+    /// Serve a request for a span of keys within the given timeout.
+    Span(Box<SpanRequest>, Duration),
 }
 
 impl From<Rejection> for Aside {
@@ -217,6 +223,11 @@ impl<R: Reply> Native<R> {
             Aside::Inquire(question) => admin.clone().inquire(question, done(reply)),
             Aside::Join(newcomer) => admin.receive(caller, newcomer, done(reply)),
             Aside::Split(order, timeout) => admin.split(order, timeout, done(reply)),
+            Aside::Span(request, timeout) => {
+                admin
+                    .clone()
+                    .span(*request, timeout, Box::new(|response| reply.send(response)))
+            }
         }
     }
 
@@ -288,7 +299,10 @@ impl<R> Inner<R> {
         let scope = checks.envelope(&envelope)?;
         let timeout = timeout_of(&envelope);
         let Action::Request(request) = &envelope.action else {
-            return for_keys(envelope, scope, payload);
+            return match envelope.action {
+                Action::Span(request) => Err(Aside::Span(Box::new(request), timeout)),
+                _ => for_keys(envelope, scope, payload),
+            };
         };
         match request {
             Request::Ping => at_once(Response::Done),

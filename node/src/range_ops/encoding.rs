@@ -1,4 +1,4 @@
-//! The encoding of splits, merges and audits: one byte that identifies the operation and its format version,
+//! The encoding of splits, merges, audits and cuts: one byte that identifies the operation and its format version,
 //! followed by postcard data.
 
 use bytes::Bytes;

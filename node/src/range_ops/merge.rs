@@ -75,7 +75,8 @@ pub enum Merge<'a> {
         attempt: u64,
         /// The sequence number of this part, starting at 0.
         number: u64,
-        /// The row keys and values, exactly as the right range stores them.
+        /// The row keys and values, exactly as the right range stores them. The row of its feeds and fences has
+        /// the key `inheritance::INCOMING` instead.
         #[serde(borrow)]
         rows: Vec<(Slice<'a>, Slice<'a>)>,
     },
@@ -120,7 +121,7 @@ pub enum Answer {
     },
     /// A page of the rows of a frozen range.
     Rows {
-        /// The row keys and values, in key order.
+        /// The row keys and values.
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         /// The row key at which the next page starts, or `None` if this is the last page.
         next: Option<Vec<u8>>,
@@ -163,6 +164,9 @@ pub enum Refused {
     /// The clocks of the two ranges differ so much that merging would expire keys early.
     #[error("the clocks of the two ranges are seconds apart, and keys would expire early")]
     Clocks,
+    /// The range keeps more changes for its feeds than a merge may copy.
+    #[error("the range keeps more than 16 MiB of changes for its feeds: try again when they have aged out")]
+    History,
 }
 
 /// Returns `true` if the payload of a log entry or a query belongs to a merge.

@@ -146,10 +146,15 @@ impl AnswerSink for Arrived {
         if !self.payload.is_empty() && self.rejected.get().is_none() && !met_lock(self.group, &outcome) {
             self.shared.note_end(&way, &outcome);
         }
-        self.take_reply()(match self.rejected.get() {
+        let response = match self.rejected.get() {
             Some(tenure) => wire::encode_fenced(*tenure),
             None => self.encode(&outcome),
-        });
+        };
+        let reply = self.take_reply();
+        match self.shared.hold.is_active() && self.group != GroupId::META {
+            true => self.shared.hold.deliver(move || reply(response)),
+            false => reply(response),
+        }
     }
 
     fn may_propose(&self, _number: u64, term: Term) -> bool {

@@ -104,6 +104,21 @@ pub const INQUIRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The difference between the clocks of two ranges up to which a transaction treats them as equal.
 pub const SKEW_IGNORED: Duration = Duration::from_millis(50);
 
+/// The time that a node gives its ranges to answer the first and the last read of a cut.
+pub const CUT_READ_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The time for which the coordinator of a cut waits for the responses to those two steps.
+pub const CUT_STEP_TIMEOUT: Duration = Duration::from_millis(2200);
+
+/// The least time after which a node stops holding answers for a cut that has not released it.
+pub const CUT_HOLD_MIN: Duration = Duration::from_millis(500);
+
+/// The longest such time, which applies if the links are slow.
+pub const CUT_HOLD_MAX: Duration = Duration::from_millis(1500);
+
+// A held write must not count as lost at a former leader.
+const _: () = assert!(CUT_HOLD_MAX.as_millis() < DEPOSED_TIMEOUT.as_millis());
+const _: () = assert!(CUT_READ_TIMEOUT.as_millis() < CUT_STEP_TIMEOUT.as_millis());
 const _: () = assert!(LOCK_WAIT_MAX.as_millis() + SWEEP_INTERVAL.as_millis() < SEARCH_AFTER.as_millis());
 const _: () = assert!(
     LOCK_WAIT_MAX.as_millis() < LOCK_WAIT_NEEDED.as_millis()

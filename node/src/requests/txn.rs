@@ -14,7 +14,7 @@ mod claims;
 mod coordinator;
 mod queue;
 mod recovery;
-mod task;
+pub(super) mod task;
 #[cfg(test)]
 mod tests;
 

@@ -29,6 +29,12 @@
 //! its response: 1 | code 13 | 1 if the attempt runs and 0 otherwise, u64
 //! ```
 //!
+//! The calls of a cut need `FEED_LEVEL`. `cut/calls.rs` defines them and their responses.
+//!
+//! ```text
+//! call of a cut: 1 | kind 6 | 0 u64 | call
+//! ```
+//!
 //! A ping is an empty read of group 0, which does not exist, so an older node refuses it. A newer node
 //! responds with code 12, and each relay adds one to the number in the node field.
 
@@ -50,6 +56,8 @@ const FENCED_WRITE: u8 = 3;
 const RELAYED: u8 = 4;
 /// The kind byte of the question whether a coordinator still runs an attempt.
 const INQUIRY: u8 = 5;
+/// The kind byte of a call of a cut's coordinator.
+const CUT: u8 = 6;
 const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// One forwarded request.
@@ -171,6 +179,16 @@ pub(super) fn decode_more(bytes: &Bytes) -> Option<(u64, usize)> {
     let (_, number, mut start) = decode(bytes.clone()).ok()?;
     let start = usize::try_from(start.try_get_u64_le().ok()?).ok()?;
     Some((number, start))
+}
+
+/// Frames an encoded call of a cut's coordinator.
+pub(super) fn encode_cut(call: &[u8]) -> Bytes {
+    encode(CUT, 0, call)
+}
+
+/// Returns the encoded call of a cut's coordinator, or `None` for any other bytes.
+pub(super) fn decode_cut(bytes: &Bytes) -> Option<Bytes> {
+    (bytes.get(1) == Some(&CUT)).then(|| Some(split_head(bytes.clone()).ok()?.2))?
 }
 
 /// The first chunk of a long answer.

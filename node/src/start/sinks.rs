@@ -6,6 +6,7 @@
 
 use crate::admin::Overview;
 use crate::admin::inquiry::INQUIRY;
+use crate::admin::spans::peers::SPAN_CALL;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::Heartbeater;
 use crate::cluster::usage::UsageSource;
@@ -67,6 +68,11 @@ impl CallSink for Calls {
             && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
         {
             return overview.respond(payload, move |answer| reply.send(answer));
+        }
+        if payload.first() == Some(&SPAN_CALL)
+            && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
+        {
+            return overview.serve_peer(&payload, move |answer| reply.send(answer));
         }
         let Some(answerers) = self.answerers.get() else {
             return reply.send(refusal(Refusal::NotLeader(None)));

@@ -127,6 +127,7 @@ impl Core {
                 () = overview.clone().monitor_health() => {}
                 () = overview.clone().keep_history() => {}
                 () = upkeep::sample(&overview.loads) => {}
+                () = crate::admin::spans::peers::expire_pins(&overview.view) => {}
                 () = overview.clocks.run() => {}
                 () = upkeep::locate(&overview.view, overview.node, &overview.audits, &service) => {}
                 () = stopped(stopping) => {}

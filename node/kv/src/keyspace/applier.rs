@@ -1,18 +1,22 @@
 //! The operations from which all commands are built: find, write and remove a key.
 //!
-//! These operations keep the index of deadlines and the range's counters in step with its rows, so a command
-//! never accesses the rows directly.
+//! These operations keep the index of deadlines, the history of feeds and the range's counters in step with its
+//! rows, so a command never accesses the rows directly.
 
 use super::span::Span;
 use super::state::{
     Counters, RangeStats, State, deadline_row, deadline_rows, read_deadline_row, user_key, user_row,
 };
 use crate::answer::Failure;
+use crate::info::Keys;
 use crate::limits::{DEADLINE_MAX, PURGE_KEYS_MAX, VALUE_BYTES_MAX};
 use crate::operands::Lifetime;
 use crate::record::Record;
+use crate::spans::history::Recorded;
+use crate::spans::segments::Spans;
 use bytes::Bytes;
 use std::ops::ControlFlow;
+use std::rc::Rc;
 
 /// Applies one batch of entries of one group. The group's counters are read once and written once.
 pub struct Applier<'s, S: State + ?Sized> {
@@ -22,6 +26,11 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) span: Span<'s>,
     /// The number of transaction steps in this batch so far.
     pub(crate) steps: u64,
+    /// The range's feeds and fences. `None` if it has neither those nor a history.
+    pub(crate) spans: Option<Rc<Spans>>,
+    pub(crate) loaded_spans: Option<Rc<Spans>>,
+    /// The changes of the current entry that belong in the history.
+    pub(crate) recorded: Vec<Recorded>,
 }
 
 impl<'s, S: State + ?Sized> Applier<'s, S> {
@@ -34,18 +43,26 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     /// rejected, and only its timestamp takes effect.
     pub fn begin_within(state: &'s mut S, span: Span<'s>) -> Self {
         let counters = Counters::load(state);
+        let spans = Spans::load(state, &counters).map(Rc::new);
         Applier {
             state,
             loaded: counters.clone(),
             counters,
             span,
             steps: 0,
+            loaded_spans: spans.clone(),
+            spans,
+            recorded: Vec::new(),
         }
     }
 
     /// Finishes the batch, and returns the range's statistics. The caller must call this, because it saves
     /// the counters.
-    pub fn finish(self) -> RangeStats {
+    pub fn finish(mut self) -> RangeStats {
+        if self.spans != self.loaded_spans {
+            Spans::save(self.spans.as_deref(), self.state);
+        }
+        Spans::summarize(self.spans.as_deref(), &mut self.counters);
         if self.counters != self.loaded {
             self.counters.save(self.state);
         }
@@ -82,9 +99,15 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 self.uncount(&found.row, found.stored_bytes.expect("it has a deadline"));
                 self.counters.version += 1;
                 self.state.delete(&found.row);
+                self.record_removal(key, true);
             }
         }
         self.counters.next_expiry = next;
+    }
+
+    /// Returns `true` if a restore has fenced one of `keys`.
+    pub(crate) fn is_fenced(&self, keys: Keys<'_, '_>) -> bool {
+        self.spans.as_ref().is_some_and(|spans| spans.blocks(keys))
     }
 
     /// Returns the version of `key`, or `None` if the key does not exist.
@@ -139,15 +162,24 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     pub(crate) fn write(&mut self, found: &Found, deadline: Option<u64>, parts: &[&[u8]]) {
         debug_assert!(deadline.is_none_or(|deadline| deadline <= DEADLINE_MAX));
+        // A key that has expired and is not purged yet would otherwise seem to have lived until now.
+        if found.stored_bytes.is_some() && found.live.is_none() && self.is_in_feed(found.key()) {
+            self.counters.version += 1;
+            self.record_removal(found.key(), true);
+        }
         self.counters.version += 1;
         self.retire(found, deadline);
         let record = Record::encode(self.counters.version, deadline, parts);
         self.count(&found.row, record.len());
+        self.record_put(found.key(), &record);
         self.state.put(found.row.clone(), record);
     }
 
     /// Writes a value without a deadline, replacing any existing value.
     pub(crate) fn overwrite(&mut self, key: &[u8], value: &[u8]) {
+        if self.is_in_feed(key) {
+            return self.write(&self.find_charged(key, false), None, &[value]);
+        }
         self.counters.version += 1;
         let record = Record::encode(self.counters.version, None, &[value]);
         let row = user_row(key);
@@ -175,6 +207,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             self.uncount(&found.row, bytes);
             self.move_deadline(found, None);
             self.state.delete(&found.row);
+            self.record_removal(found.key(), found.live.is_none());
         }
     }
 
@@ -222,7 +255,7 @@ impl Found {
         }
     }
 
-    fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         user_key(&self.row).expect("a found row is a user key's")
     }
 

@@ -54,6 +54,20 @@ impl<'a> Span<'a> {
         other.is_empty() || (self.start <= other.start && ends_within)
     }
 
+    /// Returns the keys that are in both spans, or `None` if there are none.
+    pub fn overlap(self, other: Span<'a>) -> Option<Span<'a>> {
+        let both = Span {
+            start: self.start.max(other.start),
+            end: self.end.into_iter().chain(other.end).min(),
+        };
+        (!both.is_empty()).then_some(both)
+    }
+
+    /// Returns the part of `wanted` that lies within this span, or `None` if it does not start there.
+    pub fn clip(self, wanted: Span<'a>) -> Option<Span<'a>> {
+        self.overlap(wanted).filter(|_| self.contains(wanted.start))
+    }
+
     /// Clips a scan that runs up to `end` to this span. Returns the key at which the scan continues in the
     /// next range, if it extends beyond this span, and the end of the scan within this span.
     pub(crate) fn cut<'k>(&self, end: Option<&'k [u8]>) -> (Option<&'k [u8]>, Option<&'k [u8]>)

@@ -17,6 +17,8 @@ use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, deadline_row, user_key, user_row, user_rows};
 use crate::limits::COUNTED_KEYS_MAX;
 use crate::record::Record;
+use crate::spans::inheritance;
+use crate::spans::segments::Spans;
 use bytes::Bytes;
 use multiraft::Stamp;
 use serde::{Deserialize, Serialize};
@@ -26,35 +28,45 @@ use std::ops::{Bound, ControlFlow};
 /// time to live by this much.
 const CLOCKS_APART_MS_MAX: u64 = 5000;
 
-/// The initial clock and counters of a range that is created by a split.
+/// The initial clock, counters, feeds and fences of a range that is created by a split.
 #[derive(Clone, Debug)]
-pub struct Inherited(Counters);
+pub struct Inherited(Counters, Option<Spans>);
 
 impl Inherited {
-    /// Returns the counters for the child of a split, and resets the key and byte counts of `parent` so that
-    /// it recounts them.
-    pub fn of<S: State + ?Sized>(parent: &mut S) -> Inherited {
-        let uncounted = Counters {
+    /// Returns the inheritance of the children of a split. Resets the key and byte counts of `parent` so that it
+    /// recounts them, and restricts its feeds and fences to its new `bounds`.
+    pub fn of<S: State + ?Sized>(parent: &mut S, bounds: Span<'_>) -> Inherited {
+        let mut uncounted = Counters {
             keys: 0,
             bytes: 0,
             uncounted: Some(Bytes::new()),
             ..Counters::load(parent)
         };
+        let spans = Spans::load(parent, &uncounted);
+        if let Some(spans) = &spans {
+            inheritance::divide(spans, (parent, &mut uncounted), bounds, false);
+        }
         uncounted.save(parent);
-        Inherited(Counters {
+        let counters = Counters {
             next_expiry: u64::MAX,
             ..uncounted
-        })
+        };
+        Inherited(counters, spans)
     }
 
-    /// Writes the inherited counters into the rows of `child`.
-    pub fn leave<S: State + ?Sized>(&self, child: &mut S) {
-        self.0.save(child);
+    /// Writes the inheritance into the rows of `child`, which has these `bounds`.
+    pub fn leave<S: State + ?Sized>(&self, child: &mut S, bounds: Span<'_>) {
+        let mut counters = self.0.clone();
+        if let Some(spans) = &self.1 {
+            inheritance::divide(spans, (child, &mut counters), bounds, true);
+        }
+        counters.save(child);
     }
 }
 
 /// Returns the two intervals of rows that belong to the keys in `span`: the keys' own rows, and their stored
-/// answers. Each interval has an inclusive start and an exclusive end.
+/// answers. Each interval has an inclusive start and an exclusive end. A split or a merge must use
+/// [`inheritance::moved_rows`], which adds the history.
 pub fn rows_of(span: Span<'_>) -> [(Bytes, Bytes); 2] {
     let (_, end) = user_rows();
     let end = match (span.end, end) {
@@ -191,6 +203,7 @@ pub fn absorb<S: State + ?Sized>(state: &mut S, start: &[u8], other: &Totals) {
     counters.clock = counters.clock.max(other.clock);
     counters.version = counters.version.max(other.version);
     counters.answers_until = counters.answers_until.max(other.answers_until);
+    inheritance::absorb(state, &mut counters, start);
     let start = Bytes::copy_from_slice(start);
     counters.uncounted = Some(counters.uncounted.map_or(start.clone(), |from| from.min(start)));
     counters.save(state);

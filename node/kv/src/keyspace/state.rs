@@ -7,7 +7,7 @@
 //! therefore notices immediately when a range is too large. Systems built on LSM trees usually estimate the
 //! size from samples and file properties instead.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::Stamp;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -127,6 +127,8 @@ pub struct RangeStats {
     pub row_bytes: u64,
     /// The number of commands and queries that the batch ran as steps of transactions.
     pub steps: u64,
+    /// An upper bound for the versions of the changes that feeds have kept, or 0 if they have kept none.
+    pub last_change: u64,
 }
 
 /// Returns the range's statistics as of the last finished batch.
@@ -148,6 +150,11 @@ const COUNTERS: &[u8] = &[0x00, 0x00];
 const COUNTERS_FORMATS: std::ops::RangeInclusive<u8> = 1..=6;
 /// The format of the counters row when the group stores no answers and has counted all keys.
 const COUNTERS_FORMAT: u8 = 3;
+/// The byte that begins the counters row of a range that has a [`SpanSummary`]. The summary follows, and then
+/// the row in one of the other formats.
+const WITH_SPANS: u8 = 0x80;
+/// The length of that byte and the summary.
+const SUMMARY_BYTES: usize = 3 + 2 * 8;
 
 /// Returns the row key under which the user key `key` is stored.
 pub fn user_row(key: &[u8]) -> Bytes {
@@ -158,7 +165,7 @@ pub fn user_row(key: &[u8]) -> Bytes {
 }
 
 /// Returns the user key within a row key, or `None` if the row does not hold a user key.
-pub(crate) fn user_key(row: &[u8]) -> Option<&[u8]> {
+pub fn user_key(row: &[u8]) -> Option<&[u8]> {
     row.split_first()
         .and_then(|(first, key)| (*first == USER).then_some(key))
 }
@@ -195,7 +202,7 @@ pub struct Counters {
     /// The group clock: the largest applied timestamp, in milliseconds since 1970.
     pub clock: u64,
     /// A counter that increases by one whenever a key changes. The new value becomes that key's version.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The number of stored user keys, including expired keys that are not deleted yet. During a recount, it
     /// covers only the keys that sort before the key in `uncounted`.
     pub(crate) keys: u64,
@@ -209,27 +216,62 @@ pub struct Counters {
     pub(crate) uncounted: Option<Bytes>,
     /// The time by which all stored answers have expired (`txn/once.rs`), or 0 if none is stored.
     pub(crate) answers_until: u64,
+    /// The summary of the range's feeds and fences. It is `None` until the range or one of its predecessors has
+    /// had one (`spans/inheritance.rs`).
+    pub(crate) spans: Option<SpanSummary>,
+}
+
+/// The facts about a range's feeds and fences that save most requests from reading them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SpanSummary {
+    /// Whether the range has segments or history.
+    pub(crate) has_row: bool,
+    pub(crate) has_fence: bool,
+    /// The time at which the history needs an upkeep entry, or `u64::MAX`.
+    pub(crate) upkeep_due: u64,
+    /// An upper bound for the versions in the history.
+    pub(crate) last_change: u64,
+}
+
+impl Default for SpanSummary {
+    fn default() -> SpanSummary {
+        SpanSummary {
+            has_row: false,
+            has_fence: false,
+            upkeep_due: u64::MAX,
+            last_change: 0,
+        }
+    }
 }
 
 impl Counters {
+    pub(crate) fn last_change(&self) -> u64 {
+        self.spans.map_or(0, |summary| summary.last_change)
+    }
+
     pub(crate) fn range_stats(&self) -> RangeStats {
         RangeStats {
             next_expiry: self.next_stamp_due(),
             bytes: self.uncounted.is_none().then_some(self.bytes),
             row_bytes: self.bytes / self.keys.max(1),
             steps: 0,
+            last_change: self.last_change(),
         }
     }
 
-    /// Returns the time at which the group next needs a timestamp: when a key may expire, or when all stored
-    /// answers have expired. Returns 0 during a recount, because some keys may be missing from the deadline
-    /// index.
+    /// Returns the time at which the group next needs a timestamp: when a key may expire, when all stored
+    /// answers have expired, or when its history needs upkeep. Returns 0 during a recount, because some keys may
+    /// be missing from the deadline index.
     pub(crate) fn next_stamp_due(&self) -> Option<u64> {
         let answers = (self.answers_until > 0).then_some(self.answers_until);
         let keys = (self.next_expiry != u64::MAX).then_some(self.next_expiry);
+        let history = self
+            .spans
+            .map(|summary| summary.upkeep_due)
+            .filter(|due| *due != u64::MAX);
         match self.uncounted {
             Some(_) => Some(0),
-            None => keys.into_iter().chain(answers).min(),
+            None => keys.into_iter().chain(answers).chain(history).min(),
         }
     }
 
@@ -241,6 +283,22 @@ impl Counters {
     }
 
     fn decode(row: &Bytes) -> Counters {
+        let [WITH_SPANS, has_row, has_fence, ..] = row[..] else {
+            return Counters::decode_without_spans(row);
+        };
+        let mut numbers = &row[3..];
+        Counters {
+            spans: Some(SpanSummary {
+                has_row: has_row != 0,
+                has_fence: has_fence != 0,
+                upkeep_due: numbers.get_u64(),
+                last_change: numbers.get_u64(),
+            }),
+            ..Counters::decode_without_spans(&row.slice(SUMMARY_BYTES..))
+        }
+    }
+
+    fn decode_without_spans(row: &Bytes) -> Counters {
         let format = row.first().copied().unwrap_or_default();
         let (is_old, is_counting) = (format < COUNTERS_FORMAT, format % 2 == 0);
         let length = 1 + 8 * (4 + usize::from(format.saturating_sub(1) / 2));
@@ -259,6 +317,7 @@ impl Counters {
             bytes: 0,
             uncounted: is_counting.then(|| row.slice(length..)),
             answers_until: if format > 4 { number(5) } else { 0 },
+            spans: None,
         };
         match (is_old, counters.keys) {
             (false, _) => Counters {
@@ -278,7 +337,13 @@ impl Counters {
     pub fn save<S: State + ?Sized>(&self, state: &mut S) {
         let uncounted = self.uncounted.as_deref();
         let keeps_answers = self.answers_until > 0;
-        let mut row = BytesMut::with_capacity(1 + 6 * 8 + uncounted.map_or(0, <[u8]>::len));
+        let variable_bytes = uncounted.map_or(0, <[u8]>::len) + self.spans.map_or(0, |_| SUMMARY_BYTES);
+        let mut row = BytesMut::with_capacity(1 + 6 * 8 + variable_bytes);
+        if let Some(summary) = self.spans {
+            row.put_slice(&[WITH_SPANS, summary.has_row.into(), summary.has_fence.into()]);
+            row.put_u64(summary.upkeep_due);
+            row.put_u64(summary.last_change);
+        }
         row.put_u8(COUNTERS_FORMAT + u8::from(uncounted.is_some()) + 2 * u8::from(keeps_answers));
         for number in [self.clock, self.version, self.keys, self.next_expiry, self.bytes] {
             row.put_u64(number);
@@ -301,6 +366,7 @@ impl Default for Counters {
             next_expiry: u64::MAX,
             uncounted: None,
             answers_until: 0,
+            spans: None,
         }
     }
 }

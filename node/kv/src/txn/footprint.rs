@@ -114,6 +114,15 @@ impl Footprint {
         self.keys.contains_key(key) || self.spans.iter().any(holds)
     }
 
+    /// Returns `true` if the footprint has a key in `span`.
+    pub(crate) fn touches(&self, span: Span<'_>) -> bool {
+        let overlaps = |(start, end): &(Bytes, Option<Bytes>)| {
+            let end = end.as_deref();
+            Span { start, end }.overlap(span).is_some()
+        };
+        self.keys().any(|key| span.contains(key)) || self.spans.iter().any(overlaps)
+    }
+
     /// Returns `true` if this footprint contains one of the keys that `other` names.
     pub fn overlaps(&self, other: &Footprint) -> bool {
         match !self.has_spans() && self.keys.len() < other.keys.len() {

@@ -2,6 +2,7 @@
 
 use crate::answer::{self, Failure};
 use crate::encoding::Slice;
+use crate::info::{Access, Keys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
 use crate::limits::{DEADLINE_MAX, EXEC_ROWS_BYTES_MAX};
@@ -30,6 +31,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             true => self.message(locks, place, payload),
             false => self.plain_command(locks, payload),
         };
+        self.store_history();
         outcome.unwrap_or_else(answer::failed)
     }
 
@@ -70,6 +72,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         if lock.keys.iter().any(|(key, _)| locks.holder(key.0).is_some()) {
             return Err(Failure::Locked);
+        }
+        if lock
+            .keys
+            .iter()
+            .any(|(key, _)| self.is_fenced(Keys::one(*key, Access::Write)))
+        {
+            return Err(Failure::Loading);
         }
         let found = self.read_locked(lock)?;
         self.counters.version += 1;

@@ -94,6 +94,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
             counters: self.counters.clone(),
             span: self.span,
             steps: 0,
+            spans: self.spans.clone(),
+            loaded_spans: None,
+            recorded: Vec::new(),
         };
         let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
         for step in steps {
@@ -111,7 +114,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 return Ok(answer::many(&answers));
             }
         }
-        self.counters = trial.counters;
+        (self.counters, self.spans) = (trial.counters, trial.spans);
+        self.recorded.extend(trial.recorded);
         draft.keep();
         Ok(answer::many(&answers))
     }

@@ -361,6 +361,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     fn batch(&mut self, operations: &[Operation<'_>]) -> Result<Bytes, Failure> {
         if operations.is_empty() {
             self.count_some();
+            self.keep_up_history();
         }
         for operation in operations {
             if let Operation::Put(_, value) = operation {

@@ -157,6 +157,7 @@ pub(crate) fn failure_text(failure: Failure, spec: &Spec) -> Refused {
         Failure::TooMuch | Failure::TooManyKeys | Failure::TooManyRanges if spec.name == "exec" => {
             format!("EXECABORT {failure}").into()
         }
+        Failure::Loading => format!("LOADING {failure}").into(),
         Failure::Locked => format!("TRYAGAIN {failure}").into(),
         // The command was a step of a `Command::Transaction`, the older format that takes effect even if its
         // answers are too long.

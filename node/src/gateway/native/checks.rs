@@ -1,15 +1,21 @@
 //! Validates native requests before they are submitted, so that an invalid request reaches no range.
 
-use crate::kv::feature_level::TRANSACTION_LEVEL;
+use crate::kv::feature_level::{FEED_LEVEL, TRANSACTION_LEVEL};
 use crate::options::RequestLimits;
 use crate::service::Service;
 use crate::{kv, meta};
 use flotilla_client::limits::{BATCH_OPERATIONS_MAX, TRANSACTION_STEPS_MAX, TTL_MS_MAX};
+use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
 use flotilla_client::protocol::{
     Action, Change, Envelope, Operation, Rejection, Request, Slice, Steps, UNSUPPORTED,
 };
 
 const _: () = assert!(TRANSACTION_STEPS_MAX <= kv::limits::TRANSACTION_KEYS_MAX);
+
+/// The maximum length of the name of a feed or a restore.
+const NAME_BYTES_MAX: usize = 256;
+/// The maximum length of a span's bound or a feed's prefix, which ranges store in one row.
+const BOUND_BYTES_MAX: usize = 128 << 10;
 
 /// The limits and the cluster state against which requests are validated.
 pub(super) struct Checks<'a> {
@@ -45,6 +51,7 @@ impl Checks<'_> {
             Action::Request(Request::MetaOrder { command }) => self.order(command.0).map(|()| false)?,
             Action::Request(request) => keys.request(request).map(|()| false)?,
             Action::Transaction(steps) => keys.transaction(steps).map(|()| true)?,
+            Action::Span(request) => self.span(request).map(|()| false)?,
             _ => return Err(unknown_step()),
         };
         // Check the level last, because a positive answer keeps older nodes out of the cluster for good.
@@ -72,6 +79,47 @@ impl Checks<'_> {
         }
     }
 
+    /// Checks the sizes in a request for a span, and that all nodes support it. The range checks the rest.
+    fn span(&self, request: &SpanRequest) -> Checked {
+        match request {
+            SpanRequest::AddFeed(span, feed) => {
+                named_span(span, &feed.name)?;
+                if feed.prefix.len() > BOUND_BYTES_MAX || feed.keep_ms == 0 || feed.bytes_max == 0 {
+                    return Err(bad_request(
+                        "a feed needs a prefix that a key can have, and a time and a size above 0",
+                    ));
+                }
+            }
+            SpanRequest::RemoveFeed(span, restore)
+            | SpanRequest::Fence { span, restore, .. }
+            | SpanRequest::Abort(span, restore)
+            | SpanRequest::Unfence(span, restore) => named_span(span, restore)?,
+            SpanRequest::Load {
+                span,
+                restore,
+                records,
+            } => {
+                named_span(span, restore)?;
+                for record in records {
+                    let (database, key) = kv::database::split(&record.key);
+                    let keys = KeyChecks {
+                        limits: self.limits,
+                        database: self.database(database.into())?,
+                    };
+                    keys.pair(Slice(key), Some(Slice(&record.value)))?;
+                }
+            }
+            SpanRequest::Cut { span, .. } => named_span(span, "cut")?,
+            _ => {}
+        }
+        match self.service.allows(FEED_LEVEL) {
+            true => Ok(()),
+            false => Err(bad_request(format!(
+                "{UNSUPPORTED} (feeds and backups are available once all nodes are upgraded)"
+            ))),
+        }
+    }
+
     /// Checks that a client may send `command` to the meta group. The command must be an admin request that
     /// all nodes support. Commands with which nodes report their own state are rejected.
     fn order(&self, command: &[u8]) -> Checked {
@@ -88,6 +136,26 @@ impl Checks<'_> {
             }
             Ok(_) => Ok(()),
         }
+    }
+}
+
+/// Checks a span that a range may store, and the name under which it does.
+fn named_span(span: &KeySpan, name: &str) -> Checked {
+    let longest = span
+        .end
+        .iter()
+        .fold(span.start.len(), |longest, end| longest.max(end.len()));
+    if span.is_empty() || longest > BOUND_BYTES_MAX {
+        return Err(bad_request(format!(
+            "a span must end after its start, and its bounds may have at most {BOUND_BYTES_MAX} bytes"
+        )));
+    }
+    match (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        true => Ok(()),
+        false => Err(bad_request(format!(
+            "a name must have between 1 and {NAME_BYTES_MAX} bytes, but has {}",
+            name.len()
+        ))),
     }
 }
 

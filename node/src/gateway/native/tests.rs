@@ -94,6 +94,10 @@ impl Service for TwoRanges {
 struct Nobody;
 
 impl Admin for Nobody {
+    fn span(self: Arc<Self>, _: SpanRequest, _: Duration, done: Box<dyn FnOnce(Bytes) + Send>) {
+        done(Response::Done.encode_in(Version::Two));
+    }
+
     fn clock(&self) -> u64 {
         1
     }

@@ -4,6 +4,9 @@
 //! runs it on a copy to predict the result of a log.
 
 use super::{Answer, Merge, Refused};
+use crate::kv::limits::MERGED_HISTORY_BYTES_MAX;
+use crate::kv::spans::history_bytes;
+use crate::kv::spans::inheritance::{self, INCOMING};
 use crate::kv::split::{Totals, absorb};
 use crate::kv::{Slice, State};
 use crate::meta::descriptor::RangeDescriptor;
@@ -122,6 +125,7 @@ impl<S: State> Merging<'_, S> {
             None if generation != self.range.generation => {
                 return Err(Refused::Generation(self.range.generation));
             }
+            None if history_bytes(self.rows) > MERGED_HISTORY_BYTES_MAX => return Err(Refused::History),
             None => {
                 let frozen = Frozen { at, into };
                 save(self.rows, FROZEN, &frozen);
@@ -168,6 +172,7 @@ impl<S: State> Merging<'_, S> {
         if !taking.totals.agrees_with(stamp) {
             return Err(Refused::Clocks);
         }
+        inheritance::discard_incoming(self.rows);
         save(self.rows, TAKING, &taking);
         Ok((
             Answer::Done(self.described()),
@@ -178,6 +183,9 @@ impl<S: State> Merging<'_, S> {
     fn take(&mut self, attempt: u64, number: u64, rows: &[(Slice<'_>, Slice<'_>)]) -> Outcome {
         let mut taking = self.current(attempt, number)?;
         for (key, value) in rows {
+            if key.0 == INCOMING {
+                inheritance::mark(self.rows);
+            }
             let (key, value) = (Bytes::copy_from_slice(key.0), Bytes::copy_from_slice(value.0));
             self.rows.put(key, value);
         }
@@ -210,6 +218,7 @@ impl<S: State> Merging<'_, S> {
         let is_meant = |taking: &Taking| taking.right.group.0 == right && taking.frozen <= until;
         let declined = self.taking().filter(is_meant);
         if declined.is_some() {
+            inheritance::discard_incoming(self.rows);
             self.rows.delete(TAKING);
         }
         let neighbour = declined.map(|taking| Neighbour::Declined(taking.right));

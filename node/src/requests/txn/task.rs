@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// Polls `future` now, and again whenever it is woken.
-pub(super) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
+pub(in crate::requests) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     // The thread may be inside a Tokio task, whose budget must not suspend this future.
     let future = Box::pin(tokio::task::unconstrained(future));
     let task = Task {
@@ -51,10 +51,10 @@ impl Wake for Task {
 }
 
 /// The outcome of a request that has already been sent. Dropping it does not cancel the request.
-pub(super) struct Response(oneshot::Receiver<Outcome>);
+pub(in crate::requests) struct Response(oneshot::Receiver<Outcome>);
 
 impl Response {
-    pub(super) async fn outcome(self) -> Outcome {
+    pub(in crate::requests) async fn outcome(self) -> Outcome {
         self.0.await.unwrap_or(Outcome::Unknown)
     }
 }
@@ -84,7 +84,7 @@ impl Shared {
 
     /// Returns a ticket and its response. If nothing else answers the ticket, the first sweep after `timeout`
     /// answers it with `Unknown`.
-    pub(super) fn alarm(&self, timeout: Duration) -> (Ticket, Response) {
+    pub(in crate::requests) fn alarm(&self, timeout: Duration) -> (Ticket, Response) {
         let (ticket, outcome) = oneshot_ticket();
         lock(&self.transactions.alarms).push(((self.now)() + timeout, ticket.clone()));
         self.deadline_timer.opened();

@@ -11,7 +11,7 @@
 use super::span::Range;
 use crate::exit::{Code, Failure};
 use crate::kv::clock_repair::{Repair, Repairs};
-use crate::kv::split::rows_of;
+use crate::kv::spans::inheritance::moved_rows;
 use crate::kv::txn::Place;
 use crate::kv::txn::locks::Locks;
 use crate::kv::txn::protocol::{Message, Resolve, is_message};
@@ -178,10 +178,10 @@ impl Replay {
         let cut = Split::decode(payload).and_then(|split| split.cut(&self.range, &self.members));
         let Ok((stays, others)) = cut else { return };
         if self.has_data {
-            let inherited = Inherited::of(&mut self.rows);
+            let inherited = Inherited::of(&mut self.rows, stays.span());
             for child in &others {
                 let mut rows = self.take_rows(child.range.span());
-                inherited.leave(&mut rows);
+                inherited.leave(&mut rows, child.range.span());
                 self.child_rows.insert(child.range.group, rows);
             }
         }
@@ -209,7 +209,7 @@ impl Replay {
     /// Removes the rows of the keys in `span`, and returns them.
     fn take_rows(&mut self, span: kv::Span<'_>) -> MergeRows {
         let mut taken = MergeRows::new();
-        for (start, end) in rows_of(span) {
+        for (start, end) in moved_rows(&self.rows, span) {
             let mut within = self.rows.split_off(&start);
             self.rows.append(&mut within.split_off(&end));
             taken.append(&mut within);

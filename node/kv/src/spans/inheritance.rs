@@ -1,0 +1,99 @@
+//! Passes feeds, fences and history on when a range splits or merges.
+//!
+//! History rows belong to their keys, so a split or a merge must move them. But the store records which row
+//! intervals each range owns, and a log from before feeds existed must replay with the intervals that it had. So
+//! the history rows are an interval of [`moved_rows`] only once a range is *marked*. The first entry for a span
+//! marks a range for good, its children inherit the mark, and so does the range that receives its rows.
+
+use super::history::history_rows;
+use super::segments::{SPANS, Spans, Unindexed};
+use crate::keyspace::span::Span;
+use crate::keyspace::split::rows_of;
+use crate::keyspace::state::{Counters, State};
+use crate::limits::FLOORS_MAX;
+use bytes::Bytes;
+
+/// The key of the internal row in which the left range of a merge keeps the right range's segments until it
+/// absorbs that range.
+pub const INCOMING: &[u8] = &[0x00, 0x09];
+
+/// Returns the intervals of rows that follow the keys in `span` out of, or into, the range with these rows.
+pub fn moved_rows<S: State + ?Sized>(state: &S, span: Span<'_>) -> Vec<(Bytes, Bytes)> {
+    let history = Counters::load(state).spans.map(|_| history_rows(span));
+    rows_of(span).into_iter().chain(history).collect()
+}
+
+/// Returns the value for the row [`INCOMING`] of the range that absorbs this one, if it needs that row.
+pub fn export<S: State + ?Sized>(state: &S) -> Option<Bytes> {
+    Counters::load(state).spans.filter(|summary| summary.has_row)?;
+    state.get(SPANS)
+}
+
+/// Marks a range that has received the row [`INCOMING`]. If it was not marked before, it has never given any
+/// history rows away, so it already owns those of its neighbour.
+pub fn mark<S: State + ?Sized>(state: &mut S) {
+    let mut counters = Counters::load(state);
+    counters.spans.get_or_insert_default();
+    counters.save(state);
+}
+
+/// Deletes the row [`INCOMING`], because the transfer of the neighbour's rows has ended or starts over.
+pub fn discard_incoming<S: State + ?Sized>(state: &mut S) {
+    if Counters::load(state).spans.is_some() {
+        state.delete(INCOMING);
+    }
+}
+
+/// Gives a range the part of `parent` that lies within its `bounds`. The child of a split has no index yet.
+pub(crate) fn divide<S: State + ?Sized>(
+    parent: &Spans,
+    (state, counters): (&mut S, &mut Counters),
+    bounds: Span<'_>,
+    is_child: bool,
+) {
+    let mut spans = Spans {
+        segments: parent.within(bounds),
+        oldest_ms: 0,
+        ..parent.clone()
+    };
+    if is_child {
+        let has_history = parent.bytes > 0 || parent.unindexed.is_some();
+        let (from, version) = (Vec::new(), counters.last_change());
+        (spans.bytes, spans.unindexed) = (0, has_history.then_some(Unindexed { from, version }));
+    }
+    store(&spans, state, counters);
+}
+
+/// Adds the segments of an absorbed range, whose keys begin at `start`. `counters` are those after the merge.
+pub(crate) fn absorb<S: State + ?Sized>(state: &mut S, counters: &mut Counters, start: &[u8]) {
+    let Some(right) = counters.spans.and_then(|_| state.get(INCOMING)) else {
+        return;
+    };
+    state.delete(INCOMING);
+    let (right, mut spans) = (
+        Spans::decode(&right),
+        Spans::load(state, counters).unwrap_or_default(),
+    );
+    // Each merge adds a floor. Only older floors are joined, because their readers have moved on since.
+    if spans.segments.len() >= FLOORS_MAX {
+        spans.join(|_, _| true);
+    }
+    spans.segments.extend(right.segments);
+    spans.join(|first, second| first == second);
+    if right.bytes > 0 || right.unindexed.is_some() {
+        let from = history_rows(Span { start, end: None }).0.to_vec();
+        let from = spans
+            .unindexed
+            .map_or(from.clone(), |unindexed| unindexed.from.min(from));
+        let version = counters.version;
+        (spans.unindexed, spans.merged_ms) = (Some(Unindexed { from, version }), counters.clock);
+        counters.spans.get_or_insert_default().last_change = version;
+    }
+    store(&spans, state, counters);
+}
+
+fn store<S: State + ?Sized>(spans: &Spans, state: &mut S, counters: &mut Counters) {
+    let spans = (!spans.is_empty()).then_some(spans);
+    Spans::save(spans, state);
+    Spans::summarize(spans, counters);
+}

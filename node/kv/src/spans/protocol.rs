@@ -1,0 +1,235 @@
+//! The log entries and the reads of feeds and fences, and their answers. They need `FEED_LEVEL`.
+//!
+//! Each request is routed by the start of its span, and is served only up to the end of that range. The answer
+//! names that end. A request that a range cannot serve gets an ordinary `Answer::Failed`, such as `WrongRange`.
+
+use super::segments::{Feed, KeySpan, Segment};
+use crate::encoding::{Slice, decode, encode_as};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The first byte of a [`Write`], a [`Read`] and a [`Reply`]. No other request to a data group starts with it.
+const FORMAT: u8 = 0xaa;
+
+/// A log entry that changes a span. It may be applied more than once. It answers `Done` or `Refused`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Write<'a> {
+    /// The keys to change.
+    pub span: KeySpan,
+    /// The change.
+    #[serde(borrow)]
+    pub action: Action<'a>,
+}
+
+/// The change that a [`Write`] makes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action<'a> {
+    /// Adds a feed, or replaces the settings of the feed with the same name.
+    AddFeed(Feed),
+    /// Removes the feed with this name.
+    RemoveFeed(&'a str),
+    /// Fences the keys. It fails with `Locked` while a transaction holds one of them.
+    Fence {
+        /// The name of the restore.
+        restore: &'a str,
+        /// The value to which the range's version counter is raised.
+        version_min: u64,
+        /// Whether the span may hold keys.
+        may_have_keys: bool,
+    },
+    /// Replaces the keys of a fenced span. It covers less than the span if it would delete too many keys.
+    Load {
+        /// The name of the restore.
+        restore: &'a str,
+        /// The new keys in ascending order. Their versions are ignored.
+        rows: Vec<Row<'a>>,
+    },
+    /// Marks the fences of the restore with this name as aborted.
+    Abort(&'a str),
+    /// Removes the fences of the restore with this name.
+    Unfence(&'a str),
+}
+
+/// A read of a span. Any of them may answer `Refused`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Read {
+    /// Answers `Segments`.
+    Describe(KeySpan),
+    /// Answers `Changes` with the current version and without changes.
+    Position(KeySpan),
+    /// Answers `Listing`.
+    List(KeySpan),
+    /// Reads the changes after the version of each span. The spans follow each other without a gap. Answers
+    /// `Changes` or `Indexing`.
+    Changes(Vec<(KeySpan, u64)>),
+}
+
+/// The answer to a [`Write`] or a [`Read`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reply<'a> {
+    /// The exclusive end of the keys that the answer covers, or `None` for the end of the key space.
+    #[serde(borrow)]
+    pub end: Option<Slice<'a>>,
+    /// The result for those keys.
+    pub body: Body<'a>,
+}
+
+/// The result in a [`Reply`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Body<'a> {
+    /// The write has taken effect.
+    Done,
+    /// The segments within the span.
+    Segments {
+        /// The segments in key order.
+        segments: Vec<Segment>,
+        /// The size of the whole range's history.
+        history_bytes: u64,
+    },
+    /// The keys that exist at one version.
+    Listing {
+        /// The range's version.
+        version: u64,
+        /// The keys in ascending order.
+        #[serde(borrow)]
+        rows: Vec<Row<'a>>,
+    },
+    /// All requested changes up to and including one version.
+    Changes {
+        /// That version.
+        version: u64,
+        /// Whether it is the range's current version.
+        is_current: bool,
+        /// The changes in the order of their versions.
+        events: Vec<Event<'a>>,
+    },
+    /// The requested changes are not in the index yet. Each upkeep entry adds more of them.
+    Indexing,
+    /// The request had no effect.
+    Refused(Refusal),
+}
+
+/// The reason why a range refused a request for a span.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// No feed covers some of the keys.
+    NoFeed,
+    /// A position lies below its segment's floor, or above the range's version.
+    Compacted,
+    /// The restore with this name has fenced some of the keys.
+    Fenced(String),
+    /// Some of the keys are not fenced for this restore, or it was aborted.
+    NotFenced,
+    /// The span to fence holds keys.
+    NotEmpty,
+    /// The range would exceed `limits::FEEDS_MAX` or `limits::SEGMENTS_MAX`.
+    TooMany,
+}
+
+/// A key with its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Row<'a> {
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// The value.
+    pub value: Slice<'a>,
+    /// The key's version.
+    pub version: u64,
+    /// The key's deadline.
+    pub deadline: Option<u64>,
+}
+
+/// One change of one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event<'a> {
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// The version of the change.
+    pub version: u64,
+    /// The group clock at the change.
+    pub time_ms: u64,
+    /// The effect on the key.
+    pub effect: Effect<'a>,
+}
+
+/// The effect of a change on its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect<'a> {
+    /// The key was written.
+    Put {
+        /// The whole new value.
+        #[serde(borrow)]
+        value: Slice<'a>,
+        /// The new deadline.
+        deadline: Option<u64>,
+    },
+    /// A command deleted the key.
+    Deleted,
+    /// The key reached its deadline.
+    Expired,
+}
+
+/// Returns `true` if the payload of a log entry or of a read is meant to be a [`Write`] or a [`Read`].
+pub fn is_for_span(payload: &[u8]) -> bool {
+    payload.first() == Some(&FORMAT)
+}
+
+fn decode_body<'a, T: Deserialize<'a>>(payload: &'a [u8]) -> Option<T> {
+    decode(payload.strip_prefix(&[FORMAT])?).ok()
+}
+
+impl<'a> Write<'a> {
+    /// Returns the payload of a log entry that holds this write.
+    pub fn encode(&self) -> Bytes {
+        encode_as(FORMAT, self)
+    }
+
+    /// Decodes the payload of a log entry. Returns `None` if it is not exactly one write.
+    pub fn decode(payload: &'a [u8]) -> Option<Write<'a>> {
+        decode_body(payload)
+    }
+
+    /// Returns `true` if the write should be rejected while disk space is short. A write that frees space or
+    /// ends a restore never is.
+    pub fn grows(&self) -> bool {
+        match &self.action {
+            Action::AddFeed(_) | Action::Fence { .. } => true,
+            Action::Load { rows, .. } => !rows.is_empty(),
+            Action::RemoveFeed(_) | Action::Abort(_) | Action::Unfence(_) => false,
+        }
+    }
+}
+
+impl Read {
+    /// Encodes the read as the payload of a request.
+    pub fn encode(&self) -> Bytes {
+        encode_as(FORMAT, self)
+    }
+
+    /// Decodes the payload of a request. Returns `None` if it is not exactly one read.
+    pub fn decode(payload: &[u8]) -> Option<Read> {
+        decode_body(payload)
+    }
+}
+
+impl<'a> Reply<'a> {
+    /// Encodes the reply as an answer.
+    pub fn encode(&self) -> Bytes {
+        encode_as(FORMAT, self)
+    }
+
+    /// Decodes an answer. Returns `None` if it is not exactly one reply.
+    pub fn decode(answer: &'a [u8]) -> Option<Reply<'a>> {
+        decode_body(answer)
+    }
+}
+
+impl Body<'_> {
+    /// Encodes a reply with this body for the keys before `end`.
+    pub(super) fn until(self, end: Option<&[u8]>) -> Bytes {
+        let end = end.map(Slice);
+        Reply { end, body: self }.encode()
+    }
+}

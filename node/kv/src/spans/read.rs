@@ -1,0 +1,217 @@
+//! Evaluates the reads of feeds.
+//!
+//! These reads ignore the locks of transactions. A change that is not installed yet has no version, and follows
+//! every position that a reader can get now.
+
+use super::history::{Indexed, event, history_row, scan_index};
+use super::protocol::{Body, Read, Refusal, Row};
+use super::segments::{KeySpan, Spans};
+use crate::answer::{Failure, failed};
+use crate::encoding::Slice;
+use crate::keyspace::span::Span;
+use crate::keyspace::split::rows_of;
+use crate::keyspace::state::{Counters, State, user_key};
+use crate::limits::{
+    EXAMINED_CHANGES_MAX, PAGE_CHANGES_MAX, POSITIONS_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX,
+};
+use crate::record::Record;
+use bytes::Bytes;
+use multiraft::Stamp;
+use std::ops::{Bound, ControlFlow};
+
+/// Evaluates an encoded [`Read`] at the leader's time `stamp`, for a range with these `bounds`.
+pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds: Span<'_>) -> Bytes {
+    let read = Read::decode(query);
+    let Some((read, wanted)) = read.as_ref().and_then(|read| Some((read, extent(read)?))) else {
+        return failed(Failure::Undecodable);
+    };
+    let Some(span) = bounds.clip(wanted) else {
+        return failed(Failure::WrongRange);
+    };
+    let counters = Counters::load(state);
+    let spans = Spans::load(state, &counters).unwrap_or_default();
+    let (version, history_bytes) = (counters.version, spans.bytes);
+    let refused = |refusal| Body::Refused(refusal).until(span.end);
+    match (read, spans.fenced(span)) {
+        (Read::Describe(_), _) => Body::Segments {
+            segments: spans.within(span),
+            history_bytes,
+        }
+        .until(span.end),
+        (_, Some((_, fence))) => refused(Refusal::Fenced(fence.restore.clone())),
+        _ if !spans.covers(span, |segment| !segment.feeds.is_empty()) => refused(Refusal::NoFeed),
+        (Read::Position(_), _) => Body::Changes {
+            version,
+            is_current: true,
+            events: Vec::new(),
+        }
+        .until(span.end),
+        (Read::List(_), _) => list(state, span, version, stamp.0.max(counters.clock)),
+        (Read::Changes(after), _) => {
+            let within = after
+                .iter()
+                .filter_map(|(part, version)| Some((part.as_span().overlap(span)?, *version)));
+            changes(state, &counters, &spans, &within.collect::<Vec<_>>())
+        }
+    }
+}
+
+/// Returns the name of a restore that has fenced a key of `span`.
+pub fn fence_within<S: State + ?Sized>(state: &S, span: Span<'_>) -> Option<String> {
+    let spans = Spans::load(state, &Counters::load(state))?;
+    spans.fenced(span).map(|(_, fence)| fence.restore.clone())
+}
+
+/// Returns the approximate size of the changes that the range keeps.
+pub fn history_bytes<S: State + ?Sized>(state: &S) -> u64 {
+    Spans::load(state, &Counters::load(state)).map_or(0, |spans| spans.bytes)
+}
+
+/// Returns all keys that `read` names, or `None` if it is invalid.
+fn extent(read: &Read) -> Option<Span<'_>> {
+    let span = match read {
+        Read::Describe(span) | Read::Position(span) | Read::List(span) => span.as_span(),
+        Read::Changes(after) => {
+            let follows =
+                |(one, _): &(KeySpan, u64), (next, _): &(KeySpan, u64)| one.end.as_ref() == Some(&next.start);
+            let has_empty = after.iter().any(|(part, _)| part.as_span().is_empty());
+            if after.len() > POSITIONS_MAX || has_empty || !after.is_sorted_by(follows) {
+                return None;
+            }
+            Span {
+                start: &after.first()?.0.start,
+                end: after.last()?.0.end.as_deref(),
+            }
+        }
+    };
+    (!span.is_empty()).then_some(span)
+}
+
+/// Lists the first keys of `span` that exist at `time`.
+fn list<S: State + ?Sized>(state: &S, span: Span<'_>, version: u64, time: u64) -> Bytes {
+    let [(start, end), _] = rows_of(span);
+    let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
+    state.scan(
+        Bound::Included(&start),
+        Bound::Excluded(&end),
+        &mut |row, value| {
+            let key = user_key(row)
+                .expect("only user rows lie between the bounds")
+                .to_vec();
+            bytes += row.len() + value.len();
+            if found.len() == SCAN_EXAMINED_MAX as usize || (bytes > SCAN_BYTES_MAX && !found.is_empty()) {
+                next = Some(key);
+                return ControlFlow::Break(());
+            }
+            found.push((
+                key,
+                Record::decode(value.clone()).expect("rows are checked when they are read"),
+            ));
+            ControlFlow::Continue(())
+        },
+    );
+    found.retain(|(_, record)| record.deadline.is_none_or(|deadline| deadline > time));
+    let rows = found.iter().map(|(key, record)| Row {
+        key: Slice(key),
+        value: Slice(&record.value),
+        version: record.version,
+        deadline: record.deadline,
+    });
+    Body::Listing {
+        version,
+        rows: rows.collect(),
+    }
+    .until(next.as_deref().or(span.end))
+}
+
+/// Returns the next changes after the positions `after`, which lie within the range and within feeds.
+fn changes<S: State + ?Sized>(
+    state: &S,
+    counters: &Counters,
+    spans: &Spans,
+    after: &[(Span<'_>, u64)],
+) -> Bytes {
+    let end = after.last().and_then(|(part, _)| part.end);
+    let is_served = |&(part, version): &(Span<'_>, u64)| {
+        version <= counters.version && spans.overlapping(part).all(|segment| segment.floor <= version)
+    };
+    let lowest = after
+        .iter()
+        .map(|(_, version)| *version)
+        .min()
+        .unwrap_or_default();
+    if !after.iter().all(is_served) {
+        return Body::Refused(Refusal::Compacted).until(end);
+    } else if spans
+        .unindexed
+        .as_ref()
+        .is_some_and(|unindexed| lowest < unindexed.version)
+    {
+        return Body::Indexing.until(end);
+    }
+    let mut page = Page::default();
+    if lowest < counters.last_change() {
+        scan_index(state, lowest + 1, |change| {
+            let part = after
+                .partition_point(|(part, _)| *part.start <= change.key[..])
+                .checked_sub(1);
+            let is_wanted =
+                part.is_some_and(|at| after[at].0.contains(&change.key) && after[at].1 < change.version);
+            page.examine(change, is_wanted)
+        });
+    }
+    // A stale index row may have no history row. Its segment's floor then covers it, so no reader wants it.
+    let rows = page
+        .wanted
+        .iter()
+        .filter_map(|change| Some((change, state.get(&history_row(&change.key, change.version))?)));
+    let rows: Vec<_> = rows.collect();
+    let body = Body::Changes {
+        version: page.version.unwrap_or(counters.version),
+        is_current: page.version.is_none(),
+        events: rows.iter().map(|(change, row)| event(change, row)).collect(),
+    };
+    body.until(page.end.as_deref().or(end))
+}
+
+/// A page of changes that is being selected from the index.
+#[derive(Default)]
+struct Page {
+    wanted: Vec<Indexed>,
+    bytes: u64,
+    examined: usize,
+    /// The version of the last examined change.
+    last_version: u64,
+    /// The version up to which the page is complete, if it ends before the index does.
+    version: Option<u64>,
+    /// The key before which the page is complete, if it covers fewer keys than were requested.
+    end: Option<Bytes>,
+}
+
+impl Page {
+    /// Adds a change, or ends the page. After a merge, several keys may have a change with the same version. A
+    /// position cannot lie between those, so a page has all of them or none, or covers fewer keys.
+    fn examine(&mut self, change: Indexed, is_wanted: bool) -> ControlFlow<()> {
+        let is_too_long =
+            self.bytes + change.size > SCAN_BYTES_MAX as u64 || self.wanted.len() == PAGE_CHANGES_MAX;
+        match self.wanted.first().filter(|_| is_wanted && is_too_long) {
+            Some(first) if first.version == change.version => {
+                (self.version, self.end) = (Some(change.version), Some(change.key));
+            }
+            Some(_) => {
+                self.wanted.retain(|other| other.version < change.version);
+                self.version = Some(change.version - 1);
+            }
+            None if self.examined >= EXAMINED_CHANGES_MAX && self.last_version < change.version => {
+                self.version = Some(self.last_version);
+            }
+            None => {
+                (self.examined, self.last_version) = (self.examined + 1, change.version);
+                self.bytes += u64::from(is_wanted) * change.size;
+                self.wanted.extend(is_wanted.then_some(change));
+                return ControlFlow::Continue(());
+            }
+        }
+        ControlFlow::Break(())
+    }
+}

@@ -1,0 +1,292 @@
+//! The list of the spans in one range that have a feed or a fence, and the row that stores it.
+
+use crate::info::Keys;
+use crate::keyspace::span::Span;
+use crate::keyspace::state::{Counters, SpanSummary, State};
+use crate::limits::{MERGE_GRACE_MS, TRIM_SLACK_MS_MIN};
+use crate::txn::footprint::Footprint;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The key of the internal row that holds [`Spans`].
+pub(super) const SPANS: &[u8] = &[0x00, 0x08];
+
+/// An owned half-open interval of user keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeySpan {
+    /// The inclusive lower bound.
+    pub start: Vec<u8>,
+    /// The exclusive upper bound, or `None` for the end of the key space.
+    pub end: Option<Vec<u8>>,
+}
+
+impl KeySpan {
+    /// Returns the span in its borrowed form.
+    pub fn as_span(&self) -> Span<'_> {
+        let (start, end) = (&self.start[..], self.end.as_deref());
+        Span { start, end }
+    }
+}
+
+impl From<Span<'_>> for KeySpan {
+    fn from(span: Span<'_>) -> KeySpan {
+        let (start, end) = (span.start.to_vec(), span.end.map(<[u8]>::to_vec));
+        KeySpan { start, end }
+    }
+}
+
+/// The settings of a feed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Feed {
+    /// The name by which the feed is replaced or removed.
+    pub name: String,
+    /// The database that the operator named, or `None` for all. It has no effect.
+    pub database: Option<u16>,
+    /// The prefix that the operator named. It has no effect.
+    pub prefix: Vec<u8>,
+    /// The time for which a change is kept, in milliseconds.
+    pub keep_ms: u64,
+    /// The size of the range's history above which the oldest changes are deleted before that time.
+    pub bytes_max: u64,
+}
+
+/// The fence of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fence {
+    /// The name of the restore.
+    pub restore: String,
+    /// The progress of the restore in the fenced segment.
+    pub state: FenceState,
+}
+
+/// The progress of a restore in one segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FenceState {
+    /// The segment still has the keys that it had when it was fenced.
+    Raised,
+    /// The segment has the restored keys.
+    Loaded,
+    /// The restore was aborted, so the segment's keys may only be deleted.
+    Aborted,
+}
+
+/// A span whose keys all have the same settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    /// The keys.
+    pub span: KeySpan,
+    /// The feeds that cover the keys, ordered by name.
+    pub feeds: Vec<Feed>,
+    /// The history has every change of these keys with a higher version. It is 0 without feeds.
+    pub floor: u64,
+    /// The fence of the restore that is loading the keys.
+    pub fence: Option<Fence>,
+}
+
+impl Segment {
+    /// Returns the part of the segment that lies within `span`, if there is one.
+    pub(super) fn within(&self, span: Span<'_>) -> Option<Segment> {
+        let span = self.span.as_span().overlap(span)?.into();
+        Some(Segment { span, ..self.clone() })
+    }
+
+    /// Returns `true` if `next` starts where this segment ends, and differs at most in its floor.
+    fn is_continued_by(&self, next: &Segment) -> bool {
+        self.span.end.as_ref() == Some(&next.span.start)
+            && self.feeds == next.feeds
+            && self.fence == next.fence
+    }
+}
+
+/// The progress of rebuilding the index of the history after a split or a merge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Unindexed {
+    /// The first history row that may be missing from the index.
+    pub(super) from: Vec<u8>,
+    /// No change with a higher version is missing.
+    pub(super) version: u64,
+}
+
+/// The segments of one range, and the counters of its history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Spans {
+    /// The segments in key order. They do not overlap, and each has a feed or a fence.
+    pub(super) segments: Vec<Segment>,
+    /// The sum of the sizes in the rows of the history's index.
+    pub(super) bytes: u64,
+    /// The time in the first row of that index, or 0 if the row must be examined soon.
+    pub(super) oldest_ms: u64,
+    /// The time of the last merge that brought changes into the range.
+    pub(super) merged_ms: u64,
+    pub(super) unindexed: Option<Unindexed>,
+}
+
+impl Spans {
+    /// Loads the row, unless `counters` show that the range has none.
+    pub(crate) fn load<S: State + ?Sized>(state: &S, counters: &Counters) -> Option<Spans> {
+        counters.spans.filter(|summary| summary.has_row)?;
+        state.get(SPANS).map(|row| Spans::decode(&row))
+    }
+
+    pub(super) fn decode(row: &[u8]) -> Spans {
+        postcard::from_bytes(row).expect("rows are checked when they are read")
+    }
+
+    /// Stores the row, or deletes it if `spans` is `None`.
+    pub(crate) fn save<S: State + ?Sized>(spans: Option<&Spans>, state: &mut S) {
+        match spans.map(postcard::to_allocvec) {
+            Some(row) => state.put(
+                Bytes::from_static(SPANS),
+                row.expect("plain data always has a byte form").into(),
+            ),
+            None => state.delete(SPANS),
+        }
+    }
+
+    /// Brings the summary in `counters` up to date.
+    pub(crate) fn summarize(spans: Option<&Spans>, counters: &mut Counters) {
+        if spans.is_some() || counters.spans.is_some() {
+            counters.spans = Some(SpanSummary {
+                has_row: spans.is_some(),
+                has_fence: spans.is_some_and(|spans| spans.fenced(Span::ALL).is_some()),
+                upkeep_due: spans.map_or(u64::MAX, |spans| spans.upkeep_due(counters.clock)),
+                last_change: counters.last_change(),
+            });
+        }
+    }
+
+    /// Returns `true` if the range has neither segments nor history, so that it needs no row.
+    pub(super) fn is_empty(&self) -> bool {
+        self.segments.is_empty() && self.bytes == 0 && self.unindexed.is_none()
+    }
+
+    /// Returns the time for which the range keeps a change, and the size limit of its history. The history has
+    /// one order, so these are the largest settings of all feeds.
+    pub(super) fn retention(&self, clock: u64) -> (u64, u64) {
+        let feeds = self.segments.iter().flat_map(|segment| &segment.feeds);
+        let (keep_ms, bytes_max) = feeds.fold((0, 0), |(ms, bytes), feed| {
+            (feed.keep_ms.max(ms), feed.bytes_max.max(bytes))
+        });
+        // The changes that a merge has brought may be the newest and still have the lowest versions. They would
+        // be deleted first, so their readers get some time.
+        let is_merged_lately = self.merged_ms > 0 && clock.abs_diff(self.merged_ms) < MERGE_GRACE_MS;
+        (keep_ms, bytes_max.saturating_mul(1 + u64::from(is_merged_lately)))
+    }
+
+    /// Returns the time at which the history needs an upkeep entry. It may exceed its limits by an eighth, so
+    /// that one entry deletes many changes.
+    fn upkeep_due(&self, clock: u64) -> u64 {
+        let (keep_ms, bytes_max) = self.retention(clock);
+        if self.unindexed.is_some() || self.bytes > bytes_max.saturating_add(bytes_max / 8) {
+            0
+        } else if self.bytes == 0 {
+            u64::MAX
+        } else if self.oldest_ms == 0 {
+            0
+        } else {
+            let slack_ms = (keep_ms / 8).max(TRIM_SLACK_MS_MIN);
+            self.oldest_ms.saturating_add(keep_ms).saturating_add(slack_ms)
+        }
+    }
+
+    /// Returns the position of the segment that holds `key` and has a feed.
+    pub(super) fn feed_position(&self, key: &[u8]) -> Option<usize> {
+        let at = self
+            .segments
+            .partition_point(|segment| segment.span.start[..] <= *key)
+            .checked_sub(1)?;
+        let segment = &self.segments[at];
+        (segment.span.as_span().contains(key) && !segment.feeds.is_empty()).then_some(at)
+    }
+
+    /// Returns the segments that have a key in `span`.
+    pub(super) fn overlapping(&self, span: Span<'_>) -> impl Iterator<Item = &Segment> {
+        let overlaps = move |segment: &&Segment| segment.span.as_span().overlap(span).is_some();
+        self.segments.iter().filter(overlaps)
+    }
+
+    /// Returns `true` if every key of `span` lies in a segment for which `accept` returns `true`.
+    pub(super) fn covers(&self, span: Span<'_>, accept: impl Fn(&Segment) -> bool) -> bool {
+        let mut next = Some(span.start);
+        for segment in self.overlapping(span) {
+            if next.is_some_and(|next| *next < segment.span.start[..]) || !accept(segment) {
+                return false;
+            }
+            next = segment.span.end.as_deref();
+        }
+        next.is_none_or(|start| Span { start, ..span }.is_empty())
+    }
+
+    /// Returns the first key of the first fenced segment that has a key in `span`, and its fence.
+    pub(crate) fn fenced(&self, span: Span<'_>) -> Option<(&[u8], &Fence)> {
+        self.overlapping(span)
+            .find_map(|segment| Some((&segment.span.start[..], segment.fence.as_ref()?)))
+    }
+
+    /// Returns `true` if one of `keys` is fenced.
+    pub(crate) fn blocks(&self, keys: Keys<'_, '_>) -> bool {
+        let mut fenced = self
+            .segments
+            .iter()
+            .filter(|segment| segment.fence.is_some())
+            .peekable();
+        fenced.peek().is_some() && {
+            let footprint = Footprint::of(keys);
+            fenced.any(|segment| footprint.touches(segment.span.as_span()))
+        }
+    }
+
+    /// Calls `change` for the settings of all keys in `span`, including those that have none yet.
+    pub(super) fn change(&mut self, span: Span<'_>, mut change: impl FnMut(&mut Segment)) {
+        let mut inside = Vec::new();
+        let mut next = Some(span.start.to_vec());
+        let gap = |start: Option<Vec<u8>>, end: Option<&[u8]>| {
+            let span = KeySpan {
+                start: start?,
+                end: end.map(<[u8]>::to_vec),
+            };
+            (!span.as_span().is_empty()).then(|| Segment {
+                span,
+                ..Segment::default()
+            })
+        };
+        for segment in self.within(span) {
+            inside.extend(gap(
+                std::mem::replace(&mut next, segment.span.end.clone()),
+                Some(&segment.span.start),
+            ));
+            inside.push(segment);
+        }
+        inside.extend(gap(next, span.end));
+        inside.iter_mut().for_each(&mut change);
+        let before = self.within(Span {
+            start: &[],
+            end: Some(span.start),
+        });
+        let after = span.end.map(|start| self.within(Span { start, end: None }));
+        self.segments = [before, inside, after.unwrap_or_default()].concat();
+        self.join(|first, second| first == second);
+    }
+
+    /// Returns the parts of the segments that lie within `span`.
+    pub(super) fn within(&self, span: Span<'_>) -> Vec<Segment> {
+        self.segments
+            .iter()
+            .filter_map(|segment| segment.within(span))
+            .collect()
+    }
+
+    /// Drops the segments without settings, and joins neighbours that have the same settings if `may_join`
+    /// accepts their floors. The result has the higher floor.
+    pub(super) fn join(&mut self, may_join: impl Fn(u64, u64) -> bool) {
+        self.segments
+            .retain(|segment| !segment.feeds.is_empty() || segment.fence.is_some());
+        self.segments.dedup_by(|next, last| {
+            let joins = last.is_continued_by(next) && may_join(last.floor, next.floor);
+            if joins {
+                (last.span.end, last.floor) = (next.span.end.take(), last.floor.max(next.floor));
+            }
+            joins
+        });
+    }
+}

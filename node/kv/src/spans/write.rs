@@ -1,0 +1,218 @@
+//! Applies the log entries that change feeds and fences, and that load keys behind a fence.
+
+use super::protocol::{Action, Body, Refusal, Row, Write};
+use super::segments::{Feed, Fence, FenceState, Segment, Spans};
+use crate::answer::Failure;
+use crate::info::Keys;
+use crate::keyspace::applier::{Applier, Found};
+use crate::keyspace::span::Span;
+use crate::keyspace::state::{State, user_row};
+use crate::limits::{
+    DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SEGMENTS_MAX, VALUE_BYTES_MAX, VERSION_MIN_MAX,
+};
+use crate::prefetch::heads_with_lengths;
+use crate::txn::locks::Locks;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+
+impl<S: State + ?Sized> Applier<'_, S> {
+    /// Applies an encoded [`Write`] to the part of its span that lies within the range.
+    pub(crate) fn write_span(&mut self, locks: &Locks, payload: &[u8]) -> Result<Bytes, Failure> {
+        let write = Write::decode(payload)
+            .filter(is_valid)
+            .ok_or(Failure::Undecodable)?;
+        let span = self.span.clip(write.span.as_span()).ok_or(Failure::WrongRange)?;
+        let mut spans = self.spans.as_deref().cloned().unwrap_or_default();
+        let mut end = span.end.map(<[u8]>::to_vec);
+        let outcome = match write.action {
+            Action::AddFeed(feed) => add_feed(&mut spans, span, &feed, self.counters.version),
+            Action::RemoveFeed(name) => remove_feed(&mut spans, span, name),
+            Action::Fence { .. } if locks.blocks(Keys::Within(span)) => return Err(Failure::Locked),
+            Action::Fence {
+                restore,
+                version_min,
+                may_have_keys,
+            } => {
+                let outcome = fence(&mut spans, span, restore, |part| {
+                    may_have_keys || self.has_no_keys(part)
+                });
+                outcome.map(|()| self.counters.version = self.counters.version.max(version_min))
+            }
+            Action::Load { restore, rows } => {
+                self.load(&mut spans, span, restore, &rows).map(|stop| end = stop)
+            }
+            Action::Abort(restore) => set_fence(&mut spans, span, restore, Some(FenceState::Aborted)),
+            Action::Unfence(restore) => set_fence(&mut spans, span, restore, None),
+        };
+        let body = outcome.map_or_else(Body::Refused, |()| {
+            self.set_spans(spans);
+            Body::Done
+        });
+        Ok(body.until(end.as_deref()))
+    }
+
+    /// Returns `true` if no key of `span` exists. So many expired keys that they cannot all be examined count as
+    /// existing, until they are purged.
+    fn has_no_keys(&self, span: Span<'_>) -> bool {
+        let stored = self.stored(span);
+        stored.len() <= FLUSH_KEYS_MAX && stored.iter().all(|found| found.live.is_none())
+    }
+
+    /// Returns the first keys of `span`, up to one more than an entry may delete.
+    fn stored(&self, span: Span<'_>) -> Vec<Found> {
+        let mut stored = Vec::new();
+        heads_with_lengths(self.state, span, FLUSH_KEYS_MAX + 1, |key, head, length| {
+            stored.push(Found::new(
+                user_row(key),
+                Some((head.clone(), length)),
+                self.counters.clock,
+            ));
+        });
+        stored
+    }
+
+    /// Replaces the keys from the start of `span` with `rows`, and returns the key at which it has stopped.
+    fn load(
+        &mut self,
+        spans: &mut Spans,
+        span: Span<'_>,
+        restore: &str,
+        rows: &[Row<'_>],
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let accepts = |fence: &Fence| {
+            fence.restore == restore && (fence.state != FenceState::Aborted || rows.is_empty())
+        };
+        if !spans.covers(span, |segment| segment.fence.as_ref().is_some_and(accepts)) {
+            return Err(Refusal::NotFenced);
+        }
+        let mut stored = self.stored(span);
+        let beyond = (stored.len() > FLUSH_KEYS_MAX).then(|| stored.pop()).flatten();
+        let span = Span {
+            end: beyond.as_ref().map(Found::key).or(span.end),
+            ..span
+        };
+        let before = spans.segments.len();
+        spans.change(span, |segment| {
+            let raised = segment
+                .fence
+                .as_mut()
+                .filter(|fence| fence.state == FenceState::Raised);
+            raised
+                .into_iter()
+                .for_each(|fence| fence.state = FenceState::Loaded);
+        });
+        if spans.segments.len() > before.max(SEGMENTS_MAX) {
+            return Err(Refusal::TooMany);
+        }
+        let is_replaced = |old: &&Found| rows.binary_search_by(|row| row.key.0.cmp(old.key())).is_ok();
+        stored
+            .iter()
+            .filter(|old| !is_replaced(old))
+            .for_each(|old| self.remove(old));
+        for row in rows.iter().take_while(|row| span.contains(row.key.0)) {
+            // The scan has found all stored keys of the span, so the others need no lookup.
+            match stored.binary_search_by(|old| old.key().cmp(row.key.0)) {
+                Ok(at) => self.write_until(&stored[at], row.deadline, row.value.0),
+                Err(_) => self.write_until(
+                    &Found::new(user_row(row.key.0), None, 0),
+                    row.deadline,
+                    row.value.0,
+                ),
+            }
+        }
+        Ok(span.end.map(<[u8]>::to_vec))
+    }
+}
+
+fn is_valid(write: &Write<'_>) -> bool {
+    let span = write.span.as_span();
+    let fits = |row: &Row<'_>| {
+        span.contains(row.key.0)
+            && row.value.0.len() as u64 <= VALUE_BYTES_MAX
+            && row.deadline.is_none_or(|deadline| deadline <= DEADLINE_MAX)
+    };
+    !span.is_empty()
+        && match &write.action {
+            Action::Fence { version_min, .. } => *version_min <= VERSION_MIN_MAX,
+            Action::Load { rows, .. } => {
+                rows.len() <= LOADED_KEYS_MAX
+                    && rows.is_sorted_by(|one, next| one.key < next.key)
+                    && rows.iter().all(fits)
+            }
+            _ => true,
+        }
+}
+
+/// Adds `feed` to `span`. Keys that had no feed get their history from `version` onwards.
+fn add_feed(spans: &mut Spans, span: Span<'_>, feed: &Feed, version: u64) -> Result<(), Refusal> {
+    let before = (spans.segments.len(), feed_count(&spans.segments));
+    spans.change(span, |segment| {
+        if segment.feeds.is_empty() {
+            segment.floor = version;
+        }
+        segment.feeds.retain(|other| other.name != feed.name);
+        segment.feeds.push(feed.clone());
+        segment.feeds.sort_by(|one, other| one.name.cmp(&other.name));
+    });
+    // A merge can exceed the limits, and the settings of an existing feed must still be changeable then.
+    let fits = spans.segments.len() <= before.0.max(SEGMENTS_MAX)
+        && feed_count(&spans.segments) <= before.1.max(FEEDS_MAX);
+    fits.then_some(()).ok_or(Refusal::TooMany)
+}
+
+fn feed_count(segments: &[Segment]) -> usize {
+    let feeds = segments.iter().flat_map(|segment| &segment.feeds);
+    feeds.map(|feed| &feed.name).collect::<BTreeSet<_>>().len()
+}
+
+fn remove_feed(spans: &mut Spans, span: Span<'_>, name: &str) -> Result<(), Refusal> {
+    spans.change(span, |segment| {
+        segment.feeds.retain(|feed| feed.name != name);
+        if segment.feeds.is_empty() {
+            segment.floor = 0;
+        }
+    });
+    spans.oldest_ms = 0;
+    Ok(())
+}
+
+/// Fences the keys of `span` that `restore` has not fenced yet, if `accept` returns `true` for all of them.
+fn fence(
+    spans: &mut Spans,
+    span: Span<'_>,
+    restore: &str,
+    accept: impl Fn(Span<'_>) -> bool,
+) -> Result<(), Refusal> {
+    let (before, mut outcome) = (spans.segments.len(), Ok(()));
+    spans.change(span, |segment| match &segment.fence {
+        _ if outcome.is_err() => {}
+        Some(fence) if fence.restore == restore => {}
+        Some(fence) => outcome = Err(Refusal::Fenced(fence.restore.clone())),
+        None if !accept(segment.span.as_span()) => outcome = Err(Refusal::NotEmpty),
+        None => {
+            segment.fence = Some(Fence {
+                restore: restore.to_owned(),
+                state: FenceState::Raised,
+            })
+        }
+    });
+    outcome?;
+    (spans.segments.len() <= before.max(SEGMENTS_MAX))
+        .then_some(())
+        .ok_or(Refusal::TooMany)
+}
+
+/// Gives the fences of `restore` in `span` this state, or removes them if it is `None`.
+fn set_fence(
+    spans: &mut Spans,
+    span: Span<'_>,
+    restore: &str,
+    state: Option<FenceState>,
+) -> Result<(), Refusal> {
+    spans.change(span, |segment| {
+        if let Some(fence) = segment.fence.take_if(|fence| fence.restore == restore) {
+            segment.fence = state.map(|state| Fence { state, ..fence });
+        }
+    });
+    Ok(())
+}

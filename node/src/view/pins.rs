@@ -1,0 +1,188 @@
+//! The rows that this node has pinned for cuts, from which backups and exports read.
+//!
+//! A pin keeps the store from deleting the data that it refers to, so it costs disk space as that data is
+//! overwritten. The number of pinned cuts is therefore limited, and a cut is dropped when its reader falls silent.
+
+use crate::kv::limits::SCAN_BYTES_MAX;
+use crate::kv::record;
+use crate::kv::spans::KeySpan;
+use crate::kv::split::rows_of;
+use crate::kv::state::user_key;
+use bytes::Bytes;
+use flotilla_client::protocol::spans::{Cut, CutId, Listing, Record};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use store_redb::Pin;
+
+/// The maximum number of cuts that a node pins.
+const CUTS_MAX: usize = 8;
+/// The time after which a cut that is neither read nor kept is dropped.
+const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
+/// The time after which a silent cut must make room for a new one.
+const EVICTED_AFTER: Duration = Duration::from_secs(30);
+/// The bytes that a record adds to a page, apart from its row.
+const RECORD_BYTES: usize = 16;
+
+/// The pinned cuts of one node.
+#[derive(Default)]
+pub struct Pins(Mutex<BTreeMap<CutId, PinnedCut>>);
+
+struct PinnedCut {
+    used: Instant,
+    /// The pinned ranges by their first key. An attempt can capture a range before a split and its child after
+    /// it, but such a cut is discarded.
+    ranges: BTreeMap<Vec<u8>, Arc<PinnedRange>>,
+    /// The description of the whole cut, on the node that took it.
+    description: Option<Arc<Cut>>,
+}
+
+struct PinnedRange {
+    span: KeySpan,
+    version: u64,
+    pin: Pin,
+}
+
+/// The reason why a pinned cut cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+pub enum PinLost {
+    /// The node has no pin of this cut for the key.
+    #[error("has restarted, or has released the cut because it was not read for too long")]
+    Unknown,
+    /// The store has aborted the pin.
+    #[error("is short of disk space, or is stopping")]
+    Aborted,
+}
+
+impl Pins {
+    /// Makes room for the pins of `cut`. Returns `false` if too many other cuts are in use.
+    pub(crate) fn open(&self, cut: CutId, now: Instant) -> bool {
+        if self.lock().len() >= CUTS_MAX {
+            self.drop_silent(now, EVICTED_AFTER);
+        }
+        let mut cuts = self.lock();
+        let has_room = cuts.len() < CUTS_MAX;
+        if has_room {
+            let (ranges, description) = (BTreeMap::new(), None);
+            cuts.insert(
+                cut,
+                PinnedCut {
+                    used: now,
+                    ranges,
+                    description,
+                },
+            );
+        }
+        has_room
+    }
+
+    /// Stores the pin of one range, unless its cut has been discarded meanwhile.
+    pub(crate) fn add(&self, cut: CutId, span: KeySpan, version: u64, pin: Pin) {
+        if let Some(pinned) = self.lock().get_mut(&cut) {
+            pinned
+                .ranges
+                .insert(span.start.clone(), Arc::new(PinnedRange { span, version, pin }));
+        }
+    }
+
+    /// Stores the description of a cut that this node has taken. Returns `false` if the cut is not open here.
+    pub(crate) fn describe(&self, cut: &Cut) -> bool {
+        let mut cuts = self.lock();
+        cuts.get_mut(&cut.id)
+            .map(|pinned| pinned.description = Some(Arc::new(cut.clone())))
+            .is_some()
+    }
+
+    /// Notes that `cut` is still in use. Returns its description if this node has taken it.
+    pub(crate) fn keep(&self, cut: CutId, now: Instant) -> Option<Arc<Cut>> {
+        let mut cuts = self.lock();
+        let pinned = cuts.get_mut(&cut)?;
+        pinned.used = now;
+        pinned.description.clone()
+    }
+
+    /// Releases the pins of `cut`.
+    pub(crate) fn discard(&self, cut: CutId) {
+        let pinned = self.lock().remove(&cut);
+        drop(pinned); // Free the rows after the lock is released, because workers wait for it.
+    }
+
+    /// Releases the cuts whose readers have been silent for too long.
+    pub(crate) fn expire(&self, now: Instant) {
+        self.drop_silent(now, SILENCE_MAX);
+    }
+
+    fn drop_silent(&self, now: Instant, silence: Duration) {
+        let cuts = self.lock();
+        let silent: Vec<CutId> = cuts
+            .iter()
+            .filter(|(_, pinned)| pinned.used + silence <= now)
+            .map(|(cut, _)| *cut)
+            .collect();
+        drop(cuts);
+        for cut in silent {
+            tracing::warn!(
+                node = cut.node,
+                number = cut.number,
+                "releasing a pinned cut, because its backup or export has stopped reading it"
+            );
+            self.discard(cut);
+        }
+    }
+
+    /// Returns `true` if this node pins no cut.
+    pub fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    /// Reads the first keys of `span` as they were at `cut`, up to the end of their range. It waits for the disk.
+    ///
+    /// # Errors
+    ///
+    /// Fails if this node has no such pin, or if the store has aborted it.
+    pub fn read(&self, cut: CutId, span: &KeySpan) -> Result<Listing, PinLost> {
+        let range = self
+            .lock()
+            .get(&cut)
+            .and_then(|pinned| Some(pinned.ranges.range(..=span.start.clone()).next_back()?.1.clone()));
+        let range = range.ok_or(PinLost::Unknown)?;
+        let span = range
+            .span
+            .as_span()
+            .clip(span.as_span())
+            .ok_or(PinLost::Unknown)?;
+        let [(start, end), _] = rows_of(span);
+        let mut page = Listing {
+            end: span.end.map(Bytes::copy_from_slice),
+            version: range.version,
+            records: Vec::new(),
+        };
+        let mut bytes = 0;
+        let scanned = range.pin.scan(&start, Some(&end), &mut |row, value| {
+            let key = Bytes::copy_from_slice(user_key(row).expect("only user rows lie between the bounds"));
+            bytes += RECORD_BYTES + row.len() + value.len();
+            if bytes > SCAN_BYTES_MAX && !page.records.is_empty() {
+                page.end = Some(key);
+                return ControlFlow::Break(());
+            }
+            let record::Record {
+                version,
+                deadline,
+                value,
+            } = record::Record::decode(value).expect("rows are checked when they are read");
+            page.records.push(Record {
+                key,
+                value,
+                version,
+                deadline,
+            });
+            ControlFlow::Continue(())
+        });
+        scanned.map(|()| page).map_err(|_| PinLost::Aborted)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<CutId, PinnedCut>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
