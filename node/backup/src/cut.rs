@@ -135,3 +135,48 @@ pub(crate) fn divide<'a>(cut: &'a Cut, span: &'a KeySpan) -> impl Iterator<Item 
     let ranges = cut.ranges.iter().enumerate().skip(first);
     ranges.map_while(|(index, range)| Some((index, range.position.span.overlap(span)?)))
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use flotilla_client::protocol::spans::{CutRange, Position};
+
+    /// Returns a cut of all keys, whose ranges meet at `borders` and have `versions`.
+    pub(crate) fn cut_of<T: AsRef<str>>(borders: &[T], versions: &[u64]) -> Cut {
+        let border = |at: usize| Some(Bytes::from(borders.get(at)?.as_ref().to_owned()));
+        let range = |(at, version): (usize, &u64)| CutRange {
+            position: Position {
+                span: KeySpan {
+                    start: at.checked_sub(1).and_then(border).unwrap_or_default(),
+                    end: border(at),
+                },
+                version: *version,
+            },
+            node: 1,
+            bytes: None,
+            time_ms: 1000,
+        };
+        Cut {
+            id: CutId {
+                node: 1,
+                incarnation: 1,
+                number: 1,
+            },
+            time_ms: 1000,
+            ranges: versions.iter().enumerate().map(range).collect(),
+            pending: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_span_is_divided_at_the_borders_within_it() {
+        let span = |start: &'static str, end: &'static str| KeySpan {
+            start: start.into(),
+            end: Some(end.into()),
+        };
+        let cut = cut_of(&["b", "d", "f"], &[1; 4]);
+        let parts: Vec<_> = divide(&cut, &span("b", "e")).collect();
+        assert_eq!(parts, [(1, span("b", "d")), (2, span("d", "e"))]);
+    }
+}

@@ -20,14 +20,18 @@
 //! The format is logical: it knows keys and values, but no ranges, nodes or rows. `docs/reference/backup-format.md`
 //! specifies it. This crate reaches a cluster only through `flotilla-client`, and prints nothing.
 
+pub mod create;
 pub mod cut;
 mod encryption;
 mod error;
+pub mod follow;
 pub mod format;
+mod lock;
 mod part;
 mod progress;
 mod rate_limit;
 pub mod repository;
+pub mod share;
 mod task;
 pub mod verify;
 

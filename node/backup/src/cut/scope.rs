@@ -45,6 +45,18 @@ impl Scope {
     }
 }
 
+impl From<&Scope> for crate::format::Scope {
+    fn from(scope: &Scope) -> Self {
+        match scope {
+            Scope::All => Self::default(),
+            Scope::Prefix { database, prefix } => Self {
+                database: Some(*database),
+                prefix: prefix.clone(),
+            },
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

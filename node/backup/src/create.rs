@@ -1,0 +1,73 @@
+//! Creates a full backup of a running cluster.
+//!
+//! The procedure checks the cluster and the repository, pins a cut, copies it with several streams, and writes
+//! the manifest last. If it fails or is stopped, it releases the cut and deletes what it has written.
+
+mod copy;
+mod job;
+mod slices;
+mod stop;
+
+pub use job::Job;
+pub use stop::Stop;
+
+pub(crate) use copy::{copy_share, index_of};
+pub(crate) use job::Kind;
+
+use crate::cut::PinnedCut;
+use crate::error::Result;
+use crate::format::{BackupId, Contents, Manifest};
+use crate::share::{self, Share};
+use flotilla_client::protocol::spans::Position;
+use std::time::Duration;
+
+/// Creates a full backup, or one share of it, and returns its manifest once the whole backup is complete.
+///
+/// The processes of a shared backup may start in any order, but at most `share_wait` apart.
+///
+/// # Errors
+///
+/// Fails with `Conflict` before it writes anything if the repository belongs to another cluster or scope, if
+/// another such backup is running, or if a restore has fenced some of the keys. Fails if the cluster, the
+/// repository or another share fails, and with the reason of [`Job::stop`].
+pub async fn create(job: &Job, share: Share, share_wait: Duration) -> Result<Manifest> {
+    let cluster = job.stop.guard(job.check()).await?;
+    if !share.is_first() {
+        return share::contribute(job, &cluster, share, share_wait).await;
+    }
+    let lock = job.lock(Kind::Create, &cluster).await?;
+    let copy = async |cut: &PinnedCut, id: &BackupId| match share == Share::WHOLE {
+        true => copy_share(job, cut, id, share).await,
+        false => {
+            let plan = share::Plan::new(job, &cluster, &lock, cut, id, share);
+            share::lead(job, cut, &plan, share_wait).await
+        }
+    };
+    let outcome = full_backup(job, &cluster, |_| Vec::new(), copy).await;
+    if share != Share::WHOLE {
+        share::clean_up(job, &lock, outcome.as_ref().ok()).await;
+    }
+    lock.release().await;
+    outcome
+}
+
+/// Pins a cut, lets `copy` write its files, and completes the backup with the positions that `cursor` returns.
+pub(crate) async fn full_backup(
+    job: &Job,
+    cluster: &str,
+    cursor: impl FnOnce(&PinnedCut) -> Vec<Position>,
+    copy: impl AsyncFnOnce(&PinnedCut, &BackupId) -> Result<Contents>,
+) -> Result<Manifest> {
+    let take = async { Ok(PinnedCut::take(&job.cluster, &job.scope).await?) };
+    let cut = job.stop.guard(take).await?;
+    let id = BackupId::full(cut.cut().time_ms);
+    let contents = job.stop.guard(copy(&cut, &id)).await;
+    cut.release().await;
+    if contents.is_err() {
+        job.delete_files(&id, |_| true).await;
+    }
+    let manifest = job.manifest(cluster, &id, None, contents?, cursor(&cut));
+    // The files stay if this write fails, because it may still take effect. The backup is then complete.
+    job.repository.commit(&manifest).await?;
+    Ok(manifest)
+}

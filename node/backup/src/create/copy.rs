@@ -1,0 +1,76 @@
+//! Copies one share of a pinned cut to parts, with several streams.
+
+use super::Job;
+use super::slices::{Slice, slices};
+use crate::PartWriter;
+use crate::cut::{Pages, PinnedCut};
+use crate::error::{Error, Result};
+use crate::format::{BackupId, Contents, Index, Part, Record, State};
+use crate::share::Share;
+use crate::task::Task;
+use flotilla_client::protocol::spans::Cut;
+use futures_util::future::try_join_all;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The number of slices that one process copies at once. Each stream compresses on one core, and holds a few pages
+/// and up to three compressed parts in memory.
+const STREAMS: u64 = 4;
+
+/// The pages of the slices that no stream has taken yet. They are not read before that.
+type Queue = Arc<Mutex<std::vec::IntoIter<Pages>>>;
+
+/// Writes the parts and the index of `share` into the folder of backup `id`. Their names start with the number of
+/// the share, followed by a dash or a dot.
+pub(crate) async fn copy_share(job: &Job, cut: &PinnedCut, id: &BackupId, share: Share) -> Result<Contents> {
+    let all = slices(cut.cut(), &job.scope.spans(), STREAMS * u64::from(share.count()));
+    let own: Vec<Slice> = share.select(all).collect();
+    job.progress.reset();
+    job.progress.set_total(own.iter().map(|slice| slice.bytes).sum());
+    let pages: Vec<Pages> = own.iter().map(|slice| cut.pages(&slice.spans)).collect();
+    let queue = Arc::new(Mutex::new(pages.into_iter()));
+    let streams = (1..=STREAMS).map(|stream| {
+        let stem = format!("{}-{stream}", share.number());
+        let writer = PartWriter::new(&job.repository, &job.encryption, id, &stem);
+        Task::spawn(copy_slices(job.clone(), queue.clone(), writer))
+    });
+    let parts = join_all(streams.collect()).await?;
+    let stem = share.number().to_string();
+    let index = index_of(cut.cut(), parts);
+    job.repository
+        .write_index(id, &stem, index, &job.encryption)
+        .await
+}
+
+/// Waits for all streams, and cancels the others as soon as one fails.
+async fn join_all(streams: Vec<Task<Result<Vec<Part>>>>) -> Result<Vec<Part>> {
+    Ok(try_join_all(streams.into_iter().map(Task::join)).await?.concat())
+}
+
+/// Returns the index for `parts`, which hold keys of `cut`.
+pub(crate) fn index_of(cut: &Cut, parts: Vec<Part>) -> Index {
+    let versions = cut.ranges.iter().map(|range| range.position.version);
+    Index {
+        version_max: versions.max().unwrap_or(0),
+        parts,
+    }
+}
+
+async fn copy_slices(job: Job, queue: Queue, mut writer: PartWriter) -> Result<Vec<Part>> {
+    let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let unreadable = |error| Error::from(error).context("cannot read the cut");
+    while let Some(mut pages) = take() {
+        while let Some(page) = pages.next().await.map_err(unreadable)? {
+            let (keys, mut bytes) = (page.len() as u64, 0);
+            for stored in page {
+                let (value, deadline) = (stored.value, stored.deadline);
+                let record = Record::of_stored_key(&stored.key, State::String { value, deadline });
+                bytes += record.bytes();
+                writer.push(&record).await?;
+            }
+            job.progress.add(bytes, keys);
+            job.rate.acquire(bytes).await;
+        }
+        writer.end_part().await?;
+    }
+    writer.finish().await
+}

@@ -1,0 +1,196 @@
+//! The settings that all kinds of backups share, and the steps with which each of them begins and ends.
+
+use super::Stop;
+use crate::cut::{Cluster, Scope};
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::{self, BackupId, Contents, Manifest};
+use crate::lock::{self, Lock};
+use crate::{Encryption, Progress, RateLimit, Repository};
+use flotilla_client::protocol::spans::Position;
+use flotilla_client::{Client, SpanError};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::time::Duration;
+
+/// The time for which a backup that has failed tries to delete its files. `prune` deletes any that remain.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of files that are deleted at once.
+const DELETIONS_AT_ONCE: usize = 16;
+
+/// The source, the destination and the settings of backups. It is cheap to clone.
+#[derive(Clone)]
+pub struct Job {
+    /// The cluster to back up.
+    pub cluster: Cluster,
+    /// The keys to back up.
+    pub scope: Scope,
+    /// The repository to write to.
+    pub repository: Repository,
+    /// The encryption of the parts and indexes.
+    pub encryption: Encryption,
+    /// The limit for the keys and values that this process copies, before compression.
+    pub rate: RateLimit,
+    /// The counters for the keys and values of a full backup that this process has copied.
+    pub progress: Progress,
+    /// The signal that ends the work early.
+    pub stop: Stop,
+}
+
+/// A command that writes backups. One process of each kind may use a repository at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Create,
+    Follow,
+}
+
+impl Kind {
+    /// Returns the folder of this kind's lock.
+    pub(crate) fn lock_folder(self) -> &'static str {
+        match self {
+            Kind::Create => "locks/create",
+            Kind::Follow => "locks/follow",
+        }
+    }
+
+    fn command(self) -> &'static str {
+        match self {
+            Kind::Create => "`flotilla backup create`",
+            Kind::Follow => "`flotilla backup follow`",
+        }
+    }
+
+    fn other(self) -> Kind {
+        match self {
+            Kind::Create => Kind::Follow,
+            Kind::Follow => Kind::Create,
+        }
+    }
+}
+
+impl Job {
+    /// Checks that every range responds, that none is fenced, and that the repository accepts this backup. Returns
+    /// the ID of the cluster.
+    pub(crate) async fn check(&self) -> Result<String> {
+        let cluster = self.cluster_id().await?;
+        self.check_ranges().await?;
+        self.repository.check_writable().await?;
+        // A damaged manifest must not prevent new backups, so an older one is compared instead.
+        for id in self.repository.ids().await?.iter().rev() {
+            match self.repository.manifest(id).await {
+                Ok(newest) => {
+                    self.check_source(&cluster, &source(&newest.cluster, &newest.scope))?;
+                    break;
+                }
+                Err(error) if error.is_unreadable() || error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(cluster)
+    }
+
+    /// Returns the ID of the cluster.
+    pub(crate) async fn cluster_id(&self) -> Result<String> {
+        let status = |client: Client| async move { Ok(client.status().await?) };
+        Ok(self.cluster.retry(None, status).await?.cluster_id)
+    }
+
+    async fn check_ranges(&self) -> Result<()> {
+        let span = &self.scope.hull();
+        let describe = |client: Client| async move { client.segments(span).await };
+        let segments = self
+            .cluster
+            .retry(None, describe)
+            .await
+            .map_err(|error| match error {
+                SpanError::Request(error) if error.is_unsupported() => {
+                    Error::new(ErrorKind::Conflict, "some nodes are too old for online backups")
+                        .with_hint("upgrade all nodes; `flotilla node ls` shows their versions")
+                }
+                error => Error::from(error).context("a range does not respond"),
+            })?;
+        let Some((restore, _)) = segments.into_iter().find_map(|segment| segment.fence) else {
+            return Ok(());
+        };
+        let message = format!("a restore has fenced some of the keys ({restore})");
+        Err(Error::new(ErrorKind::Conflict, message)
+            .with_hint("let the restore finish, or end it with `flotilla restore --abort`"))
+    }
+
+    /// Returns the description of the keys that this job backs up.
+    pub(crate) fn source(&self, cluster: &str) -> String {
+        source(cluster, &format::Scope::from(&self.scope))
+    }
+
+    /// Fails unless `found`, which the repository is used for, describes the keys of this job.
+    pub(crate) fn check_source(&self, cluster: &str, found: &str) -> Result<()> {
+        let (own, location) = (self.source(cluster), self.repository.location());
+        if own == found {
+            return Ok(());
+        }
+        let message = format!("{location} is the repository for {found}, but this backup is of {own}");
+        Err(Error::new(ErrorKind::Conflict, message)
+            .with_hint("use a separate repository for each cluster, database and prefix"))
+    }
+
+    /// Takes the repository's lock for `kind`. The job stops if the lock is lost.
+    pub(crate) async fn lock(&self, kind: Kind, cluster: &str) -> Result<Lock> {
+        // Until the first backup is complete, only the other command's lock shows what the repository is for.
+        let other = lock::holder(&self.repository, kind.other().lock_folder());
+        if let Some(other) = self.stop.guard(other).await?.filter(|other| other.is_live) {
+            self.check_source(cluster, &other.claim.source)?;
+        }
+        self.lock_folder(kind.lock_folder(), kind.command(), cluster)
+            .await
+    }
+
+    /// Takes the lock in `folder`, which protects the work that `activity` names.
+    pub(crate) async fn lock_folder(&self, folder: &str, activity: &str, cluster: &str) -> Result<Lock> {
+        let acquire = Lock::acquire(
+            &self.repository,
+            folder,
+            activity,
+            self.source(cluster),
+            &self.stop,
+        );
+        self.stop.guard(acquire).await
+    }
+
+    /// Returns the manifest for a backup of this job.
+    pub(crate) fn manifest(
+        &self,
+        cluster: &str,
+        id: &BackupId,
+        parent: Option<BackupId>,
+        contents: Contents,
+        cursor: Vec<Position>,
+    ) -> Manifest {
+        Manifest {
+            id: id.clone(),
+            cluster: cluster.to_owned(),
+            parent,
+            scope: (&self.scope).into(),
+            recipients: self.encryption.recipients().to_vec(),
+            contents,
+            cursor,
+        }
+    }
+
+    /// Deletes the files of backup `id` for whose names `is_selected` returns `true`. Errors are ignored.
+    pub(crate) async fn delete_files(&self, id: &BackupId, is_selected: impl Fn(&str) -> bool) {
+        let delete = async {
+            let mut objects = self.repository.list(&id.to_string()).await?;
+            objects.retain(|object| object.in_backup().is_some_and(|(_, name)| is_selected(name)));
+            let deletions =
+                stream::iter(objects).map(|object| async move { self.repository.delete(&object.path).await });
+            deletions
+                .buffer_unordered(DELETIONS_AT_ONCE)
+                .try_collect::<()>()
+                .await
+        };
+        let _ = tokio::time::timeout(CLEAN_UP_TIMEOUT, delete).await;
+    }
+}
+
+/// Describes the keys that a repository is for. Two descriptions are equal only if the keys are the same.
+fn source(cluster: &str, scope: &format::Scope) -> String {
+    format!("{scope} of cluster {cluster}")
+}

@@ -1,0 +1,272 @@
+//! Extends a chain of backups at a fixed interval, until it is stopped.
+//!
+//! A feed keeps the changes of the keys. The chain starts with a full backup, whose manifest holds the positions
+//! of its cut. Each incremental backup holds the changes from its parent's positions to those of a new cut. All
+//! state is in the repository, so any machine can continue the chain.
+
+mod chain;
+mod changes;
+mod incremental;
+
+use crate::create::{Job, Kind, copy_share, full_backup};
+use crate::cut::PinnedCut;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::{BackupId, Manifest, sha256};
+use crate::share::Share;
+use chain::Chain;
+use flotilla_client::Client;
+use flotilla_client::protocol::spans::{Feed, SpanRequest};
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinHandle;
+use tokio::time::MissedTickBehavior;
+
+/// The greatest length of a feed's name in bytes.
+const FEED_NAME_BYTES_MAX: usize = 256;
+
+/// The settings of [`follow`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FollowOptions {
+    /// The name of the feed, which [`feed_name`] derives from the repository.
+    pub feed: String,
+    /// The interval between two backups. It must not be zero.
+    pub every: Duration,
+    /// The time for which the feed keeps a change.
+    pub keep: Duration,
+    /// The size of the changes that the feed keeps in each range, in bytes.
+    pub bytes_max: u64,
+    /// The number of incremental backups after which a full one starts a new chain.
+    pub full_after: u64,
+    /// Whether to start with a full backup even if the repository has a chain to continue.
+    pub is_new_chain: bool,
+}
+
+/// Something that [`follow`] reports while it runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FollowEvent {
+    /// The chain continues after this backup, which an earlier process has written.
+    Continuing(BackupId),
+    /// A full backup starts for the given reason.
+    StartingChain(String),
+    /// This backup is complete.
+    Completed(Box<Manifest>),
+    /// A backup has failed, and is tried again after the interval.
+    Failed(Error),
+}
+
+/// The reason why a chain was not extended.
+#[derive(Debug, PartialEq, Eq)]
+enum ExtendError {
+    /// The chain can never be extended, for the given reason.
+    Broken(String),
+    /// A later attempt may succeed.
+    Failed(Error),
+}
+
+impl From<Error> for ExtendError {
+    fn from(error: Error) -> ExtendError {
+        ExtendError::Failed(error)
+    }
+}
+
+/// Returns the name of the feed for the repository at the absolute `location`. The same repository always gets the
+/// same feed, and an operator can recognize it.
+pub fn feed_name(location: &str) -> String {
+    let name = format!("backup:{location}");
+    match name.len() <= FEED_NAME_BYTES_MAX && !name.contains(char::is_control) {
+        true => name,
+        false => format!("backup:{}", sha256(location.as_bytes())),
+    }
+}
+
+/// Writes a backup at each interval, and reports to `events`. Returns `Ok` when the job is stopped with an error of
+/// the kind `Interrupted`. The feed stays, so that a later call can continue the chain.
+///
+/// # Errors
+///
+/// Fails at its start like [`create`](crate::create::create). Afterwards it reports failures and retries, and fails
+/// only if another process takes over the repository, or if the nodes belong to another cluster.
+pub async fn follow(job: &Job, options: &FollowOptions, events: UnboundedSender<FollowEvent>) -> Result<()> {
+    let run = async {
+        let cluster = job.stop.guard(job.check()).await?;
+        let lock = job.lock(Kind::Follow, &cluster).await?;
+        let mut follower = Follower {
+            job,
+            options,
+            events,
+            cluster,
+            chain: None,
+            full: None,
+        };
+        let outcome = follower.run().await;
+        // The job is stopped, so a full backup that is in progress only has to clean up.
+        if let Some(full) = follower.full {
+            let _ = full.await;
+        }
+        lock.release().await;
+        outcome
+    };
+    match run.await {
+        Err(error) if error.kind() == ErrorKind::Interrupted => Ok(()),
+        outcome => outcome,
+    }
+}
+
+/// The state of [`follow`].
+struct Follower<'a> {
+    job: &'a Job,
+    options: &'a FollowOptions,
+    events: UnboundedSender<FollowEvent>,
+    /// The ID of the cluster.
+    cluster: String,
+    /// The chain to extend, or `None` if a full backup is needed first.
+    chain: Option<Chain>,
+    /// The full backup that is in progress. The old chain grows meanwhile, so that no point in time is missing.
+    full: Option<JoinHandle<Result<Manifest>>>,
+}
+
+impl Follower<'_> {
+    /// Runs until the job is stopped, or fails at the start.
+    async fn run(&mut self) -> Result<()> {
+        let stop = &self.job.stop;
+        stop.guard(self.add_feed()).await?;
+        match self.options.is_new_chain {
+            true => self.start_chain("a new chain was requested".to_owned()),
+            false => self.find_chain().await?,
+        }
+        let mut ticks = tokio::time::interval(self.options.every);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        loop {
+            stop.guard(async { Ok(ticks.tick().await) }).await?;
+            if let Err(error) = self.step().await {
+                stop.check()?;
+                self.report(FollowEvent::Failed(error));
+            }
+        }
+    }
+
+    /// Writes the backup of one interval.
+    async fn step(&mut self) -> Result<()> {
+        self.job.stop.guard(self.check_cluster()).await?;
+        if self.full.as_ref().is_some_and(JoinHandle::is_finished)
+            && let Err(error) = self.finish_full().await
+        {
+            self.report(FollowEvent::Failed(error));
+        }
+        if let Some(chain) = &self.chain
+            && !self.job.stop.guard(chain.exists(self.job)).await?
+        {
+            self.find_chain().await?;
+        }
+        self.extend().await?;
+        if self.chain.is_some() {
+            return Ok(());
+        }
+        if self.full.is_none() {
+            self.job.stop.guard(self.add_feed()).await?;
+            self.spawn_full();
+        }
+        self.finish_full().await
+    }
+
+    /// Adds an incremental backup to the chain, if there is one, and starts a full backup if the chain is long.
+    async fn extend(&mut self) -> Result<()> {
+        let Some(chain) = &mut self.chain else {
+            return Ok(());
+        };
+        match incremental::incremental_backup(self.job, chain.newest()).await {
+            Ok(manifest) => {
+                chain.push(manifest.clone());
+                let length = chain.incrementals();
+                self.report(FollowEvent::Completed(manifest.into()));
+                if length >= self.options.full_after && self.full.is_none() {
+                    self.report(FollowEvent::StartingChain(format!(
+                        "the chain has reached {length} incremental backups"
+                    )));
+                    self.spawn_full();
+                }
+            }
+            Err(ExtendError::Broken(why)) => self.start_chain(why),
+            Err(ExtendError::Failed(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Continues the newest chain in the repository, or arranges for a new one.
+    async fn find_chain(&mut self) -> Result<()> {
+        match self.job.stop.guard(Chain::find(&self.job.repository)).await? {
+            Some(chain) if chain.has_recipients(self.job.encryption.recipients()) => {
+                self.report(FollowEvent::Continuing(chain.newest().id.clone()));
+                self.chain = Some(chain);
+            }
+            Some(_) => self.start_chain("the recipients have changed".to_owned()),
+            None => self.start_chain("the repository has no chain to continue".to_owned()),
+        }
+        Ok(())
+    }
+
+    /// Abandons the chain, so that the next backup is a full one.
+    fn start_chain(&mut self, why: String) {
+        self.chain = None;
+        self.report(FollowEvent::StartingChain(why));
+    }
+
+    fn spawn_full(&mut self) {
+        let (job, cluster, events) = (self.job.clone(), self.cluster.clone(), self.events.clone());
+        self.full = Some(tokio::spawn(async move {
+            let job = &job;
+            let cursor = |cut: &PinnedCut| incremental::positions(cut.cut(), &job.scope);
+            let copy = async |cut: &PinnedCut, id: &BackupId| copy_share(job, cut, id, Share::WHOLE).await;
+            let manifest = full_backup(job, &cluster, cursor, copy).await?;
+            let _ = events.send(FollowEvent::Completed(manifest.clone().into()));
+            Ok(manifest)
+        }));
+    }
+
+    /// Waits for the full backup that is in progress, and continues from it.
+    async fn finish_full(&mut self) -> Result<()> {
+        if let Some(full) = self.full.take() {
+            let manifest = full.await.expect("the task of a full backup runs to its end")?;
+            self.chain = Some(Chain::new(manifest));
+        }
+        Ok(())
+    }
+
+    /// Stops the job if another cluster now responds at the same addresses, and connects to new nodes.
+    async fn check_cluster(&self) -> Result<()> {
+        let found = self.job.cluster_id().await?;
+        if let Err(error) = self.job.check_source(&found, &self.job.source(&self.cluster)) {
+            self.job.stop.trigger(error);
+        }
+        self.job.cluster.refresh().await;
+        self.job.stop.check()
+    }
+
+    /// Adds the feed, or updates its settings.
+    async fn add_feed(&self) -> Result<()> {
+        let scope = crate::format::Scope::from(&self.job.scope);
+        let feed = &Feed {
+            name: self.options.feed.clone(),
+            database: scope.database,
+            prefix: scope.prefix.clone(),
+            keep_ms: u64::try_from(self.options.keep.as_millis()).unwrap_or(u64::MAX),
+            bytes_max: self.options.bytes_max,
+        };
+        for span in &scope.spans() {
+            let add = |client: Client| async move {
+                client
+                    .span_call_all(span, |part| SpanRequest::AddFeed(part, feed.clone()))
+                    .await
+            };
+            let added = self.job.cluster.retry(None, add).await;
+            added
+                .map_err(|error| Error::from(error).context(format!("cannot add the feed {}", feed.name)))?;
+        }
+        Ok(())
+    }
+
+    fn report(&self, event: FollowEvent) {
+        // The backups matter more than their reports, so they continue without a receiver.
+        let _ = self.events.send(event);
+    }
+}

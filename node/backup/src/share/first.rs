@@ -1,0 +1,72 @@
+//! The work of the first process of a shared backup, which collects the files of the others.
+
+use super::{PLAN, Pauses, Plan, Report, SHARES_FOLDER, Share, read, write};
+use crate::create::{Job, copy_share};
+use crate::cut::PinnedCut;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::{BackupId, Contents, Manifest};
+use crate::lock::{self, Lock};
+use futures_util::{TryStreamExt, stream::FuturesUnordered};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The time for which the first process tries to delete its plan. A plan that remains is ignored.
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Publishes `plan`, copies the first share, and returns the files of all shares. Fails as soon as another share
+/// fails or dies, or if one has not started after `wait`.
+pub(crate) async fn lead(job: &Job, cut: &PinnedCut, plan: &Plan, wait: Duration) -> Result<Contents> {
+    write(job, PLAN, plan).await?;
+    let count = plan.settings.shares;
+    let others = (2..=count).map(|number| await_report(job, &plan.backup, Share { number, count }, wait));
+    let others = others
+        .collect::<FuturesUnordered<_>>()
+        .try_collect::<Vec<Contents>>();
+    let own = copy_share(job, cut, &plan.backup, Share { number: 1, count });
+    let (mut contents, others) = tokio::try_join!(own, others)?;
+    others.into_iter().for_each(|other| contents.extend(other));
+    Ok(contents)
+}
+
+/// Deletes the plan, and the reports of the backup if it is complete.
+pub(crate) async fn clean_up(job: &Job, lock: &Lock, complete: Option<&Manifest>) {
+    if let Some(manifest) = complete {
+        let is_report = |name: &str| name.starts_with(SHARES_FOLDER) && name.ends_with(".json");
+        job.delete_files(&manifest.id, is_report).await;
+    }
+    let delete_plan = async {
+        match read::<Plan>(job, PLAN).await? {
+            Some(plan) if plan.token == lock.token() => job.repository.delete(PLAN).await,
+            _ => Ok(()),
+        }
+    };
+    let _ = timeout(CLEAN_UP_TIMEOUT, delete_plan).await;
+}
+
+/// Waits until `share` is copied, and returns its files.
+async fn await_report(job: &Job, backup: &BackupId, share: Share, wait: Duration) -> Result<Contents> {
+    let (start, mut pauses, mut has_started) = (Instant::now(), Pauses::new(), false);
+    let failed = |how: String| Error::new(ErrorKind::Failed, format!("share {share} {how}"));
+    loop {
+        // The lock is read first, because a process writes its report before it releases its lock.
+        let holder = lock::holder(&job.repository, &share.lock_folder(backup)).await?;
+        match (read(job, &share.report_path(backup)).await?, holder) {
+            (Some(Report::Copied(contents)), _) => return Ok(contents),
+            (Some(Report::Failed(why)), _) => return Err(failed(format!("has failed: {why}"))),
+            (None, Some(holder)) if holder.is_live => has_started = true,
+            (None, Some(dead)) => {
+                return Err(failed(format!(
+                    "has died or lost the repository ({})",
+                    dead.claim
+                )));
+            }
+            (None, None) if has_started => return Err(failed("has ended without a report".to_owned())),
+            (None, None) if start.elapsed() >= wait => {
+                let hint = format!("run the same command with --share {share}, or raise --share-wait");
+                return Err(failed(format!("has not started within {wait:?}")).with_hint(hint));
+            }
+            (None, None) => {}
+        }
+        pauses.pause().await;
+    }
+}

@@ -1,0 +1,152 @@
+//! The work of the processes of a shared backup other than the first.
+
+use super::{PLAN, Pauses, Plan, Report, Settings, Share, read, write};
+use crate::create::{Job, Kind, copy_share};
+use crate::cut::PinnedCut;
+use crate::error::{Error, ErrorKind, Result};
+use crate::format::{Contents, Manifest};
+use crate::lock;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The time for which a share tries to report its failure. Otherwise the first process finds its lock gone or stale.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Copies `share` of the backup that the first process starts within `wait`, and returns the manifest of that backup.
+pub(crate) async fn contribute(job: &Job, cluster: &str, share: Share, wait: Duration) -> Result<Manifest> {
+    let plan = job.stop.guard(await_plan(job, share, wait)).await?;
+    check_settings(&plan.settings, &Settings::new(job, cluster, share))?;
+    let folder = share.lock_folder(&plan.backup);
+    let lock = job
+        .lock_folder(&folder, &format!("share {share}"), cluster)
+        .await?;
+    let outcome = copy_and_report(job, &plan, share).await;
+    lock.release().await;
+    outcome
+}
+
+async fn copy_and_report(job: &Job, plan: &Plan, share: Share) -> Result<Manifest> {
+    let report = share.report_path(&plan.backup);
+    // An earlier process for this share may have been killed after its report. Its files must stay as they are.
+    if !matches!(job.stop.guard(read(job, &report)).await?, Some(Report::Copied(_))) {
+        match job.stop.guard(copy(job, plan, share)).await {
+            Ok(contents) => {
+                job.stop
+                    .guard(write(job, &report, &Report::Copied(contents)))
+                    .await?
+            }
+            Err(error) => return Err(give_up(job, plan, share, error).await),
+        }
+    }
+    job.stop.guard(await_manifest(job, plan)).await
+}
+
+/// Copies the share, unless the first process ends before that.
+async fn copy(job: &Job, plan: &Plan, share: Share) -> Result<Contents> {
+    let cut = PinnedCut::join(&job.cluster, plan.cut).await?;
+    tokio::select! {
+        contents = copy_share(job, &cut, &plan.backup, share) => contents,
+        ended = await_end_of_first(job, plan) => Err(ended.err().unwrap_or_else(abandoned)),
+    }
+}
+
+/// Reports `error` to the first process, deletes the share's files, and returns the error for the operator.
+async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Error {
+    let report = async {
+        let is_running = is_first_running(job, plan).await?;
+        if is_running {
+            write(
+                job,
+                &share.report_path(&plan.backup),
+                &Report::Failed(error.to_string()),
+            )
+            .await?;
+        }
+        Ok::<bool, Error>(is_running)
+    };
+    let is_abandoned = timeout(REPORT_TIMEOUT, report).await == Ok(Ok(false));
+    let number = share.number().to_string();
+    job.delete_files(&plan.backup, |name| {
+        name.split(['-', '.']).next() == Some(&number)
+    })
+    .await;
+    // When the first process fails, it releases the cut. The resulting error here would hide the cause.
+    match is_abandoned && error.kind() != ErrorKind::Interrupted {
+        true => abandoned(),
+        false => error,
+    }
+}
+
+/// Waits for the plan of a first process that is running.
+async fn await_plan(job: &Job, share: Share, wait: Duration) -> Result<Plan> {
+    let (start, mut pauses) = (Instant::now(), Pauses::new());
+    loop {
+        if let Some(plan) = read(job, PLAN).await?
+            && is_first_running(job, &plan).await?
+        {
+            return Ok(plan);
+        }
+        if start.elapsed() >= wait {
+            let first = Share { number: 1, ..share };
+            let hint = format!("run the same command with --share {first}, or raise --share-wait");
+            let message = format!("share {first} has not started a backup within {wait:?}");
+            return Err(Error::new(ErrorKind::Failed, message).with_hint(hint));
+        }
+        pauses.pause().await;
+    }
+}
+
+async fn await_manifest(job: &Job, plan: &Plan) -> Result<Manifest> {
+    await_end_of_first(job, plan).await?;
+    match job.repository.manifest(&plan.backup).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(abandoned()),
+        outcome => outcome,
+    }
+}
+
+async fn await_end_of_first(job: &Job, plan: &Plan) -> Result<()> {
+    let mut pauses = Pauses::new();
+    while is_first_running(job, plan).await? {
+        pauses.pause().await;
+    }
+    Ok(())
+}
+
+async fn is_first_running(job: &Job, plan: &Plan) -> Result<bool> {
+    let holder = lock::holder(&job.repository, Kind::Create.lock_folder()).await?;
+    Ok(holder.is_some_and(|holder| holder.is_live && holder.claim.token == plan.token))
+}
+
+fn abandoned() -> Error {
+    Error::new(
+        ErrorKind::Failed,
+        "the first share has ended without completing the backup",
+    )
+    .with_hint("see the error of the first share, and then start all shares again")
+}
+
+/// Fails unless this process has the settings of the first. The recipients are never taken from the plan, because
+/// anyone who can write to the repository could then read the keys.
+fn check_settings(first: &Settings, own: &Settings) -> Result<()> {
+    let difference = if first.source != own.source {
+        format!("backs up {}, but this one {}", first.source, own.source)
+    } else if first.shares != own.shares {
+        format!(
+            "is one of {} shares, but this one of {}",
+            first.shares, own.shares
+        )
+    } else if first.recipients != own.recipients {
+        format!(
+            "has the recipients {:?}, but this one {:?}",
+            first.recipients, own.recipients
+        )
+    } else if first.version != own.version {
+        format!("runs Flotilla {}, but this one {}", first.version, own.version)
+    } else {
+        return Ok(());
+    };
+    Err(
+        Error::new(ErrorKind::Conflict, format!("the first share {difference}"))
+            .with_hint("run the same command for all shares, and change only the K of --share K/N"),
+    )
+}
