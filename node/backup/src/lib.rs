@@ -26,12 +26,16 @@ mod encryption;
 mod error;
 pub mod follow;
 pub mod format;
+pub mod lines;
 mod lock;
+pub mod merge;
 mod part;
 mod progress;
 mod rate_limit;
 pub mod repository;
+pub mod restore;
 pub mod share;
+pub mod target;
 mod task;
 pub mod verify;
 

@@ -1,0 +1,153 @@
+//! Decodes the JSON object of one key, and words what is wrong with a malformed one.
+
+use super::Entry;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use flotilla_client::protocol::DATABASE_PREFIX;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The earliest deadline that is accepted, which is in 1973. A smaller number is a time in seconds or a time to
+/// live, and its key would otherwise be dropped as expired.
+const DEADLINE_MIN: u64 = 100_000_000_000;
+/// The largest integer up to which a floating-point number is exact.
+const EXACT_FLOAT_MAX: f64 = (1u64 << 53) as f64;
+/// The number of characters of a wrong value that a message quotes.
+const QUOTED_CHARS_MAX: usize = 40;
+
+/// The fields of one key. `null` counts as absent, because tools that go through a table write it for empty cells.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", expecting = "a JSON object")]
+pub(super) struct Fields {
+    database: Option<Value>,
+    key: Option<Value>,
+    key_base64: Option<Value>,
+    value: Option<Value>,
+    value_base64: Option<Value>,
+    deadline: Option<Value>,
+}
+
+/// Decodes a line that is not blank. `database` applies if the line names none. The error says what is wrong.
+pub(super) fn line(line: &[u8], database: u16) -> Result<Entry, String> {
+    let text = std::str::from_utf8(line).map_err(|error| {
+        let at = error.valid_up_to();
+        format!(
+            "byte {} (0x{:02x}) is not valid UTF-8: save the file as UTF-8, and put binary data into `keyBase64` \
+             or `valueBase64`",
+            at + 1,
+            line[at]
+        )
+    })?;
+    match text.trim() {
+        "{" => Err("an object must be on one line: convert the file with `jq -c .`".to_owned()),
+        array if array.starts_with('[') => {
+            Err("expected an object, but found an array: convert the file with `jq -c '.[]'`".to_owned())
+        }
+        object if object.starts_with('{') => {
+            let fields = serde_json::from_str::<Fields>(text);
+            fields
+                .map_err(|error| syntax_problem(&error))?
+                .into_entry(database)
+        }
+        other => Err(format!(
+            r#"expected an object such as {{"key":"a","value":"b"}}, but found `{}`"#,
+            shortened(other).replace(char::is_control, "?")
+        )),
+    }
+}
+
+/// Returns the message of a JSON error without its line, which the caller reports.
+pub(super) fn syntax_problem(error: &serde_json::Error) -> String {
+    if error.is_eof() {
+        return "the object is not complete: check that the file was not cut short, and that no text contains a \
+                line break other than `\\n`"
+            .to_owned();
+    }
+    let message = error.to_string();
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    let message = message.strip_suffix(&position).unwrap_or(&message);
+    format!("{message} (column {})", error.column())
+}
+
+impl Fields {
+    /// Checks the fields, and returns their entry. `database` applies if the fields name none.
+    pub(super) fn into_entry(self, database: u16) -> Result<Entry, String> {
+        let entry = Entry {
+            database: self.database.as_ref().map_or(Ok(database), database_of)?,
+            key: bytes_of("key", self.key, self.key_base64)?,
+            value: bytes_of("value", self.value, self.value_base64)?,
+            deadline: self.deadline.as_ref().map(deadline_of).transpose()?,
+        };
+        match entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX) {
+            true => {
+                Err("the key starts with the prefix that is reserved for databases other than 0".to_owned())
+            }
+            false => Ok(entry),
+        }
+    }
+}
+
+fn database_of(value: &Value) -> Result<u16, String> {
+    let number = integer_of(value).and_then(|number| u16::try_from(number).ok());
+    number.ok_or_else(|| wrong("database", "a whole number from 0 to 65535", value))
+}
+
+fn deadline_of(value: &Value) -> Result<u64, String> {
+    let expected = "a time in milliseconds since 1970, such as 1798761600000";
+    let deadline = integer_of(value).filter(|deadline| *deadline >= DEADLINE_MIN);
+    deadline.ok_or_else(|| wrong("deadline", expected, value))
+}
+
+/// Returns a non-negative integer, which may be written as `7.0`.
+fn integer_of(value: &Value) -> Option<u64> {
+    let is_exact = |float: &f64| float.fract() == 0.0 && (0.0..=EXACT_FLOAT_MAX).contains(float);
+    value
+        .as_u64()
+        .or_else(|| value.as_f64().filter(is_exact).map(|float| float as u64))
+}
+
+/// Returns the bytes of the field `name` or of its base64 form, of which exactly one must be present.
+fn bytes_of(name: &str, plain: Option<Value>, base64: Option<Value>) -> Result<Bytes, String> {
+    match (plain, base64) {
+        (Some(Value::String(text)), None) => Ok(text.into()),
+        (Some(other), None) => scanned_bytes(&other).ok_or_else(|| wrong(name, "a string in quotes", &other)),
+        (None, Some(encoded)) => {
+            let decoded = encoded.as_str().and_then(|text| STANDARD.decode(text).ok());
+            let expected = "a string in standard base64 with padding";
+            let decoded = decoded.ok_or_else(|| wrong(&format!("{name}Base64"), expected, &encoded))?;
+            Ok(decoded.into())
+        }
+        (Some(_), Some(_)) => Err(format!(
+            "both `{name}` and `{name}Base64` are present: remove one"
+        )),
+        (None, None) => Err(format!("the field `{name}` or `{name}Base64` is missing")),
+    }
+}
+
+/// Decodes `{"utf8":TEXT}` or `{"hex":DIGITS}`, which is how `flotilla kv scan -o json` writes bytes.
+fn scanned_bytes(value: &Value) -> Option<Bytes> {
+    let object = value.as_object().filter(|object| object.len() == 1)?;
+    if let Some(text) = object.get("utf8") {
+        return Some(Bytes::copy_from_slice(text.as_str()?.as_bytes()));
+    }
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
+    let pairs = object.get("hex")?.as_str()?.as_bytes().chunks(2);
+    pairs
+        .map(|pair| Some(digit(&pair[0])? << 4 | digit(pair.get(1)?)?))
+        .collect()
+}
+
+fn wrong(name: &str, expected: &str, found: &Value) -> String {
+    format!(
+        "`{name}` must be {expected}, but is {}",
+        shortened(&found.to_string())
+    )
+}
+
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((at, _)) => format!("{}...", &text[..at]),
+        None => text.to_owned(),
+    }
+}

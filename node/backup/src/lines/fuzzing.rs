@@ -1,0 +1,52 @@
+//! The fuzz target for the reader of JSON lines.
+
+use super::{Entry, read};
+use std::convert::Infallible;
+
+/// Reads an input of `flotilla import`, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if an entry changes when it is written and read again.
+pub fn lines(bytes: &[u8]) -> bool {
+    let Some(entries) = entries_of(bytes) else {
+        return false;
+    };
+    let mut written = Vec::new();
+    entries.iter().for_each(|entry| entry.write_line(&mut written));
+    assert_eq!(entries_of(&written), Some(entries));
+    true
+}
+
+fn entries_of(bytes: &[u8]) -> Option<Vec<Entry>> {
+    let mut entries = Vec::new();
+    let outcome = read(bytes, 0, |_, entry| {
+        entries.push(entry);
+        Ok::<(), Infallible>(())
+    });
+    outcome.ok().map(|_| entries)
+}
+
+/// Returns valid inputs for [`lines`]: an export, lines in UTF-16, and a document of `kv scan`.
+pub fn lines_seeds() -> Vec<Vec<u8>> {
+    let text = Entry {
+        database: 0,
+        key: "cart:7".into(),
+        value: "two \"pears\"\n".into(),
+        deadline: None,
+    };
+    let binary = Entry {
+        database: 3,
+        key: b"\xff\0"[..].into(),
+        value: b"\x80"[..].into(),
+        deadline: Some(1_798_761_600_000),
+    };
+    let mut export = Vec::new();
+    [text, binary]
+        .iter()
+        .for_each(|entry| entry.write_line(&mut export));
+    let windows = "\u{feff}{\"key\":\"\u{1f980}\",\"value\":\"\"}\r\n\r\n".encode_utf16();
+    let scan =
+        r#"{"apiVersion":"v1","items":[{"key":{"utf8":"a"},"value":{"hex":"ff"}}],"kind":"KeyValueList"}"#;
+    vec![export, windows.flat_map(u16::to_le_bytes).collect(), scan.into()]
+}

@@ -1,0 +1,257 @@
+//! Writes the entries of a file to a cluster.
+//!
+//! The file is read twice. The first pass checks every entry, so that a bad file changes nothing. The second pass
+//! collects *windows* of consecutive entries. Each window is sorted and divided into batches that lie in one range,
+//! which are written concurrently. If a key may occur twice, a window starts only after the one before it is
+//! written, so that the last entry wins.
+
+use super::{Ending, Entry, Place, ReadError, read};
+use crate::cut::Cluster;
+use crate::target::{Limits, Routes, now_ms};
+use crate::{Error, ErrorKind, Progress};
+use bytes::Bytes;
+use flotilla_client::limits::TTL_MS_MAX;
+use flotilla_client::protocol::spans::stored_key;
+use flotilla_client::{Client, SpanError, Transaction};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::io::Seek;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The memory that the entries of one window may take, in bytes.
+const WINDOW_BYTES: usize = 16 << 20;
+/// The approximate memory that an entry takes in addition to its key and value, in bytes.
+const ENTRY_OVERHEAD_BYTES: usize = 200;
+/// The number of keys that a range applies as one entry of its log, without taking locks.
+const BATCH_KEYS_MAX: usize = 1024;
+/// The size of keys and values beyond which a batch takes no further entry.
+const BATCH_BYTES: usize = 512 << 10;
+/// The number of batches of one window that are in flight.
+const BATCHES_IN_FLIGHT: usize = 16;
+
+/// A database and a key.
+type Name = (u16, Bytes);
+type Window = BTreeMap<Name, Entry>;
+
+/// A file with entries.
+pub struct Input {
+    /// The file, which is read twice from its start.
+    pub file: File,
+    /// The name of the file in messages.
+    pub name: String,
+    /// The database of the entries that name none.
+    pub database: u16,
+}
+
+/// The contents of a valid file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The number of entries to write. A key counts as often as it occurs.
+    pub entries: u64,
+    /// The size of the keys and values of these entries.
+    pub bytes: u64,
+    /// The number of entries that are left out because their deadline has passed.
+    pub expired: u64,
+    /// Whether the file is a document of `kv scan` that its `--limit` has cut short.
+    pub is_limited: bool,
+}
+
+/// A file that has been checked, and that is ready to be written.
+pub struct Import {
+    input: Input,
+    summary: Summary,
+    /// The time of the check. It decides in both passes whether an entry has expired.
+    checked_ms: u64,
+    /// Whether the keys ascend strictly, as in an export, so that none occurs twice.
+    is_sorted: bool,
+    /// The last expired entry of each key that may have occurred before it. It cancels the earlier entries.
+    cancelled: HashMap<Name, Place>,
+}
+
+impl Import {
+    /// Reads and checks the whole input. This blocks the thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the input cannot be read, if it is malformed, or if an entry exceeds `limits`.
+    pub fn check(input: Input, limits: Limits, progress: &Progress) -> Result<Import, Error> {
+        let (mut summary, mut cancelled) = (Summary::default(), HashMap::new());
+        let (checked_ms, mut is_sorted, mut highest) = (now_ms(), true, None);
+        let ending = input.read(|place, entry| {
+            let name = (entry.database, entry.key.clone());
+            let is_highest = highest.as_ref().is_none_or(|highest| name > *highest);
+            is_sorted &= is_highest;
+            if is_highest {
+                highest = Some(name);
+            } else if has_expired(&entry, checked_ms) {
+                cancelled.insert(name, place);
+            }
+            if has_expired(&entry, checked_ms) {
+                summary.expired += 1;
+                return Ok(());
+            }
+            summary.entries += 1;
+            summary.bytes += bytes_of(&entry) as u64;
+            progress.add(bytes_of(&entry) as u64, 1);
+            input.check_limits(place, &entry, limits)
+        });
+        summary.is_limited = ending? == Ending::Limited;
+        Ok(Import {
+            input,
+            summary,
+            checked_ms,
+            is_sorted,
+            cancelled,
+        })
+    }
+
+    /// Returns the numbers that the check has found.
+    pub fn summary(&self) -> Summary {
+        self.summary
+    }
+
+    /// Writes all entries, and replaces the keys that exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request fails for good, or if the file has changed since the check. Some entries may have been
+    /// written by then.
+    pub async fn write(self, cluster: &Cluster, progress: &Progress) -> Result<(), Error> {
+        progress.set_total(self.summary.bytes);
+        let windows_at_once = if self.is_sorted { 2 } else { 1 };
+        let (sender, mut receiver) = mpsc::channel(1);
+        let reader = tokio::task::spawn_blocking(move || self.send_windows(&sender));
+        let windows = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let writes = windows.map(|window| write_window(cluster, window, progress));
+        writes
+            .buffer_unordered(windows_at_once)
+            .try_collect::<()>()
+            .await?;
+        reader.await.expect("the reader runs to its end")
+    }
+
+    /// Reads the input again, and sends its entries in windows.
+    fn send_windows(&self, windows: &mpsc::Sender<Window>) -> Result<(), Error> {
+        let send = |window| {
+            let sent = windows.blocking_send(window);
+            sent.map_err(|_| Error::new(ErrorKind::Io, "the import has stopped"))
+        };
+        let (mut window, mut bytes, mut count) = (Window::new(), 0, 0);
+        self.input.read(|place, entry| {
+            count += 1;
+            let name = (entry.database, entry.key.clone());
+            let is_cancelled = self.cancelled.get(&name).is_some_and(|by| *by > place);
+            if is_cancelled || has_expired(&entry, self.checked_ms) {
+                return Ok(());
+            }
+            bytes += bytes_of(&entry) + ENTRY_OVERHEAD_BYTES;
+            window.insert(name, entry);
+            if bytes < WINDOW_BYTES {
+                return Ok(());
+            }
+            bytes = 0;
+            send(std::mem::take(&mut window))
+        })?;
+        if count != self.summary.entries + self.summary.expired {
+            let message = format!("{} has changed during the import", self.input.name);
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        send(window)
+    }
+}
+
+impl Input {
+    /// Passes each entry to `take`, from the start of the file.
+    fn read(&self, take: impl FnMut(Place, Entry) -> Result<(), Error>) -> Result<Ending, Error> {
+        let name = &self.name;
+        let rewound = (&self.file).rewind().map_err(ReadError::Io);
+        let outcome = rewound.and_then(|()| read(&self.file, self.database, take));
+        outcome.map_err(|error| match error {
+            ReadError::Io(error) => Error::new(ErrorKind::Io, format!("cannot read {name}: {error}")),
+            ReadError::Malformed(place, problem) => {
+                Error::new(ErrorKind::Usage, format!("{name}, {place}: {problem}"))
+                    .with_hint("nothing was changed; `flotilla import --help` describes the form of a line")
+            }
+            ReadError::Caller(error) => error,
+        })
+    }
+
+    fn check_limits(&self, place: Place, entry: &Entry, limits: Limits) -> Result<(), Error> {
+        let needed = Limits::needed_by(entry.database, &entry.key, &entry.value);
+        limits.shortfall(needed).map_or(Ok(()), |shortfall| {
+            let message = format!("{}, {place}: the entry needs the option {shortfall}", self.name);
+            let hint = "nothing was changed; raise the option on all nodes, or remove the entry";
+            Err(Error::new(ErrorKind::Conflict, message).with_hint(hint))
+        })
+    }
+}
+
+fn has_expired(entry: &Entry, now_ms: u64) -> bool {
+    entry.deadline.is_some_and(|deadline| deadline <= now_ms)
+}
+
+fn bytes_of(entry: &Entry) -> usize {
+    entry.key.len() + entry.value.len()
+}
+
+/// Entries of one database that lie in one range.
+struct Batch {
+    database: u16,
+    /// The position of the range, and its leader.
+    route: (usize, Option<u64>),
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+async fn write_window(cluster: &Cluster, window: Window, progress: &Progress) -> Result<(), Error> {
+    let routes = Routes::fetch(cluster).await?;
+    let writes = stream::iter(divide(window, &routes)).map(async |batch| {
+        cluster.retry(batch.route.1, |client| batch.write(client)).await?;
+        progress.add(batch.bytes as u64, batch.entries.len() as u64);
+        Ok(())
+    });
+    writes.buffer_unordered(BATCHES_IN_FLIGHT).try_collect().await
+}
+
+fn divide(window: Window, routes: &Routes) -> Vec<Batch> {
+    let mut batches: Vec<Batch> = Vec::new();
+    for entry in window.into_values() {
+        let route = routes.locate(&stored_key(entry.database, &entry.key));
+        let has_room = |batch: &Batch| batch.entries.len() < BATCH_KEYS_MAX && batch.bytes < BATCH_BYTES;
+        match batches.last_mut() {
+            Some(batch) if (batch.database, batch.route) == (entry.database, route) && has_room(batch) => {
+                batch.bytes += bytes_of(&entry);
+                batch.entries.push(entry);
+            }
+            _ => batches.push(Batch {
+                database: entry.database,
+                route,
+                bytes: bytes_of(&entry),
+                entries: vec![entry],
+            }),
+        }
+    }
+    batches
+}
+
+impl Batch {
+    /// Makes one attempt to write the batch. The native protocol takes a time to live instead of a deadline.
+    async fn write(&self, client: Client) -> Result<(), SpanError> {
+        let now_ms = now_ms();
+        let put = |transaction: Transaction, entry: &Entry| match entry.deadline {
+            Some(deadline) => {
+                let ttl = Duration::from_millis(deadline.saturating_sub(now_ms).clamp(1, TTL_MS_MAX));
+                transaction.put_with_ttl(&entry.key, &entry.value, ttl)
+            }
+            None => transaction.put(&entry.key, &entry.value),
+        };
+        let transaction = self.entries.iter().fold(Transaction::new(), put);
+        Ok(client
+            .with_database(self.database)
+            .transact(&transaction)
+            .await
+            .map(drop)?)
+    }
+}

@@ -1,0 +1,214 @@
+//! Reads all entries of an input, which holds either JSON lines or the document of `flotilla kv scan -o json`.
+//!
+//! Both are streamed, so memory use depends only on the largest entry.
+
+use super::text::{self, BUFFER_BYTES, BYTE_ORDER_MARK};
+use super::{Entry, decode};
+use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use std::fmt;
+use std::io::{self, BufRead, BufReader, Read};
+
+/// The maximum length of a line. It leaves room for a value of 8 MiB in which every byte is escaped.
+const LINE_BYTES_MAX: usize = 64 << 20;
+/// The number of bytes from which the kind of input is detected.
+const START_BYTES: u64 = 64;
+/// The start of a document of `kv scan`, without white space.
+const DOCUMENT_START: &[u8] = br#"{"apiVersion""#;
+const DOCUMENT_FIELDS: &[&str] = &["apiVersion", "kind", "items", "next"];
+
+/// The place of an entry in its input. Both kinds count from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    /// A line.
+    Line(u64),
+    /// An item in a document of `kv scan`.
+    Item(u64),
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Place::Line(number) => write!(f, "line {number}"),
+            Place::Item(number) => write!(f, "item {number}"),
+        }
+    }
+}
+
+/// The way in which a valid input ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// Nothing indicates that keys are missing.
+    Complete,
+    /// The input is a document of `kv scan` that its `--limit` has cut short.
+    Limited,
+}
+
+/// The reason why [`read`] stopped early.
+#[derive(Debug)]
+pub enum ReadError<E> {
+    /// The input could not be read.
+    Io(io::Error),
+    /// The input has the described problem at this place.
+    Malformed(Place, String),
+    /// The caller's function returned this error.
+    Caller(E),
+}
+
+impl<E> From<io::Error> for ReadError<E> {
+    fn from(error: io::Error) -> ReadError<E> {
+        ReadError::Io(error)
+    }
+}
+
+/// Passes each entry of `input` to `take`, in order. An entry that names no database gets `database`.
+///
+/// # Errors
+///
+/// Stops at the first malformed entry, at a failed read, and at the first error of `take`.
+pub fn read<E>(
+    input: impl Read,
+    database: u16,
+    take: impl FnMut(Place, Entry) -> Result<(), E>,
+) -> Result<Ending, ReadError<E>> {
+    let (start, input) = text::peek(input, START_BYTES)?;
+    if let Some(reason) = text::foreign_format(&start) {
+        return Err(ReadError::Malformed(Place::Line(1), reason.to_owned()));
+    }
+    let (start, input) = text::peek(text::as_utf8(&start, input), START_BYTES)?;
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    if start.starts_with(BYTE_ORDER_MARK) {
+        input.read_exact(&mut [0; BYTE_ORDER_MARK.len()])?;
+    }
+    let visible = start.iter().filter(|byte| byte.is_ascii_graphic());
+    match visible.take(DOCUMENT_START.len()).eq(DOCUMENT_START) {
+        true => read_document(input, database, take),
+        false => read_lines(input, database, take).map(|()| Ending::Complete),
+    }
+}
+
+fn read_lines<E>(
+    mut input: impl BufRead,
+    database: u16,
+    mut take: impl FnMut(Place, Entry) -> Result<(), E>,
+) -> Result<(), ReadError<E>> {
+    let (mut line, mut number) = (Vec::new(), 0);
+    while next_line(&mut input, &mut line)? {
+        number += 1;
+        let malformed = |problem| ReadError::Malformed(Place::Line(number), problem);
+        if line.len() > LINE_BYTES_MAX {
+            return Err(malformed(format!(
+                "the line is longer than {} MiB",
+                LINE_BYTES_MAX >> 20
+            )));
+        }
+        // Concatenated files have byte order marks in the middle.
+        let content = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
+        if !content.trim_ascii().is_empty() {
+            let entry = decode::line(content, database).map_err(malformed)?;
+            take(Place::Line(number), entry).map_err(ReadError::Caller)?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces `line` with the next line, which ends with LF, CRLF, CR or the input. Returns `false` if there is none.
+/// Stops early once the line is longer than [`LINE_BYTES_MAX`].
+fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
+    line.clear();
+    loop {
+        let buffer = input.fill_buf()?;
+        if buffer.is_empty() || line.len() > LINE_BYTES_MAX {
+            return Ok(!line.is_empty());
+        }
+        let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+        let (length, terminator) = (end.unwrap_or(buffer.len()), end.map(|end| buffer[end]));
+        line.extend_from_slice(&buffer[..length]);
+        input.consume(length + usize::from(end.is_some()));
+        if terminator == Some(b'\r') && input.fill_buf()?.starts_with(b"\n") {
+            input.consume(1);
+        }
+        if terminator.is_some() {
+            return Ok(true);
+        }
+    }
+}
+
+fn read_document<E>(
+    input: impl Read,
+    database: u16,
+    mut take: impl FnMut(Place, Entry) -> Result<(), E>,
+) -> Result<Ending, ReadError<E>> {
+    let (mut number, mut stop) = (0, None);
+    let mut take_item = |fields: decode::Fields| {
+        number += 1;
+        let place = Place::Item(number);
+        stop = match fields.into_entry(database) {
+            Ok(entry) => take(place, entry).err().map(ReadError::Caller),
+            Err(problem) => Some(ReadError::Malformed(place, problem)),
+        };
+        stop.is_none()
+    };
+    let mut parser = serde_json::Deserializer::from_reader(input);
+    let parsed = de::Deserializer::deserialize_map(&mut parser, Document(&mut take_item));
+    let parsed = parsed.and_then(|ending| parser.end().map(|()| ending));
+    parsed.map_err(|error| match stop {
+        Some(stop) => stop,
+        None if error.is_io() => ReadError::Io(error.into()),
+        None => ReadError::Malformed(Place::Line(error.line() as u64), decode::syntax_problem(&error)),
+    })
+}
+
+/// The function that receives the items of a document. It returns `false` to stop the parser.
+type TakeItem<'a> = &'a mut dyn FnMut(decode::Fields) -> bool;
+
+/// The visitor of a document of `kv scan`.
+struct Document<'a>(TakeItem<'a>);
+
+/// The visitor of a document's list of items.
+struct Items<'a>(TakeItem<'a>);
+
+impl<'de> Visitor<'de> for Document<'_> {
+    type Value = Ending;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the output of `flotilla kv scan -o json`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Ending, A::Error> {
+        let mut ending = Ending::Complete;
+        while let Some(name) = map.next_key::<String>()? {
+            match name.as_str() {
+                "items" => map.next_value_seed(Items(self.0))?,
+                "next" => ending = map.next_value::<IgnoredAny>().map(|_| Ending::Limited)?,
+                "apiVersion" | "kind" => map.next_value::<IgnoredAny>().map(drop)?,
+                other => return Err(de::Error::unknown_field(other, DOCUMENT_FIELDS)),
+            }
+        }
+        Ok(ending)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Items<'_> {
+    type Value = ();
+
+    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        deserializer.deserialize_seq(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Items<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of keys with their values")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        while let Some(fields) = items.next_element()? {
+            if !(self.0)(fields) {
+                return Err(de::Error::custom("stopped"));
+            }
+        }
+        Ok(())
+    }
+}

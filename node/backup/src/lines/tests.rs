@@ -1,0 +1,197 @@
+//! Tests the form of JSON lines, and the inputs that the reader accepts and rejects.
+
+use super::*;
+use proptest::prelude::*;
+use std::convert::Infallible;
+
+const SAMPLE: &str = concat!(
+    r#"{"database":0,"key":"grüße 🦀","value":"two \"pears\"\n"}"#,
+    "\n",
+    r#"{"database":3,"keyBase64":"/wA=","valueBase64":"gA==","deadline":1798761600000}"#,
+    "\n"
+);
+
+fn entry(database: u16, key: &[u8], value: &[u8], deadline: Option<u64>) -> Entry {
+    Entry {
+        database,
+        key: Bytes::copy_from_slice(key),
+        value: Bytes::copy_from_slice(value),
+        deadline,
+    }
+}
+
+fn sample() -> Vec<Entry> {
+    vec![
+        entry(0, "grüße 🦀".as_bytes(), b"two \"pears\"\n", None),
+        entry(3, b"\xff\0", b"\x80", Some(1_798_761_600_000)),
+    ]
+}
+
+fn written(entries: &[Entry]) -> Vec<u8> {
+    let mut out = Vec::new();
+    entries.iter().for_each(|entry| entry.write_line(&mut out));
+    out
+}
+
+/// Reads `input` with 9 as the default database.
+fn parsed(input: impl AsRef<[u8]>) -> Result<(Vec<Entry>, Ending), String> {
+    let mut entries = Vec::new();
+    let outcome = read(input.as_ref(), 9, |_, entry| {
+        entries.push(entry);
+        Ok::<(), Infallible>(())
+    });
+    match outcome {
+        Ok(ending) => Ok((entries, ending)),
+        Err(ReadError::Malformed(place, problem)) => Err(format!("{place}: {problem}")),
+        Err(other) => panic!("{other:?}"),
+    }
+}
+
+fn utf16(text: &str, bytes_of: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes_of).collect()
+}
+
+#[test]
+fn the_form_never_changes() {
+    assert_eq!(String::from_utf8(written(&sample())).unwrap(), SAMPLE);
+}
+
+#[test]
+fn files_are_read_as_editors_save_them() {
+    let (crlf, marked) = (SAMPLE.replace('\n', "\r\n"), format!("\u{feff}{SAMPLE}"));
+    let inputs: [Vec<u8>; 10] = [
+        crlf.clone().into(),
+        SAMPLE.replace('\n', "\r").into(),
+        SAMPLE.replace('\n', " \n\t\n\n").into(),
+        SAMPLE.replace('\n', "\n\u{feff}").into(),
+        SAMPLE.trim_end().into(),
+        marked.clone().into(),
+        utf16(&marked, u16::to_le_bytes),
+        utf16(&marked, u16::to_be_bytes),
+        utf16(&crlf, u16::to_le_bytes),
+        utf16(&crlf, u16::to_be_bytes),
+    ];
+    for input in inputs {
+        assert_eq!(
+            parsed(&input),
+            Ok((sample(), Ending::Complete)),
+            "{}",
+            input.escape_ascii()
+        );
+    }
+    assert_eq!(parsed(""), Ok((Vec::new(), Ending::Complete)));
+}
+
+#[test]
+fn surrogate_pairs_survive_the_borders_of_buffers() {
+    for key in ["k", "kk"] {
+        let entries = vec![entry(0, key.as_bytes(), "🦀".repeat(9000).as_bytes(), None)];
+        let text = String::from_utf8(written(&entries)).unwrap();
+        assert_eq!(parsed(utf16(&text, u16::to_le_bytes)).unwrap().0, entries);
+    }
+}
+
+#[test]
+fn lines_from_tables_and_documents_of_kv_scan_are_accepted() {
+    let table = r#"{"key":"a","keyBase64":null,"value":"","database":null,"deadline":1798761600000.0}"#;
+    assert_eq!(
+        parsed(table).unwrap().0,
+        [entry(9, b"a", b"", Some(1_798_761_600_000))]
+    );
+    let (item, expected) = (
+        r#"{"key":{"utf8":"a"},"value":{"hex":"fF00"}}"#,
+        entry(9, b"a", b"\xff\0", None),
+    );
+    assert_eq!(parsed(item), Ok((vec![expected.clone()], Ending::Complete)));
+    let document = |rest| format!("\u{feff}{{\n \"apiVersion\":\"v1\",\"items\":[{item},\n{item}]{rest}}}\n");
+    let both = vec![expected; 2];
+    assert_eq!(
+        parsed(document(r#","kind":"KeyValueList""#)),
+        Ok((both.clone(), Ending::Complete))
+    );
+    assert_eq!(
+        parsed(document(r#","next":{"utf8":"b"}"#)),
+        Ok((both, Ending::Limited))
+    );
+}
+
+#[test]
+fn a_bad_line_is_named_with_its_problem() {
+    let cases: [(&[u8], &str); 17] = [
+        (br#"{"key":"a","value":"b","ttl":5}"#, "unknown field `ttl`"),
+        (br#"{"key":"a","key":"b","value":"c"}"#, "duplicate field `key`"),
+        (br#"{"key":"a"}"#, "the field `value` or `valueBase64` is missing"),
+        (
+            br#"{"key":"a","keyBase64":"YQ==","value":""}"#,
+            "both `key` and `keyBase64`",
+        ),
+        (
+            br#"{"key":"a","value":1.50}"#,
+            "`value` must be a string in quotes, but is 1.5",
+        ),
+        (
+            br#"{"key":"a","value":{"utf8":"b","x":1}}"#,
+            "`value` must be a string",
+        ),
+        (br#"{"key":"a","value":{"hex":"f"}}"#, "`value` must be a string"),
+        (
+            br#"{"key":"a","valueBase64":"!"}"#,
+            "`valueBase64` must be a string in standard base64",
+        ),
+        (
+            br#"{"key":"a","value":"","database":65536}"#,
+            "from 0 to 65535, but is 65536",
+        ),
+        (
+            br#"{"key":"a","value":"","deadline":1798761600}"#,
+            "in milliseconds since 1970",
+        ),
+        (
+            br#"{"keyBase64":"//+cTtEHs2roFaJd","value":"","database":0}"#,
+            "reserved",
+        ),
+        (br#"{"key":"a","value":"b"#, "not complete"),
+        (br#"{"key":"a","value":"b"},"#, "trailing characters (column 24)"),
+        (b"{\"key\":\"gr\xfc\"}", "byte 11 (0xfc) is not valid UTF-8"),
+        (br#"[0,"a",null,"b",null,null]"#, "found an array"),
+        (b"{", "must be on one line"),
+        (b"key,value", "but found `key,value`"),
+    ];
+    for (line, problem) in cases {
+        let error = parsed([SAMPLE.replace('\n', "\r\n").as_bytes(), b"\r\n", line].concat()).unwrap_err();
+        assert!(
+            error.starts_with("line 4: ") && error.contains(problem),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn damaged_and_foreign_files_are_rejected() {
+    let odd = [utf16(SAMPLE, u16::to_le_bytes), vec![b'{']].concat();
+    let keys_only = r#"{"apiVersion":"v1","items":[{"key":{"utf8":"a"}}]}"#;
+    for (input, start) in [
+        (&odd[..], "line 3: byte 1"),
+        (b"\x1f\x8b\x08", "line 1: the data is compressed with gzip"),
+        (b"\xff\xfe\0\0{\0\0\0", "line 1: the text is UTF-32"),
+        (keys_only.as_bytes(), "item 1: the field `value`"),
+        (&keys_only.as_bytes()[..30], "line 1: the object is not complete"),
+    ] {
+        let error = parsed(input).unwrap_err();
+        assert!(error.starts_with(start), "{error}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_entry_survives_a_round_trip(
+        database: u16,
+        text: String,
+        bytes: Vec<u8>,
+        deadline in proptest::option::of(1u64 << 40..),
+    ) {
+        let text = text.as_bytes();
+        let entries = vec![entry(database, text, &bytes, deadline), entry(database, &bytes, text, None)];
+        prop_assert_eq!(parsed(written(&entries)), Ok((entries, Ending::Complete)));
+    }
+}

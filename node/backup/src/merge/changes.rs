@@ -1,0 +1,323 @@
+//! Sorts the changes of incremental backups, so that any span of them can be read without their parts.
+//!
+//! Each incremental backup may touch keys all over the key space, and a part can only be read from its start. So
+//! the parts are read once, from the oldest backup to the newest, into a sorted table in memory. A full table is
+//! written to a temporary file as a *run*, and [`FAN_IN`] runs of the same level are merged into one of the next.
+//! Memory and open files therefore grow only with the logarithm of the size of the changes.
+
+use super::sources::{Change, Merged, Source, Value};
+use crate::task::Task;
+use crate::{Error, ErrorKind};
+use bytes::{Buf, BufMut, Bytes};
+use flotilla_client::protocol::spans::KeySpan;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write};
+use std::ops::{Bound, Range};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+/// The memory that the table may take, in bytes.
+pub(super) const TABLE_BYTES: usize = 32 << 20;
+/// The approximate memory that a change in the table takes in addition to its key and value, in bytes.
+const CHANGE_OVERHEAD_BYTES: usize = 160;
+/// The size from which a block of a run is complete. A reader holds one block.
+const BLOCK_BYTES: usize = 256 << 10;
+/// The number of runs that are merged into one.
+const FAN_IN: usize = 16;
+
+/// The kinds of changes in a block.
+const DELETED: u8 = 0;
+const PERSISTENT: u8 = 1;
+const EXPIRING: u8 = 2;
+
+type Table = BTreeMap<Bytes, Option<Value>>;
+
+/// Collects changes in the order of their age.
+pub(super) struct Sorter {
+    table_bytes_max: usize,
+    table: Table,
+    table_bytes: usize,
+    /// The runs from the oldest to the newest, each with the number of merges that have produced it.
+    runs: Vec<(usize, Arc<Run>)>,
+}
+
+/// The latest change of each key.
+pub(super) struct Changes {
+    /// The runs from the oldest to the newest.
+    runs: Vec<Arc<Run>>,
+    /// The changes that are newer than all runs.
+    table: Arc<Table>,
+}
+
+impl Sorter {
+    pub(super) fn new(table_bytes_max: usize) -> Sorter {
+        Sorter {
+            table_bytes_max,
+            table: Table::new(),
+            table_bytes: 0,
+            runs: Vec::new(),
+        }
+    }
+
+    /// Adds a change, which replaces all earlier changes of its key.
+    pub(super) async fn push(&mut self, change: Change) -> Result<(), Error> {
+        // Copy the bytes, because a slice would keep the reader's whole buffer in memory.
+        let value = change.value.map(|value| Value {
+            bytes: Bytes::copy_from_slice(&value.bytes),
+            ..value
+        });
+        let size = |value: &Option<Value>| {
+            change.key.len() + value.as_ref().map_or(0, |value| value.bytes.len()) + CHANGE_OVERHEAD_BYTES
+        };
+        self.table_bytes += size(&value);
+        let replaced = self.table.insert(Bytes::copy_from_slice(&change.key), value);
+        self.table_bytes -= replaced.as_ref().map_or(0, size);
+        match self.table_bytes > self.table_bytes_max {
+            true => self.spill().await,
+            false => Ok(()),
+        }
+    }
+
+    async fn spill(&mut self) -> Result<(), Error> {
+        self.table_bytes = 0;
+        let table = Arc::new(std::mem::take(&mut self.table));
+        let (mut level, mut sources) = (0, vec![Source::Table(TableReader::new(table, &KeySpan::ALL))]);
+        loop {
+            self.runs.push((level, Arc::new(Run::write(sources).await?)));
+            let first = self.runs.len().checked_sub(FAN_IN);
+            let Some(first) = first.filter(|first| self.runs[*first].0 == level) else {
+                return Ok(());
+            };
+            let runs = self.runs.drain(first..);
+            sources = runs
+                .map(|(_, run)| Source::Run(RunReader::new(run, &KeySpan::ALL)))
+                .collect();
+            level += 1;
+        }
+    }
+
+    pub(super) fn finish(self) -> Changes {
+        Changes {
+            runs: self.runs.into_iter().map(|(_, run)| run).collect(),
+            table: Arc::new(self.table),
+        }
+    }
+}
+
+impl Changes {
+    /// Returns the sources of the changes in `span`, from the oldest to the newest.
+    pub(super) fn sources(&self, span: &KeySpan) -> Vec<Source> {
+        let runs = self
+            .runs
+            .iter()
+            .map(|run| Source::Run(RunReader::new(run.clone(), span)));
+        let table = Source::Table(TableReader::new(self.table.clone(), span));
+        runs.chain([table]).collect()
+    }
+}
+
+/// Reads the changes of a span from a table.
+pub(super) struct TableReader {
+    table: Arc<Table>,
+    from: Bound<Bytes>,
+    span: KeySpan,
+}
+
+impl TableReader {
+    fn new(table: Arc<Table>, span: &KeySpan) -> TableReader {
+        TableReader {
+            table,
+            from: Bound::Included(span.start.clone()),
+            span: span.clone(),
+        }
+    }
+
+    pub(super) fn next(&mut self) -> Option<Change> {
+        let mut rest = self
+            .table
+            .range::<Bytes, _>((self.from.as_ref(), Bound::Unbounded));
+        let (key, value) = rest.next().filter(|(key, _)| self.span.contains(key))?;
+        self.from = Bound::Excluded(key.clone());
+        Some(Change {
+            key: key.clone(),
+            value: value.clone(),
+        })
+    }
+}
+
+/// Sorted changes in a temporary file. The file has no name, so it disappears however the process ends.
+struct Run {
+    file: Arc<File>,
+    blocks: Vec<Block>,
+}
+
+/// The first key of a block of a run, and the block's place in the file.
+struct Block {
+    first: Bytes,
+    place: Range<u64>,
+}
+
+impl Run {
+    /// Merges `sources`, which are ordered from the oldest to the newest, into a new run.
+    async fn write(sources: Vec<Source>) -> Result<Run, Error> {
+        let mut merged = Merged::new(sources).await?;
+        let file = Arc::new(tempfile::tempfile().map_err(file_error)?);
+        let (mut blocks, mut offset) = (Vec::new(), 0);
+        while let Some(first) = merged.next().await? {
+            let mut block = Vec::with_capacity(BLOCK_BYTES);
+            encode(&first, &mut block);
+            while block.len() < BLOCK_BYTES
+                && let Some(change) = merged.next().await?
+            {
+                encode(&change, &mut block);
+            }
+            let place = offset..offset + block.len() as u64;
+            offset = place.end;
+            let first = Bytes::copy_from_slice(&first.key);
+            blocks.push(Block { first, place });
+            let file = file.clone();
+            Task::blocking(move || (&*file).write_all(&block))
+                .join()
+                .await
+                .map_err(file_error)?;
+        }
+        Ok(Run { file, blocks })
+    }
+
+    fn read_block(&self, number: usize) -> io::Result<Bytes> {
+        let place = &self.blocks[number].place;
+        let mut block = vec![0; (place.end - place.start) as usize];
+        self.file.read_exact_at(&mut block, place.start)?;
+        Ok(block.into())
+    }
+}
+
+/// Reads the changes of a span from a run.
+pub(super) struct RunReader {
+    run: Arc<Run>,
+    span: KeySpan,
+    /// The numbers of the blocks that are still to be read.
+    blocks: Range<usize>,
+    /// The rest of the current block.
+    block: Bytes,
+}
+
+impl RunReader {
+    fn new(run: Arc<Run>, span: &KeySpan) -> RunReader {
+        let first = run.blocks.partition_point(|block| block.first <= span.start);
+        let is_before_end = |block: &Block| span.end.as_ref().is_none_or(|end| block.first < *end);
+        RunReader {
+            blocks: first.saturating_sub(1)..run.blocks.partition_point(is_before_end),
+            run,
+            span: span.clone(),
+            block: Bytes::new(),
+        }
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<Change>, Error> {
+        loop {
+            if self.block.is_empty() {
+                let Some(number) = self.blocks.next() else {
+                    return Ok(None);
+                };
+                let run = self.run.clone();
+                self.block = Task::blocking(move || run.read_block(number))
+                    .join()
+                    .await
+                    .map_err(file_error)?;
+            }
+            let change = decode(&mut self.block);
+            if self.span.contains(&change.key) {
+                return Ok(Some(change));
+            }
+        }
+    }
+}
+
+fn encode(change: &Change, block: &mut Vec<u8>) {
+    let put_sized = |block: &mut Vec<u8>, bytes: &[u8]| {
+        block.put_u32(u32::try_from(bytes.len()).expect("the format limits keys and values"));
+        block.put_slice(bytes);
+    };
+    put_sized(block, &change.key);
+    let Some(value) = &change.value else {
+        return block.put_u8(DELETED);
+    };
+    match value.deadline {
+        Some(deadline) => {
+            block.put_u8(EXPIRING);
+            block.put_u64(deadline);
+        }
+        None => block.put_u8(PERSISTENT),
+    }
+    put_sized(block, &value.bytes);
+}
+
+/// Takes one change from a block. Only this process can reach the file, so the bytes are trusted.
+fn decode(block: &mut Bytes) -> Change {
+    let take_sized = |block: &mut Bytes| {
+        let length = block.get_u32() as usize;
+        block.split_to(length)
+    };
+    let (key, kind) = (take_sized(block), block.get_u8());
+    let value = (kind != DELETED).then(|| Value {
+        deadline: (kind == EXPIRING).then(|| block.get_u64()),
+        bytes: take_sized(block),
+    });
+    Change { key, value }
+}
+
+fn file_error(error: io::Error) -> Error {
+    let directory = std::env::temp_dir();
+    let message = format!("cannot use a temporary file in {}: {error}", directory.display());
+    Error::new(ErrorKind::Io, message)
+        .with_hint("set TMPDIR to a directory with room for the changes of the incremental backups")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(number: usize) -> Bytes {
+        format!("{number:05}").into()
+    }
+
+    async fn read(changes: &Changes, span: &KeySpan) -> Vec<(Bytes, Option<Value>)> {
+        let (mut merged, mut found) = (Merged::new(changes.sources(span)).await.unwrap(), Vec::new());
+        while let Some(change) = merged.next().await.unwrap() {
+            found.push((change.key, change.value));
+        }
+        found
+    }
+
+    #[tokio::test]
+    async fn the_newest_change_wins_across_a_few_runs_of_many_levels() {
+        let (mut sorter, mut model, mut runs_max) = (Sorter::new(4000), Table::new(), 0);
+        for step in 0..3000usize {
+            let key = key(step * step % 1009);
+            let value = (step % 5 > 0).then(|| Value {
+                bytes: format!("{step:1200}").into(),
+                deadline: (step % 3 == 0).then_some(step as u64),
+            });
+            model.insert(key.clone(), value.clone());
+            sorter.push(Change { key, value }).await.unwrap();
+            runs_max = runs_max.max(sorter.runs.len());
+        }
+        assert!(sorter.runs[0].0 == 2 && sorter.runs[0].1.blocks.len() > 1);
+        assert!(runs_max < 3 * FAN_IN, "{runs_max}");
+        let border = sorter.runs[0].1.blocks[1].first.clone();
+        let changes = sorter.finish();
+        let between = |start, end| KeySpan { start, end };
+        for span in [
+            KeySpan::ALL,
+            between(key(100), Some(key(900))),
+            between(key(0), Some(border.clone())),
+            between(border, None),
+            between(key(2000), None),
+        ] {
+            let expected = model.clone().into_iter().filter(|(key, _)| span.contains(key));
+            assert!(read(&changes, &span).await.into_iter().eq(expected), "{span:?}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Chooses the backup to read.
+
+use super::Mapping;
+use crate::cut::Scope;
+use crate::format::{BackupId, Manifest};
+use crate::{Error, ErrorKind, Identity, Repository, Result};
+use chrono::DateTime;
+
+/// The way in which a backup is chosen from a repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Choice {
+    /// The newest backup.
+    Newest,
+    /// The newest backup that is not later than this time, in milliseconds since 1970.
+    At(u64),
+    /// The backup with this ID.
+    Id(BackupId),
+}
+
+impl Choice {
+    /// Parses a time with a zone, such as `2026-12-26T14:02:00Z`. Returns it in milliseconds since 1970.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message that shows the accepted form.
+    pub fn parse_time(text: &str) -> Result<u64, String> {
+        let text = text.trim();
+        let without_seconds = |_| {
+            let (minute, zone) = text.split_at_checked("2026-12-26T14:02".len())?;
+            DateTime::parse_from_rfc3339(&format!("{minute}:00{zone}")).ok()
+        };
+        let time = DateTime::parse_from_rfc3339(text).map_or_else(without_seconds, Some);
+        time.and_then(|time| u64::try_from(time.timestamp_millis()).ok()).ok_or_else(|| {
+            format!("`{text}` is not a time with a zone: write it like 2026-12-26T14:02:00Z or 2026-12-26T15:02+01:00")
+        })
+    }
+}
+
+/// A backup, and the keys to take from it.
+#[derive(Clone, Debug)]
+pub struct Selection {
+    /// The backup's repository.
+    pub repository: Repository,
+    /// The secret key, if the backup is encrypted.
+    pub identity: Option<Identity>,
+    /// The backup's ID.
+    pub backup: BackupId,
+    /// The selected keys, all of which the backup covers.
+    pub mapping: Mapping,
+}
+
+impl Selection {
+    /// Chooses a backup, and narrows `mapping` to the keys that it covers. Reads only its manifest.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no such backup, if its manifest cannot be read, or if it covers none of the keys.
+    pub async fn choose(
+        repository: Repository,
+        identity: Option<Identity>,
+        choice: &Choice,
+        mapping: &Mapping,
+    ) -> Result<Selection> {
+        let manifest = match choice {
+            Choice::Newest => repository.at(u64::MAX).await?,
+            Choice::At(time_ms) => repository.at(*time_ms).await?,
+            Choice::Id(id) => repository.manifest(id).await?,
+        };
+        let mapping = mapping.within(&scope_of(&manifest)).ok_or_else(|| {
+            let message = format!("backup {} covers only {}", manifest.id, manifest.scope);
+            Error::new(ErrorKind::NotFound, message).with_hint("check --prefix and --database")
+        })?;
+        Ok(Selection {
+            repository,
+            identity,
+            backup: manifest.id,
+            mapping,
+        })
+    }
+}
+
+pub(super) fn scope_of(manifest: &Manifest) -> Scope {
+    let prefix = manifest.scope.prefix.clone();
+    manifest
+        .scope
+        .database
+        .map_or(Scope::All, |database| Scope::Prefix { database, prefix })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_a_zone() {
+        for text in [
+            "2026-12-26T14:02:00Z",
+            "2026-12-26 14:02:00.000z",
+            "2026-12-26T15:02+01:00",
+        ] {
+            assert_eq!(Choice::parse_time(text), Ok(1_798_293_720_000), "{text}");
+        }
+        for text in [
+            "2026-12-26T14:02:00",
+            "2026-12-26T14:02",
+            "2026-12-26",
+            "1969-01-01T00:00Z",
+            "",
+        ] {
+            assert!(Choice::parse_time(text).is_err(), "{text}");
+        }
+    }
+}

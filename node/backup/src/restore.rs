@@ -1,0 +1,359 @@
+//! Restores a backup into a running cluster.
+//!
+//! A restore fences its target, loads all of it, and removes the fence, so clients never see a part of the keys. Its
+//! only state is that fence (`fence.rs`), so any process can resume it, and several can share it. All checks come
+//! before the first write.
+
+mod abort;
+mod fence;
+mod load;
+mod name;
+mod target_keys;
+
+pub use abort::{Abort, AbortEffect};
+pub use load::Tally;
+
+use crate::cut::Cluster;
+use crate::format::{BackupId, format_time};
+use crate::merge::{Chain, Choice, Section, Selection};
+use crate::share::Share;
+use crate::target::Limits;
+use crate::{Error, ErrorKind, Progress, RateLimit, Result};
+use fence::{Fence, Fences, Phase};
+use flotilla_client::SpanError;
+use flotilla_client::protocol::spans::{KeySpan, SpanRefusal, SpanRequest};
+use load::Deadlines;
+use name::RestoreName;
+
+/// The distance between the backup's highest version and the restored versions. It exceeds the number of writes that
+/// the original cluster can have made after the backup, so no version that a client remembers matches again.
+const VERSION_GAP: u64 = 1 << 40;
+
+/// The choices of a restore other than the backup and the keys.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The way in which the backup was chosen.
+    pub choice: Choice,
+    /// Whether the keys that the target has are replaced. Otherwise it must have none.
+    pub replaces: bool,
+    /// Whether each key gets the time to live that it had at the backup, instead of its deadline.
+    pub shifts_deadlines: bool,
+    /// The share of the sections that this process loads.
+    pub share: Share,
+    /// The limit for the keys and values that this process loads.
+    pub rate: RateLimit,
+    /// The limits of the cluster.
+    pub limits: Limits,
+}
+
+/// A restore that has inspected its target, and has changed nothing yet.
+pub struct Restore {
+    cluster: Cluster,
+    selection: Selection,
+    settings: Settings,
+    /// The stored keys of the target.
+    spans: Vec<KeySpan>,
+    name: RestoreName,
+    /// The phase in which the restore is resumed, or `None` if it is new.
+    phase: Option<Phase>,
+    /// Whether the restore is new, and its target has no keys.
+    is_target_empty: bool,
+}
+
+/// The result of one process's part in a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The keys that this process has loaded or left out.
+    pub tally: Tally,
+    /// Whether the restore is complete. Otherwise the last of the other shares completes it.
+    pub is_complete: bool,
+}
+
+impl Restore {
+    /// Inspects the target. If the same restore was interrupted there, its backup replaces the selected one.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `Conflict` if another restore has a fence in the target, or if the target has keys that are not
+    /// to be replaced. Fails if a range does not respond.
+    pub async fn inspect(cluster: &Cluster, selection: Selection, settings: Settings) -> Result<Restore> {
+        let mapping = &selection.mapping;
+        let name = RestoreName {
+            backup: selection.backup.clone(),
+            target: name::target_of(mapping),
+            options: name::options_of(mapping, settings.replaces, settings.shifts_deadlines),
+            at: match settings.choice {
+                Choice::At(time_ms) => Some(format_time(time_ms)),
+                Choice::Newest | Choice::Id(_) => None,
+            },
+        };
+        let mut restore = Restore {
+            cluster: cluster.clone(),
+            spans: mapping.target().spans(),
+            selection,
+            settings,
+            name,
+            phase: None,
+            is_target_empty: false,
+        };
+        let fences = restore.fences().await?;
+        match (fences.own, fences.foreign) {
+            (Some(fence), _) => restore.adopt(fence)?,
+            (None, Some(other)) => return Err(other_restore(&other)),
+            (None, None) => restore.check_keys().await?,
+        }
+        Ok(restore)
+    }
+
+    /// Continues the restore that has raised `fence`, if it is the one that was asked for.
+    fn adopt(&mut self, fence: Fence) -> Result<()> {
+        let is_same_backup = match self.settings.choice {
+            _ if fence.name.backup == self.name.backup => true,
+            Choice::Newest | Choice::At(_) => fence.name.at == self.name.at,
+            Choice::Id(_) => false,
+        };
+        if !is_same_backup || fence.name.options != self.name.options {
+            return Err(other_restore(&fence.name.to_string()));
+        }
+        self.selection.backup = fence.name.backup.clone();
+        (self.name, self.phase) = (fence.name, Some(fence.phase));
+        self.check_phase(fence.phase)
+    }
+
+    fn check_phase(&self, phase: Phase) -> Result<()> {
+        if !matches!(phase, Phase::Aborting | Phase::Broken) {
+            return Ok(());
+        }
+        let message = format!("an abort has begun for the restore of {}", self.name);
+        Err(Error::new(ErrorKind::Conflict, message)
+            .with_hint("add --abort to the command to finish that, and then restore again"))
+    }
+
+    async fn check_keys(&mut self) -> Result<()> {
+        let target = self.selection.mapping.target();
+        let found = target_keys::first(&self.cluster, &target, self.settings.limits).await?;
+        self.is_target_empty = found.is_none();
+        match found.filter(|_| !self.settings.replaces) {
+            Some((database, key)) => Err(not_empty(&format!(
+                "such as `{}` in database {database}",
+                key.escape_ascii()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn fences(&self) -> Result<Fences> {
+        Ok(Fences::read(&self.cluster, &self.spans, &self.name.target).await?)
+    }
+
+    /// Returns the ID of the backup that is restored.
+    pub fn backup(&self) -> &BackupId {
+        &self.name.backup
+    }
+
+    /// Returns the name of the restore's fence.
+    pub fn name(&self) -> String {
+        self.name.to_string()
+    }
+
+    /// Returns `true` if another process has begun the restore.
+    pub fn is_resumed(&self) -> bool {
+        self.phase.is_some()
+    }
+
+    /// Returns `true` if the restore may replace keys, and has not begun to do so.
+    pub fn endangers_keys(&self) -> bool {
+        self.settings.replaces && matches!(self.phase, None | Some(Phase::Fencing))
+    }
+
+    /// Reads what the load needs from the repository, except for the parts of the full backup.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Chain::open`].
+    pub async fn open(&self, progress: &Progress) -> Result<Chain> {
+        Chain::open(self.selection.clone(), progress).await
+    }
+
+    /// Returns `true` if [`Restore::verify`] must precede [`Restore::run`], because the load would delete keys, or
+    /// because the indexes do not show that the backup fits the cluster's limits.
+    pub fn needs_verification(&self, chain: &Chain) -> bool {
+        self.endangers_keys() || self.settings.limits.shortfall(chain.sufficient).is_some()
+    }
+
+    /// Reads all keys of all shares, and returns what a load would count. Changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a part cannot be read, and with `Conflict` if a key exceeds a limit of the cluster.
+    pub async fn verify(&self, chain: &Chain, progress: &Progress) -> Result<Tally> {
+        let (tally, needed) = load::survey(chain, self.deadlines(), progress).await?;
+        self.settings
+            .limits
+            .shortfall(needed)
+            .map_or(Ok(tally), |shortfall| {
+                Err(Error::new(
+                    ErrorKind::Conflict,
+                    format!("the backup needs the option {shortfall}"),
+                )
+                .with_hint("raise the option on all nodes, or restore other keys with --prefix"))
+            })
+    }
+
+    fn deadlines(&self) -> Deadlines {
+        Deadlines::new(self.settings.shifts_deadlines.then(|| self.name.backup.time_ms()))
+    }
+
+    /// Fences the target, loads this process's share, and removes the fence if all shares are loaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the target cannot be fenced, if a part cannot be read, or if a range does not respond for 30
+    /// seconds. The hint says whether the fence remains.
+    pub async fn run(&self, chain: &Chain, progress: &Progress) -> Result<Outcome> {
+        let share: Vec<&Section> = self
+            .settings
+            .share
+            .select(chain.sections().iter().collect())
+            .collect();
+        if share.is_empty() {
+            // The others do not wait for this process, so a fence that it raised could outlast the restore.
+            return Ok(Outcome {
+                tally: Tally::default(),
+                is_complete: false,
+            });
+        }
+        if self.is_target_empty {
+            target_keys::split(&self.cluster, chain.sections()).await;
+        }
+        if matches!(self.phase, None | Some(Phase::Fencing)) {
+            self.raise_fence(chain.version_max.saturating_add(VERSION_GAP))
+                .await?;
+        }
+        let outcome = self.load_and_unfence(chain, &share, progress).await;
+        outcome.map_err(|error| self.explain_stop(error))
+    }
+
+    async fn raise_fence(&self, version_min: u64) -> Result<()> {
+        let request = |span| SpanRequest::Fence {
+            span,
+            restore: self.name(),
+            version_min,
+            may_have_keys: self.settings.replaces,
+        };
+        let Err(failure) = fence::send_to_all(&self.cluster, &self.spans, request).await else {
+            return Ok(());
+        };
+        // Only a refusal also stops the other shares. After any other error, they may be about to load.
+        let may_undo = self.settings.share == Share::WHOLE || matches!(failure, SpanError::Refused(_));
+        let is_unsupported = matches!(&failure, SpanError::Request(error) if error.is_unsupported());
+        let is_undone =
+            is_unsupported || may_undo && self.undo_fence().await.is_ok_and(|is_undone| is_undone);
+        let error = match failure {
+            SpanError::Refused(SpanRefusal::NotEmpty) => {
+                not_empty("which are new, have just expired, or are in a database beyond resp.databases")
+            }
+            SpanError::Refused(SpanRefusal::Fenced(other)) => other_restore(&other),
+            other => Error::from(other).context("cannot fence the keys"),
+        };
+        Err(if is_undone {
+            error
+        } else {
+            self.explain_stop(error)
+        })
+    }
+
+    /// Removes a fence behind which nothing is loaded. Returns `false` if it had to stay.
+    async fn undo_fence(&self) -> Result<bool> {
+        // Remove what the ranges that respond have fenced, even if others do not respond.
+        let fences = self.fences().await.ok().and_then(|fences| fences.own);
+        if fences.is_some_and(|fence| fence.name == self.name && fence.phase != Phase::Fencing) {
+            return Ok(false);
+        }
+        fence::remove(&self.cluster, &self.spans, &self.name).await?;
+        Ok(true)
+    }
+
+    async fn load_and_unfence(
+        &self,
+        chain: &Chain,
+        share: &[&Section],
+        progress: &Progress,
+    ) -> Result<Outcome> {
+        let mut tally = Tally::default();
+        let fence = self.own_fence().await?.ok_or_else(fence_removed)?;
+        if matches!(fence.phase, Phase::Fencing | Phase::Loading) {
+            let unloaded = |section: &&Section| {
+                let (span, part) = (fence.unloaded(&section.span)?, section.part.clone());
+                Some(Section { span, part })
+            };
+            let loader = load::Loader {
+                cluster: &self.cluster,
+                chain,
+                name: self.name(),
+                deadlines: self.deadlines(),
+                rate: &self.settings.rate,
+                progress,
+            };
+            tally = loader
+                .load(&share.iter().filter_map(unloaded).collect::<Vec<_>>())
+                .await?;
+        }
+        let is_complete = match self.own_fence().await?.map(|fence| fence.phase) {
+            Some(Phase::Loaded | Phase::Unfencing) => {
+                fence::remove(&self.cluster, &self.spans, &self.name).await?;
+                true
+            }
+            // Another share has seen that everything is loaded.
+            None if self.settings.share != Share::WHOLE => true,
+            Some(_) if self.settings.share != Share::WHOLE => false,
+            _ => return Err(fence_removed()),
+        };
+        Ok(Outcome { tally, is_complete })
+    }
+
+    /// Returns the current state of this restore's fence. Fails if the restore was aborted.
+    async fn own_fence(&self) -> Result<Option<Fence>> {
+        let fence = self.fences().await?.own.filter(|fence| fence.name == self.name);
+        fence
+            .as_ref()
+            .map_or(Ok(()), |fence| self.check_phase(fence.phase))?;
+        Ok(fence)
+    }
+
+    /// Adds the consequences and the remedies to an error that leaves the fence in place.
+    fn explain_stop(&self, error: Error) -> Error {
+        let remedy = match error.kind() {
+            ErrorKind::Conflict => return error,
+            ErrorKind::Damaged => {
+                "put an intact copy of the file in its place and repeat the command, or add --abort to it and then \
+                 restore a backup that `flotilla backup verify` finds sound"
+            }
+            _ => "repeat the command to resume, or add --abort to it",
+        };
+        let cause = error.hint().filter(|_| error.kind() != ErrorKind::Damaged);
+        let cause = cause.map(|hint| format!("{hint}; ")).unwrap_or_default();
+        error.with_hint(format!(
+            "{cause}the keys stay fenced, so clients get -LOADING: {remedy}"
+        ))
+    }
+}
+
+fn other_restore(name: &str) -> Error {
+    Error::new(ErrorKind::Conflict, format!("the keys are fenced by another restore: {name}")).with_hint(
+        "nothing was changed; repeat the command of that restore to resume it, or add --abort to that command",
+    )
+}
+
+fn not_empty(detail: &str) -> Error {
+    Error::new(ErrorKind::Conflict, format!("the target has keys, {detail}")).with_hint(
+        "nothing was changed; use --replace to delete them, or --prefix with --as to restore beside them",
+    )
+}
+
+fn fence_removed() -> Error {
+    Error::new(
+        ErrorKind::Conflict,
+        "another process has aborted or completed the restore",
+    )
+}

@@ -1,0 +1,278 @@
+//! Raises, inspects and removes the fence of a restore.
+//!
+//! The fence is the only record of a restore's progress, and [`Phase`] is derived from it. That works because the
+//! steps never overlap: nothing is loaded before all keys are fenced, and nothing is unfenced before all keys are
+//! loaded. So a gap in the fence is still to be fenced if no span is loaded, and was already opened otherwise.
+
+use super::name::RestoreName;
+use crate::cut::Cluster;
+use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRequest, SpanResponse};
+use flotilla_client::{Client, Error, SpanError};
+use futures_util::{StreamExt, stream};
+use std::sync::OnceLock;
+
+/// The number of ranges to which one step sends its requests at once.
+const RANGES_AT_ONCE: usize = 32;
+
+/// The next step of a restore that has a fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// Nothing is loaded, and the fence may have gaps.
+    Fencing,
+    /// All keys are fenced, and some are loaded.
+    Loading,
+    /// All keys are fenced and loaded.
+    Loaded,
+    /// All keys were loaded, and clients can already write some of them.
+    Unfencing,
+    /// An abort has begun.
+    Aborting,
+    /// The fence has gaps although the load is incomplete. This happens if one process aborts while another loads.
+    Broken,
+}
+
+/// A span with the name and the state of its fence.
+type Fenced = (KeySpan, String, FenceState);
+
+/// The fence of one restore, as the cluster has reported it.
+#[derive(Debug)]
+pub(super) struct Fence {
+    pub(super) name: RestoreName,
+    pub(super) phase: Phase,
+    /// The fenced spans in key order.
+    parts: Vec<(KeySpan, FenceState)>,
+}
+
+/// The fences within the target of a restore.
+pub(super) struct Fences {
+    /// The fence of a restore into exactly this target.
+    pub(super) own: Option<Fence>,
+    /// The name of some other fence.
+    pub(super) foreign: Option<String>,
+}
+
+impl Fences {
+    /// Reads the fences in `spans`, which are the keys that `target` describes.
+    pub(super) async fn read(
+        cluster: &Cluster,
+        spans: &[KeySpan],
+        target: &str,
+    ) -> Result<Fences, SpanError> {
+        let fences = Fences::of(describe(cluster, spans).await?, spans, target);
+        // The ranges are not read at one instant. Another process of the same restore may have fenced a gap after it
+        // was read, and loaded a range that was read later. A gap that is seen after a loaded span is a real one.
+        match fences.own.as_ref().map(|fence| fence.phase) {
+            Some(Phase::Unfencing | Phase::Broken) => {
+                Ok(Fences::of(describe(cluster, spans).await?, spans, target))
+            }
+            _ => Ok(fences),
+        }
+    }
+
+    fn of(mut fenced: Vec<Fenced>, spans: &[KeySpan], target: &str) -> Fences {
+        fenced.sort_by(|(one, ..), (other, ..)| one.start.cmp(&other.start));
+        let name = fenced
+            .iter()
+            .find_map(|(_, name, _)| RestoreName::parse(name, target));
+        let text = name.as_ref().map(RestoreName::to_string);
+        let (own, foreign): (Vec<_>, Vec<_>) = fenced
+            .into_iter()
+            .partition(|(_, name, _)| Some(name) == text.as_ref());
+        let parts: Vec<_> = own.into_iter().map(|(span, _, state)| (span, state)).collect();
+        Fences {
+            own: name.map(|name| Fence {
+                name,
+                phase: phase_of(&parts, spans),
+                parts,
+            }),
+            foreign: foreign.into_iter().next().map(|(_, name, _)| name),
+        }
+    }
+}
+
+impl Fence {
+    /// Returns the fenced spans, with neighbours joined.
+    pub(super) fn spans(&self) -> Vec<KeySpan> {
+        joined(&self.parts)
+    }
+
+    /// Returns the smallest part of `span` that contains all of its keys that are not loaded, if there are any.
+    /// The fence must have no gaps.
+    pub(super) fn unloaded(&self, span: &KeySpan) -> Option<KeySpan> {
+        let ends_before = |part: &KeySpan| part.end.as_ref().is_some_and(|end| *end <= span.start);
+        let rest = &self.parts[self.parts.partition_point(|(part, _)| ends_before(part))..];
+        let within = rest
+            .iter()
+            .map_while(|(part, state)| Some((part.overlap(span)?, *state)));
+        let unloaded = within.filter_map(|(part, state)| (state != FenceState::Loaded).then_some(part));
+        unloaded.reduce(|first, last| KeySpan {
+            start: first.start,
+            end: last.end,
+        })
+    }
+}
+
+fn phase_of(parts: &[(KeySpan, FenceState)], spans: &[KeySpan]) -> Phase {
+    let has = |state| parts.iter().any(|part| part.1 == state);
+    let fenced = joined(parts);
+    let is_whole = |span: &KeySpan| {
+        fenced
+            .iter()
+            .any(|part| part.overlap(span).as_ref() == Some(span))
+    };
+    match (
+        has(FenceState::Raised),
+        has(FenceState::Loaded),
+        spans.iter().all(is_whole),
+    ) {
+        _ if has(FenceState::Aborted) => Phase::Aborting,
+        (_, false, _) => Phase::Fencing,
+        (true, true, true) => Phase::Loading,
+        (true, true, false) => Phase::Broken,
+        (false, true, true) => Phase::Loaded,
+        (false, true, false) => Phase::Unfencing,
+    }
+}
+
+fn joined(parts: &[(KeySpan, FenceState)]) -> Vec<KeySpan> {
+    let mut spans: Vec<KeySpan> = Vec::new();
+    for (part, _) in parts {
+        match spans.last_mut() {
+            Some(last) if last.end.as_ref() == Some(&part.start) => last.end.clone_from(&part.end),
+            _ => spans.push(part.clone()),
+        }
+    }
+    spans
+}
+
+async fn describe(cluster: &Cluster, spans: &[KeySpan]) -> Result<Vec<Fenced>, SpanError> {
+    let mut fenced = Vec::new();
+    for span in spans {
+        let segments = cluster.retry(None, async |client| client.segments(span).await);
+        for segment in segments.await? {
+            fenced.extend(segment.fence.map(|(name, state)| (segment.span, name, state)));
+        }
+    }
+    Ok(fenced)
+}
+
+/// Removes the fence with this name from `spans`.
+pub(super) async fn remove(
+    cluster: &Cluster,
+    spans: &[KeySpan],
+    name: &RestoreName,
+) -> Result<(), SpanError> {
+    send_to_all(cluster, spans, |span| {
+        SpanRequest::Unfence(span, name.to_string())
+    })
+    .await
+}
+
+/// Sends the request that `request` builds to all ranges of `spans`, with retries.
+///
+/// After an error, no further range is begun, but the requests in flight are awaited. Otherwise one of them could
+/// take effect after the caller has undone the step.
+pub(super) async fn send_to_all(
+    cluster: &Cluster,
+    spans: &[KeySpan],
+    request: impl Fn(KeySpan) -> SpanRequest,
+) -> Result<(), SpanError> {
+    let mut parts = Vec::new();
+    for span in spans {
+        parts.extend(
+            cluster
+                .retry(None, async |client| Ok(client.divide(span).await?))
+                .await?,
+        );
+    }
+    let failure = OnceLock::new();
+    let serve = async |part| {
+        if failure.get().is_none()
+            && let Err(error) = send(cluster, None, part, &request).await
+        {
+            let _ = failure.set(error);
+        }
+    };
+    stream::iter(parts)
+        .for_each_concurrent(RANGES_AT_ONCE, serve)
+        .await;
+    failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// Sends the request that `request` builds for `span`, and then for its rest, until all of it is covered. Each
+/// request is retried, beginning with the node `leader`.
+pub(super) async fn send(
+    cluster: &Cluster,
+    leader: Option<u64>,
+    span: KeySpan,
+    request: impl Fn(KeySpan) -> SpanRequest,
+) -> Result<(), SpanError> {
+    let mut rest = Some(span);
+    while let Some(span) = rest {
+        let call = async |client: Client| client.span_call(request(span.clone())).await;
+        let SpanResponse::Done { end } = cluster.retry(leader, call).await? else {
+            return Err(Error::Protocol("the response does not match the request".to_owned()).into());
+        };
+        rest = span.after(end);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn span(start: usize, end: usize) -> KeySpan {
+        KeySpan {
+            start: vec![start as u8].into(),
+            end: Some(vec![end as u8].into()),
+        }
+    }
+
+    /// Builds the fences of a target in which each character stands for one key: raised, loaded, aborted, fenced by
+    /// another restore (`x`) or open (`.`).
+    fn fences(states: &str) -> Fences {
+        let fenced = states.char_indices().rev().filter_map(|(at, state)| {
+            let (target, state) = match state {
+                'r' => ("T", FenceState::Raised),
+                'l' => ("T", FenceState::Loaded),
+                'a' => ("T", FenceState::Aborted),
+                'x' => ("X", FenceState::Raised),
+                _ => return None,
+            };
+            Some((
+                span(at, at + 1),
+                format!("backup 20261226T140200.000Z-full-5f3a9c01 into {target}"),
+                state,
+            ))
+        });
+        Fences::of(fenced.collect(), &[span(2, states.len()), span(0, 2)], "T")
+    }
+
+    #[test]
+    fn the_phase_follows_from_the_fence() {
+        for (states, phase) in [
+            ("..x.", None),
+            ("r..r", Some(Phase::Fencing)),
+            ("rrrr", Some(Phase::Fencing)),
+            ("rlrr", Some(Phase::Loading)),
+            ("llll", Some(Phase::Loaded)),
+            ("lll.", Some(Phase::Unfencing)),
+            ("lxll", Some(Phase::Unfencing)),
+            (".lar", Some(Phase::Aborting)),
+            (".lrr", Some(Phase::Broken)),
+        ] {
+            let fences = fences(states);
+            assert_eq!(fences.own.map(|fence| fence.phase), phase, "{states}");
+            assert_eq!(fences.foreign.is_some(), states.contains('x'), "{states}");
+        }
+    }
+
+    #[test]
+    fn a_resumed_load_skips_the_loaded_ends_of_a_span() {
+        let fence = fences("rllrlrlr").own.unwrap();
+        assert_eq!(fence.unloaded(&span(1, 7)), Some(span(3, 6)));
+        assert_eq!(fence.unloaded(&span(1, 3)), None);
+        assert_eq!(fence.spans(), [span(0, 8)]);
+    }
+}

@@ -1,0 +1,209 @@
+//! Sends the keys of a backup to the fenced spans of a cluster, or only counts them.
+
+use super::fence;
+use crate::cut::Cluster;
+use crate::merge::{Chain, Records, Section};
+use crate::target::{Limits, Routes, now_ms};
+use crate::{Progress, RateLimit, Result};
+use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest, split_stored_key};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::future::ready;
+
+/// The number of sections that are read at once. Each needs about 8 MiB for its part.
+const SECTIONS_AT_ONCE: usize = 4;
+/// The number of `Load` requests in flight, over all sections.
+const LOADS_IN_FLIGHT: usize = 12;
+/// The protocol's limit for the records of one `Load`.
+const LOAD_RECORDS_MAX: usize = 1024;
+/// The size of the keys and values of one `Load`. Only a single record may exceed it.
+const LOAD_BYTES_MAX: u64 = 1 << 20;
+/// The latest deadline that a node accepts.
+const DEADLINE_MAX: u64 = i64::MAX as u64;
+
+/// The numbers of keys that a restore has processed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The number of keys that were loaded.
+    pub keys: u64,
+    /// The size of these keys and their values.
+    pub bytes: u64,
+    /// The number of keys that were left out because their deadline had passed.
+    pub expired: u64,
+}
+
+impl Tally {
+    fn plus(self, other: Tally) -> Tally {
+        Tally {
+            keys: self.keys + other.keys,
+            bytes: self.bytes + other.bytes,
+            expired: self.expired + other.expired,
+        }
+    }
+}
+
+/// The treatment of the deadlines in a backup.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadlines {
+    now_ms: u64,
+    shift_ms: u64,
+}
+
+impl Deadlines {
+    /// Creates the treatment for a load that starts now. With `shift_from`, the time that has passed since then is
+    /// added to each deadline.
+    pub(super) fn new(shift_from: Option<u64>) -> Deadlines {
+        let now_ms = now_ms();
+        let shift_ms = shift_from.map_or(0, |time_ms| now_ms.saturating_sub(time_ms));
+        Deadlines { now_ms, shift_ms }
+    }
+
+    /// Returns the record with its new deadline, or `None` if that has passed.
+    fn apply(self, mut record: Record) -> Option<Record> {
+        let shifted = |deadline: u64| deadline.saturating_add(self.shift_ms).min(DEADLINE_MAX);
+        record.deadline = record.deadline.map(shifted);
+        record
+            .deadline
+            .is_none_or(|deadline| deadline > self.now_ms)
+            .then_some(record)
+    }
+}
+
+/// The content of one `Load`: a span with all of its keys.
+struct Batch {
+    span: KeySpan,
+    records: Vec<Record>,
+    tally: Tally,
+}
+
+/// Divides the keys of a section into batches whose spans cover it without a gap.
+struct Batches {
+    records: Records,
+    deadlines: Deadlines,
+    /// The keys that no batch has covered yet.
+    rest: Option<KeySpan>,
+    /// The first record of the next batch.
+    held: Option<Record>,
+}
+
+impl Batches {
+    async fn open(chain: &Chain, section: &Section, deadlines: Deadlines) -> Result<Batches> {
+        Ok(Batches {
+            records: chain.read(section).await?,
+            deadlines,
+            rest: Some(section.span.clone()),
+            held: None,
+        })
+    }
+
+    async fn next(&mut self) -> Result<Option<Batch>> {
+        let Some(mut span) = self.rest.take() else {
+            return Ok(None);
+        };
+        let (mut records, mut tally) = (Vec::new(), Tally::default());
+        while let Some(record) = self.next_live(&mut tally).await? {
+            let bytes = (split_stored_key(&record.key).1.len() + record.value.len()) as u64;
+            let is_full = records.len() == LOAD_RECORDS_MAX || tally.bytes + bytes > LOAD_BYTES_MAX;
+            if is_full && !records.is_empty() {
+                self.rest = span.after(Some(record.key.clone()));
+                span.end = Some(record.key.clone());
+                self.held = Some(record);
+                break;
+            }
+            (tally.keys, tally.bytes) = (tally.keys + 1, tally.bytes + bytes);
+            records.push(record);
+        }
+        Ok(Some(Batch { span, records, tally }))
+    }
+
+    /// Returns the next record that has not expired, and counts the others in `tally`.
+    async fn next_live(&mut self, tally: &mut Tally) -> Result<Option<Record>> {
+        if self.held.is_some() {
+            return Ok(self.held.take());
+        }
+        while let Some(record) = self.records.next().await? {
+            match self.deadlines.apply(record) {
+                Some(record) => return Ok(Some(record)),
+                None => tally.expired += 1,
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Reads all sections. Returns what a load would count, and the limits that it would need.
+pub(super) async fn survey(
+    chain: &Chain,
+    deadlines: Deadlines,
+    progress: &Progress,
+) -> Result<(Tally, Limits)> {
+    progress.set_total(chain.estimate_bytes(chain.sections()));
+    let survey_section = async |section| {
+        let mut batches = Batches::open(chain, section, deadlines).await?;
+        let (mut tally, mut needed) = (Tally::default(), Limits::default());
+        while let Some(batch) = batches.next().await? {
+            progress.add(batch.tally.bytes, batch.tally.keys);
+            tally = tally.plus(batch.tally);
+            for record in &batch.records {
+                let (database, key) = split_stored_key(&record.key);
+                needed = needed.max(Limits::needed_by(database, key, &record.value));
+            }
+        }
+        Result::Ok((tally, needed))
+    };
+    let surveys = stream::iter(chain.sections())
+        .map(survey_section)
+        .buffer_unordered(SECTIONS_AT_ONCE);
+    let add = |all: (Tally, Limits), one: (Tally, Limits)| ready(Ok((all.0.plus(one.0), all.1.max(one.1))));
+    surveys.try_fold(Default::default(), add).await
+}
+
+/// Loads sections of a chain behind the fence with the given name.
+pub(super) struct Loader<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) chain: &'a Chain,
+    pub(super) name: String,
+    pub(super) deadlines: Deadlines,
+    pub(super) rate: &'a RateLimit,
+    pub(super) progress: &'a Progress,
+}
+
+impl Loader<'_> {
+    /// Loads `sections`, and returns their numbers.
+    pub(super) async fn load(&self, sections: &[Section]) -> Result<Tally> {
+        self.progress.set_total(self.chain.estimate_bytes(sections));
+        let with_parts = sections.iter().filter(|section| section.part.is_some()).count();
+        let in_flight = LOADS_IN_FLIGHT / with_parts.clamp(1, SECTIONS_AT_ONCE);
+        let routes = Routes::fetch(self.cluster).await?;
+        let loads = stream::iter(sections).map(|section| self.load_section(section, &routes, in_flight));
+        sum(loads.buffer_unordered(SECTIONS_AT_ONCE)).await
+    }
+
+    async fn load_section(&self, section: &Section, routes: &Routes, in_flight: usize) -> Result<Tally> {
+        let batches = Batches::open(self.chain, section, self.deadlines).await?;
+        let batches = stream::try_unfold(batches, async |mut batches| {
+            Ok(batches.next().await?.map(|batch| (batch, batches)))
+        });
+        let loads = batches.map_ok(|batch| self.load_batch(batch, routes));
+        sum(loads.try_buffer_unordered(in_flight)).await
+    }
+
+    async fn load_batch(&self, batch: Batch, routes: &Routes) -> Result<Tally> {
+        self.rate.acquire(batch.tally.bytes).await;
+        let request = |span: KeySpan| SpanRequest::Load {
+            records: batch.records[batch.records.partition_point(|record| record.key < span.start)..]
+                .to_vec(),
+            restore: self.name.clone(),
+            span,
+        };
+        let (_, leader) = routes.locate(&batch.span.start);
+        fence::send(self.cluster, leader, batch.span.clone(), request).await?;
+        self.progress.add(batch.tally.bytes, batch.tally.keys);
+        Ok(batch.tally)
+    }
+}
+
+async fn sum(tallies: impl futures_util::Stream<Item = Result<Tally>>) -> Result<Tally> {
+    tallies
+        .try_fold(Tally::default(), |all, one| ready(Ok(all.plus(one))))
+        .await
+}

@@ -1,0 +1,73 @@
+//! The properties of a cluster that a restore or an import writes to: its limits, and the leaders of its ranges.
+
+use crate::cut::Cluster;
+use flotilla_client::{RangeRow, SpanError};
+use std::time::SystemTime;
+
+/// The smallest limits among the nodes of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// The option `limits.key_bytes_max`.
+    pub key_bytes: u64,
+    /// The option `limits.value_bytes_max`.
+    pub value_bytes: u64,
+    /// The option `resp.databases`.
+    pub databases: u64,
+}
+
+impl Limits {
+    /// Returns the limits that a cluster needs to accept one key.
+    pub(crate) fn needed_by(database: u16, key: &[u8], value: &[u8]) -> Limits {
+        Limits {
+            key_bytes: key.len() as u64,
+            value_bytes: value.len() as u64,
+            databases: u64::from(database) + 1,
+        }
+    }
+
+    /// Returns the larger of each limit.
+    pub(crate) fn max(self, other: Limits) -> Limits {
+        Limits {
+            key_bytes: self.key_bytes.max(other.key_bytes),
+            value_bytes: self.value_bytes.max(other.value_bytes),
+            databases: self.databases.max(other.databases),
+        }
+    }
+
+    /// Describes the options that are below `needed`, or returns `None` if all suffice.
+    pub(crate) fn shortfall(self, needed: Limits) -> Option<String> {
+        let options = [
+            ("limits.key_bytes_max", self.key_bytes, needed.key_bytes),
+            ("limits.value_bytes_max", self.value_bytes, needed.value_bytes),
+            ("resp.databases", self.databases, needed.databases),
+        ];
+        let short = options.iter().filter(|(_, has, needed)| has < needed);
+        let described =
+            short.map(|(name, has, needed)| format!("{name} of at least {needed}, but it is {has}"));
+        described.reduce(|all, one| format!("{all}, and {one}"))
+    }
+}
+
+/// The ranges of a cluster at one time. Outdated routes make requests slower, but not wrong.
+pub(crate) struct Routes(Vec<RangeRow>);
+
+impl Routes {
+    /// Fetches the ranges that one of the nodes knows.
+    pub(crate) async fn fetch(cluster: &Cluster) -> Result<Routes, SpanError> {
+        let ranges = cluster.retry(None, async |client| Ok(client.ranges().await?));
+        Ok(Routes(ranges.await?))
+    }
+
+    /// Returns the position of the range that holds a stored key, and the node that leads it if that is known.
+    pub(crate) fn locate(&self, key: &[u8]) -> (usize, Option<u64>) {
+        let after = self.0.partition_point(|range| range.start[..] <= *key);
+        let position = after.saturating_sub(1);
+        (position, self.0.get(position).and_then(|range| range.leader))
+    }
+}
+
+/// Returns this machine's time in milliseconds since 1970, which decides whether a key is still worth writing.
+pub(crate) fn now_ms() -> u64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
+}
