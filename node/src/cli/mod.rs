@@ -10,13 +10,16 @@ mod backup;
 mod backup_note;
 mod balance;
 mod bench;
+mod bulk;
 mod cert;
 mod check;
 mod cluster;
 mod connect;
 mod debug;
 mod explain;
+mod export;
 mod hot;
+mod import;
 mod init;
 mod inquire;
 mod inspect;
@@ -30,6 +33,7 @@ pub mod output;
 pub mod profile;
 mod range_table;
 mod repair_clock;
+mod restore;
 mod safe_to_stop;
 mod shell;
 mod slow;
@@ -116,6 +120,42 @@ enum Command {
     /// Create, list, verify and prune backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
+    /// Load a backup into a running cluster.
+    ///
+    /// The cluster may have any size. The target is all that the backup covers, or the keys that --prefix,
+    /// --database and --as name, and it must have no keys unless you pass --replace. While it is loaded, the target
+    /// is fenced: clients get -LOADING for its keys, and can use all others. Restored keys get new versions, so no
+    /// earlier WATCH or compare-and-swap matches them.
+    ///
+    /// The fence outlasts the command. After an interruption, repeat the command to resume with the same backup,
+    /// even if there is a newer one, or add --abort to it. Changes of incremental backups beyond 32 MiB are sorted in
+    /// unencrypted temporary files in $TMPDIR, which disappear with the process.
+    ///
+    /// Exits with code 3 if there is no such backup. Exits with code 4, before any write, if the target has keys,
+    /// another restore has fenced it, or the cluster's limits are too small. Exits with code 71 if a file of the
+    /// backup is damaged or missing.
+    ///
+    /// Example: `flotilla restore /backups/prod --at 2026-12-26T14:02:00Z --prefix cart: --as old:cart:`
+    Restore(restore::RestoreArguments),
+    /// Write the keys of a cluster or of a backup as JSON lines.
+    ///
+    /// The lines show one moment over all ranges, and are sorted by database and key. Each is an object such as
+    /// `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, with the deadline in milliseconds since 1970.
+    /// Bytes that are not UTF-8 go into `keyBase64` or `valueBase64`. An export from a backup needs no cluster, and
+    /// includes the keys that have expired since. `flotilla import` reads the lines.
+    ///
+    /// Example: `flotilla export --from /backups/prod --prefix cart:7`
+    Export(export::ExportArguments),
+    /// Write keys from JSON lines to a cluster.
+    ///
+    /// Each line is an object such as `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, as `flotilla
+    /// export` writes it. The database and the deadline, in milliseconds since 1970, are optional. `keyBase64` and
+    /// `valueBase64` take bytes that are not UTF-8. The output of `flotilla kv scan -o json` is accepted too.
+    ///
+    /// The whole input is checked first, and nothing is written if a line is malformed (exit code 2) or exceeds a
+    /// limit of the cluster (exit code 4). Existing keys are replaced, the last of several lines for one key wins,
+    /// and expired lines are left out. The import is not atomic, and it is safe to repeat it.
+    Import(import::ImportArguments),
     /// Inspect the files of stopped nodes, and recover from a lost majority.
     #[command(subcommand)]
     Debug(debug::DebugCommand),
@@ -258,6 +298,9 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Ops(command) => ops::run(&command, output),
         Command::Kv(command) => kv::run(&command, output),
         Command::Backup(command) => backup::run(&command, output),
+        Command::Restore(arguments) => restore::run(&arguments, output),
+        Command::Export(arguments) => export::run(&arguments, output),
+        Command::Import(arguments) => import::run(&arguments, output),
         Command::Debug(command) => debug::run(&command, output),
         Command::Bench(arguments) => bench::run(&arguments, output),
         Command::Completions(arguments) => {
