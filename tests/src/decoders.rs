@@ -3,6 +3,7 @@
 //! or reserve more memory than its input justifies.
 
 use flotilla::fuzzing::RecoveryFiles;
+use flotilla_backup::lines::fuzzing as lines;
 use flotilla_client::fuzzing as client;
 use multiraft::custom::{network_fuzzing, storage_fuzzing};
 use multiraft::node::fuzzing as node;
@@ -167,6 +168,7 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::config,
         flotilla::fuzzing::config_seeds,
     ),
+    target("json_lines", lines::lines, lines::lines_seeds),
     target("store_record", store::record, store::record_seeds),
     target("store_entry", store::entry, store::entry_seeds),
     target("store_header", store::header, store::header_seeds),

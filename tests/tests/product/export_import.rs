@@ -1,0 +1,142 @@
+//! Tests `flotilla export` and `flotilla import` against real nodes. The unit tests of `flotilla_backup::lines` cover
+//! the spellings of files and the messages for bad lines.
+
+use crate::restores::tools::{Backup, Site, now_ms, record};
+use redis::Commands;
+use serde_json::json;
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+
+/// Returns `count` lines in the form and order of an export, whose keys lie in several ranges.
+fn lines(count: usize, value: &str) -> String {
+    let line = |number: usize| {
+        let first = char::from(b'0' + (number * 40 / count) as u8);
+        format!("{{\"database\":0,\"key\":\"{first}:{number:05}\",\"value\":\"{value}\"}}\n")
+    };
+    (0..count).map(line).collect()
+}
+
+#[test]
+fn keys_go_in_and_come_out_unchanged() {
+    let site = Site::start(1, &[]);
+    let binary = concat!(
+        r#"{"database":0,"keyBase64":"////","value":"after the other databases"}"#,
+        "\n",
+        r#"{"database":3,"key":"","valueBase64":"gAA="}"#,
+        "\n"
+    );
+    let text = lines(3000, &"v".repeat(100)) + binary;
+    let as_windows_saves_it = format!("\u{feff}{}", text.trim_end().replace('\n', "\r\n\r\n"));
+    fs::write(site.path("in.jsonl"), as_windows_saves_it).unwrap();
+    assert_eq!(site.json("import in.jsonl --dry-run")["keys"], 3002);
+    assert_eq!(site.ok("export"), "");
+    assert_eq!(site.json("import in.jsonl")["keys"], 3002);
+    assert_eq!(site.json("export --file out.jsonl")["keys"], 3002);
+    assert!(fs::read_to_string(site.path("out.jsonl")).unwrap() == text);
+    assert_eq!(site.ok("export --database 3").lines().count(), 1);
+
+    fs::write(
+        site.path("scan.json"),
+        site.ok("kv scan --prefix 1 --all -o json"),
+    )
+    .unwrap();
+    assert_eq!(site.json("import scan.json --database 7")["keys"], 75);
+    let copies = site.ok("export --database 7").replace(":7,", ":0,");
+    assert_eq!(copies, site.ok("export --prefix 1"));
+
+    let mut export = site.spawn("export");
+    let mut first = String::new();
+    BufReader::new(export.0.stdout.take().unwrap())
+        .read_line(&mut first)
+        .unwrap();
+    assert_eq!(first.lines().next(), text.lines().next());
+    let mut errors = String::new();
+    export
+        .0
+        .stderr
+        .take()
+        .unwrap()
+        .read_to_string(&mut errors)
+        .unwrap();
+    assert_eq!(
+        (export.0.wait().unwrap().code(), &*errors),
+        (Some(0), ""),
+        "a closed pipe"
+    );
+}
+
+#[test]
+fn the_last_line_of_a_key_decides_and_deadlines_are_kept() {
+    let site = Site::start(1, &[]);
+    let (past, future) = (now_ms() - 1000, now_ms() + 3_600_000);
+    let input = [
+        json!({"key": "twice", "value": "first", "deadline": future}),
+        json!({"key": "cancelled", "value": "first"}),
+        json!({"key": "renewed", "value": "first", "deadline": past}),
+        json!({"key": "twice", "value": "last"}),
+        json!({"key": "cancelled", "value": "last", "deadline": past}),
+        json!({"key": "renewed", "value": "last", "deadline": future}),
+    ];
+    let mut import = site.spawn("import");
+    let text = input.map(|line| line.to_string()).join("\n");
+    import.0.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+    let mut report = String::new();
+    import
+        .0
+        .stdout
+        .take()
+        .unwrap()
+        .read_to_string(&mut report)
+        .unwrap();
+    assert!(report.contains("without 2 expired keys"), "{report}");
+
+    let mut redis = site.redis();
+    let values: Vec<Option<String>> = redis.mget(&["twice", "cancelled", "renewed"]).unwrap();
+    assert_eq!(values, [Some("last".to_owned()), None, Some("last".to_owned())]);
+    assert_eq!(redis.pttl("twice"), Ok(-1));
+    let deadline: u64 = redis.pexpire_time("renewed").unwrap();
+    assert!(deadline.abs_diff(future) < 60_000, "{deadline} {future}");
+    assert!(
+        site.ok("export --prefix r")
+            .ends_with(&format!(",\"deadline\":{deadline}}}\n"))
+    );
+}
+
+#[test]
+fn a_failure_leaves_neither_keys_nor_a_file() {
+    let site = Site::start(1, &["--limits-value-bytes-max", "16"]);
+    for (last, code, text) in [
+        (
+            r#"{"key":"a","value":"b","ttl":1}"#,
+            2,
+            "in.jsonl, line 2001: unknown field `ttl`",
+        ),
+        (
+            r#"{"key":"a","value":"12345678901234567"}"#,
+            4,
+            "line 2001: the entry needs the option limits.value_bytes_max",
+        ),
+        (
+            r#"{"key":"a","value":"b","database":16}"#,
+            4,
+            "resp.databases of at least 17",
+        ),
+    ] {
+        fs::write(site.path("in.jsonl"), lines(2000, "v") + last).unwrap();
+        site.fails("import in.jsonl", code, text);
+    }
+    site.fails("import nothing.jsonl", 3, "cannot read nothing.jsonl");
+    assert_eq!(site.ok("export"), "");
+
+    let value = "v".repeat(300_000);
+    let records = ["a", "b"].map(|key| record(0, key, Some(&value), None));
+    let backup = site.write_backup("r", &Backup::full(1, records), 1000);
+    let part = backup.id.path(&backup.contents.parts[1].name);
+    fs::remove_file(site.path("r").join(&part)).unwrap();
+    fs::create_dir(site.path("out")).unwrap();
+    fs::write(site.path("out/keys"), "earlier").unwrap();
+    site.fails("export --from r --file out/keys", 71, &part);
+    assert_eq!(fs::read_to_string(site.path("out/keys")).unwrap(), "earlier");
+    assert_eq!(fs::read_dir(site.path("out")).unwrap().count(), 1);
+    site.fails("export --at 2026-12-26T14:02:00Z", 2, "--from");
+}
