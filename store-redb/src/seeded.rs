@@ -20,6 +20,8 @@ pub enum RunBug {
     ConversionSkipsRows,
     /// A read trusts the address at which it once found a page, although redb may have moved the page since.
     TrustsAddresses,
+    /// A pin lacks the rows of the frozen memtable.
+    PinSkipsFrozen,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -4,6 +4,7 @@ use super::memtable::{Frozen, Key, Pairs, WorkerMemtables};
 use crate::format::span::{Piece, Span};
 use crate::locks::lock;
 use crate::runs::Version;
+use crate::seeded::{self, RunBug};
 use bytes::Bytes;
 use multiraft::GroupId;
 use std::ops::Bound;
@@ -40,7 +41,10 @@ impl PinnedRows {
             .map(|(key, value)| (Key::from_slice(key), value.clone()));
         Some(PinnedRows {
             version: memory.version.clone()?,
-            frozen: memory.frozen.clone(),
+            frozen: memory
+                .frozen
+                .clone()
+                .filter(|_| !seeded::is_on(RunBug::PinSkipsFrozen)),
             active: active.collect(),
             pieces,
         })

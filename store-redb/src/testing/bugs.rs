@@ -160,7 +160,7 @@ impl fmt::Display for Bug {
 pub enum AnyBug {
     /// A bug in the log, in checkpoints or in the lifecycle of groups.
     Store(Bug),
-    /// A bug in flushes, merges, sweeps or the conversion.
+    /// A bug in flushes, merges, sweeps, pins or the conversion.
     Runs(RunBug),
 }
 
@@ -173,6 +173,7 @@ impl AnyBug {
             RunBug::DeletesPinned,
             RunBug::PunchesLivePages,
             RunBug::ConversionSkipsRows,
+            RunBug::PinSkipsFrozen,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -188,6 +189,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::DropsTombstones | RunBug::ConversionSkipsRows) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],
             AnyBug::Runs(RunBug::PunchesLivePages) => &["[integrity]"],
+            AnyBug::Runs(RunBug::PinSkipsFrozen) => &["[pin]"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }
@@ -407,7 +409,7 @@ fn forget_moved(store: &Store, is_forgotten: impl Fn(&LogIndex, GroupId) -> bool
     for worker in 0..engine.options.workers {
         let index = lock(&engine.log.index);
         let mut memory = engine.memory(worker);
-        let frozen = memory.frozen.as_mut().and_then(Arc::get_mut);
+        let frozen = memory.frozen.as_mut().map(Arc::make_mut);
         if let Some(frozen) = frozen {
             frozen
                 .table

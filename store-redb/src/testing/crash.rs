@@ -662,7 +662,9 @@ impl Chain {
             background.step(&mut world);
         }
         background.finish(&world);
+        background.pinning.finish(&world);
         self.runs.pinned += background.pinned;
+        self.runs.pins += background.pinning.across_merges;
         world.check_contents();
         let stats = world.store().stats();
         self.counts.checkpoints += stats.checkpoints;

@@ -11,6 +11,7 @@ mod downgrade;
 mod fates;
 mod history;
 mod model;
+mod pinning;
 mod random;
 mod tasks;
 mod world;

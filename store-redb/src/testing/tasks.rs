@@ -1,9 +1,10 @@
 //! Simulates the merge thread in the crash proof.
 //!
-//! This module takes the thread's steps at random and classifies them. It also reads snapshots while merges
-//! run, and counts what a run has covered.
+//! This module takes the thread's steps at random and classifies them. It also reads snapshots and pins while
+//! merges run, and counts what a run has covered.
 
 use super::history::Contents;
+use super::pinning::Pinning;
 use super::random::Random;
 use super::world::{Phase, World};
 use crate::database::tables::PAGES;
@@ -68,6 +69,8 @@ pub struct RunCounts {
     pub checked: u64,
     /// The number of snapshots that were read completely, and stayed open across a merge.
     pub pinned: u64,
+    /// The number of pins that were read completely after a merge.
+    pub pins: u64,
 }
 
 impl RunCounts {
@@ -81,6 +84,7 @@ impl RunCounts {
             ("deletions", count(&self.steps, Task::Deletion)),
             ("partly converted", self.converting),
             ("checked after a sweep", self.checked),
+            ("pins across merges", self.pins),
         ];
         let all = tasks
             .into_iter()
@@ -107,6 +111,7 @@ impl AddAssign<&RunCounts> for RunCounts {
         self.converting += other.converting;
         self.checked += other.checked;
         self.pinned += other.pinned;
+        self.pins += other.pins;
     }
 }
 
@@ -118,8 +123,9 @@ impl fmt::Display for RunCounts {
         }
         write!(
             f,
-            "; {} images partly converted, {} checked by redb after a sweep; {} snapshots read across merges",
-            self.converting, self.checked, self.pinned
+            "; {} images partly converted, {} checked by redb after a sweep; {} snapshots and {} pins read across \
+             merges",
+            self.converting, self.checked, self.pinned, self.pins
         )
     }
 }
@@ -183,7 +189,7 @@ impl World {
     }
 }
 
-/// Simulates the merge thread and a snapshot sender for a scripted node.
+/// Simulates the merge thread, a snapshot sender and the readers of pins for a scripted node.
 #[derive(Debug)]
 pub(crate) struct Background {
     random: Random,
@@ -191,6 +197,7 @@ pub(crate) struct Background {
     /// accumulate.
     tidy_one_in: u64,
     sending: Option<Sending>,
+    pub(super) pinning: Pinning,
     /// The number of snapshots that stayed open across a merge. See [`RunCounts::pinned`].
     pub(crate) pinned: u64,
 }
@@ -208,6 +215,7 @@ struct Sending {
 impl Background {
     pub(crate) fn new(mut random: Random) -> Background {
         Background {
+            pinning: Pinning::new(Random::new(!random.0)),
             tidy_one_in: [1, 2, 6][random.index(3)],
             random,
             sending: None,
@@ -215,8 +223,9 @@ impl Background {
         }
     }
 
-    /// Randomly takes some steps of the merge thread, and opens, continues or finishes a snapshot.
+    /// Randomly takes some steps of the merge thread, and opens, continues or finishes a snapshot or a pin.
     pub(crate) fn step(&mut self, world: &mut World) {
+        self.pinning.step(world);
         if self.random.one_in(self.tidy_one_in) {
             for _ in 0..=self.random.below(4) {
                 if self.random.one_in(16) {

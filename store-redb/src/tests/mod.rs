@@ -15,6 +15,7 @@ mod lone;
 mod members;
 mod node;
 mod offline;
+mod pins;
 mod readers;
 mod reads;
 mod room;

@@ -598,3 +598,28 @@ fn changes_of_space_are_told_once_each() {
     }
     assert_eq!(*told.lock().unwrap(), [Space::Gone, Space::Ample]);
 }
+
+#[test]
+fn a_short_disk_aborts_only_the_pins_that_hold_replaced_data() {
+    let disk = Small::new(64 * MIB);
+    let mut lone = Lone::open(disk.clone()).unwrap();
+    let overwrite = |lone: &mut Lone, length| {
+        (0..20).for_each(|key| lone.write(key, length));
+        lone.checkpoint();
+        work(lone);
+    };
+    overwrite(&mut lone, 500);
+    let old = lone.state.pin(GROUP, (b"", None));
+    (501..510).for_each(|length| overwrite(&mut lone, length));
+    let new = lone.state.pin(GROUP, (b"", None));
+    let count = |pin| super::pins::read(pin, b"", None).map(|rows| rows.len());
+    lone.store.look_at_space();
+    assert_eq!([count(&old), count(&new)], [Ok(20), Ok(20)]);
+
+    let stored = lone.store.run_stats().stored_bytes;
+    disk.resize(disk.used() + lone.store.engine().needed() - PAGE);
+    lone.store.look_at_space();
+    assert_eq!(space_of(&lone), Space::Short);
+    assert_eq!([count(&old), count(&new)], [Err(crate::Aborted), Ok(20)]);
+    assert!(lone.store.run_stats().stored_bytes < stored);
+}
