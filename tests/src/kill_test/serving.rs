@@ -2,16 +2,17 @@
 
 use super::orders::{self, Range};
 use super::redis::connect;
-use crate::cluster::Node;
-use std::collections::BTreeMap;
+use crate::cluster::{Node, ask};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The time within which every range must accept a write through every node. It is longer than a link needs
 /// to time out.
 const SERVED_MAX: Duration = Duration::from_secs(15);
-/// The timeout of one response.
-const ATTEMPT: Duration = Duration::from_secs(1);
+/// The timeout of one response. It exceeds the node's own timeout of five seconds, so that the node reports why
+/// a write failed. A write may first wait for earlier ones, if the node's routes change while it reads them.
+const RESPONSE_MAX: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -19,8 +20,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Unserved {
     pub(super) range: Range,
-    /// The node that was asked, and its last error.
-    pub(super) why: String,
+    /// The node that was asked.
+    node: usize,
+    /// The last error.
+    why: String,
 }
 
 /// Lists the ranges through any of the nodes, and retries until one responds.
@@ -41,7 +44,7 @@ pub(super) fn unserved(ranges: &[Range], nodes: &[&Node]) -> Vec<Unserved> {
     std::thread::scope(|scope| {
         let start = |node: &&Node| {
             let (id, port) = (node.id, node.resp_port);
-            scope.spawn(move || unserved_through(ranges, id, port))
+            scope.spawn(move || unserved_through(ranges, id, port, SERVED_MAX))
         };
         let threads: Vec<_> = nodes.iter().map(start).collect();
         let found = threads
@@ -51,33 +54,37 @@ pub(super) fn unserved(ranges: &[Range], nodes: &[&Node]) -> Vec<Unserved> {
     })
 }
 
-fn unserved_through(ranges: &[Range], node: usize, port: u16) -> Vec<Unserved> {
+fn unserved_through(ranges: &[Range], node: usize, port: u16, limit: Duration) -> Vec<Unserved> {
     let begin = Instant::now();
     let mut pending: BTreeMap<usize, String> = (0..ranges.len()).map(|at| (at, String::new())).collect();
     loop {
-        let attempted = write_to_pending(ranges, port, &mut pending);
-        if pending.is_empty() || begin.elapsed() > SERVED_MAX {
+        let attempted = write_to_pending(ranges, port, begin + limit, &mut pending);
+        if pending.is_empty() || begin.elapsed() > limit {
             let broken = attempted.err().map(|error| error.to_string()).unwrap_or_default();
             let unserved = |(at, error): (usize, String)| Unserved {
                 range: ranges[at].clone(),
-                why: format!(
-                    "through node {node} after {SERVED_MAX:?}: {}",
-                    if error.is_empty() { &broken } else { &error }
-                ),
+                node,
+                why: if error.is_empty() { broken.clone() } else { error },
             };
             return pending.into_iter().map(unserved).collect();
         }
-        std::thread::sleep(PAUSE); // pace: Retry the writes until `SERVED_MAX` expires.
+        std::thread::sleep(PAUSE); // pace: Retry the writes until `limit` expires.
     }
 }
 
-/// Sends one write to each pending range, in one pipeline. Removes those that succeed, and notes the error of the others.
+/// Sends one write to each pending range, in one pipeline. Removes those that succeed, and notes the error of
+/// the others.
+///
+/// The node executes the writes concurrently, but responds in their order. Every response is therefore awaited,
+/// even after `deadline`, so that a range that is slow does not hide the outcomes of those behind it. A success
+/// counts as late only if all earlier responses had arrived by the deadline.
 fn write_to_pending(
     ranges: &[Range],
     port: u16,
+    deadline: Instant,
     pending: &mut BTreeMap<usize, String>,
 ) -> redis::RedisResult<()> {
-    let mut connection = connect(port, ATTEMPT)?;
+    let mut connection = connect(port, RESPONSE_MAX)?;
     let asked: Vec<usize> = pending.keys().copied().collect();
     let mut packed = Vec::new();
     for at in &asked {
@@ -87,20 +94,118 @@ fn write_to_pending(
     }
     connection.send_packed_command(&packed)?;
     for at in asked {
-        match connection.recv_response()?.extract_error() {
-            Ok(_) => pending.remove(&at),
-            Err(error) => pending.insert(at, error.to_string()),
+        let awaited = Instant::now();
+        let response = connection.recv_response().inspect_err(|error| {
+            pending.insert(at, format!("the node did not respond: {error}"));
+        })?;
+        let late = Instant::now().checked_duration_since(deadline);
+        match (response.extract_error(), late.filter(|_| awaited <= deadline)) {
+            (Ok(_), None) => pending.remove(&at),
+            (Ok(_), Some(late)) => pending.insert(at, format!("it succeeded {late:.2?} too late")),
+            (Err(error), _) => pending.insert(at, error.to_string()),
         };
     }
     Ok(())
 }
 
-/// Describes the first of these ranges, and says how many there are.
-pub(super) fn describe(unserved: &[Unserved]) -> Option<String> {
-    let Unserved { range, why } = unserved.first()?;
-    let count = unserved.len();
+/// Describes the first of these ranges, with its current state as the node that was asked reports it.
+pub(super) fn describe(dir: &Path, nodes: &[&Node], unserved: &[Unserved]) -> Option<String> {
+    let Unserved { range, node, why } = unserved.first()?;
+    let ids: BTreeSet<u64> = unserved.iter().map(|other| other.range.id).collect();
+    let same = unserved.iter().filter(|other| other.range.id == range.id);
+    let through: Vec<usize> = same.map(|other| other.node).collect();
+    let asked = nodes.iter().find(|asked| asked.id == *node);
+    let state = show_range(dir, asked.expect("the node was asked"), range.id);
     Some(format!(
-        "{count} writes failed; range {} on nodes {:?} accepts none {why}",
-        range.id, range.voters
+        "range {} on nodes {:?} accepted no write through nodes {through:?} within {SERVED_MAX:?} \
+         (unserved ranges: {}); node {node}: {why}; `range show` afterwards: {state}",
+        range.id,
+        range.voters,
+        ids.len()
     ))
+}
+
+/// Returns the output of `range show`, or its error, as one line.
+fn show_range(dir: &Path, node: &Node, range: u64) -> String {
+    let output = ask(
+        dir,
+        node,
+        &[
+            "range",
+            "show",
+            &range.to_string(),
+            "-o",
+            "json",
+            "--timeout",
+            "3s",
+        ],
+    );
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    printed.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    /// Checks the ranges 0, 1 and 2 against a mock node, and returns the unserved ones with their errors. The mock
+    /// responds in order, as a node does. It sends `response` to each write to range 1, after `delay`.
+    fn check(limit: Duration, delay: Duration, response: &'static str) -> Vec<(u64, String)> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().map(Result::unwrap) {
+                for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+                    let reply = match line.as_str() {
+                        "CLIENT" => "+OK",
+                        "0!served" | "2!served" => ":0",
+                        "1!served" => {
+                            std::thread::sleep(delay); // pace: The delay simulates a slow range.
+                            response
+                        }
+                        _ => continue,
+                    };
+                    let _ = (&stream).write_all(format!("{reply}\r\n").as_bytes());
+                }
+            }
+        });
+        let range = |id: u64| Range {
+            id,
+            start: id.to_string(),
+            leader: 1,
+            voters: vec![1],
+            learners: Vec::new(),
+        };
+        let unserved = unserved_through(&[0, 1, 2].map(range), 1, port, limit);
+        unserved.into_iter().map(|one| (one.range.id, one.why)).collect()
+    }
+
+    #[test]
+    fn a_slow_range_is_served() {
+        assert_eq!(check(SERVED_MAX, Duration::from_millis(1200), ":0"), []);
+    }
+
+    #[test]
+    fn only_the_range_that_fails_is_reported_with_the_error_of_the_node() {
+        let found = check(
+            Duration::from_secs(1),
+            Duration::from_millis(1200),
+            "-TRYAGAIN no leader",
+        );
+        assert!(
+            matches!(&found[..], [(1, why)] if why.contains("no leader")),
+            "{found:?}"
+        );
+    }
+
+    #[test]
+    fn a_write_that_succeeds_after_the_limit_is_reported() {
+        let found = check(Duration::from_secs(1), Duration::from_millis(1200), ":0");
+        assert!(
+            matches!(&found[..], [(_, why)] if why.contains("too late")),
+            "{found:?}"
+        );
+    }
 }

@@ -35,7 +35,9 @@ impl Nemesis {
             true => self.network.set(harm.nodes[0], harm.nodes[1], &Faults::cut()),
             false => self.cut_pair(harm),
         }
-        let failure = ranges.map_or_else(Some, |ranges| describe(&unserved(&ranges, &nodes)));
+        let check =
+            |ranges: Vec<Range>| describe(self.cluster.dir.path(), &nodes, &unserved(&ranges, &nodes));
+        let failure = ranges.map_or_else(Some, check);
         let (from, to) = (nodes[harm.nodes[0]].id, nodes[harm.nodes[1]].id);
         let failure =
             failure.map(|why| format!("`{}`, from node {from} to node {to}: {why}", harm.kind.name()));

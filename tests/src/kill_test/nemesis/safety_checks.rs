@@ -132,7 +132,8 @@ impl Nemesis {
             failed.retain(|unserved| is_unmoved(&unserved.range, &after));
         }
         let id = self.cluster.nodes[victim].id;
+        let failure = describe(self.cluster.dir.path(), &self.running(), &failed);
         self.dead
-            .extend(describe(&failed).map(|why| format!("node {id} was safe to stop, but without it {why}")));
+            .extend(failure.map(|why| format!("node {id} was safe to stop, but without it {why}")));
     }
 }
