@@ -120,6 +120,7 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::transaction,
         flotilla::fuzzing::transaction_seeds,
     ),
+    target("span", flotilla::fuzzing::span, flotilla::fuzzing::span_seeds),
     target("split", flotilla::fuzzing::split, flotilla::fuzzing::split_seeds),
     target("audit", flotilla::fuzzing::audit, flotilla::fuzzing::audit_seeds),
     target(

@@ -1,5 +1,6 @@
 //! The fuzz target for the wire format of forwarded requests and their outcomes. See `crate::fuzzing`.
 
+use super::cut::calls::{Call, Response};
 use super::fence::{Issuer, Tenure};
 use super::wire::{
     Beginning, CallResult, Item, Relayed, decode_inquiry, decode_more, decode_pong, decode_relayed,
@@ -7,8 +8,10 @@ use super::wire::{
     encode_outcome, encode_ping, encode_pong, encode_relayed, encode_request,
 };
 use crate::meta::descriptor::RangeDescriptor;
+use crate::range_ops::capture::Captured;
 use crate::service::Kind;
 use bytes::Bytes;
+use flotilla_client::protocol::spans::CutId;
 use multiraft::{GroupId, NodeId, Outcome, Refusal, ReplicaId, Term};
 use std::collections::BTreeMap;
 
@@ -114,4 +117,34 @@ pub fn forwarded_seeds() -> Vec<Vec<u8>> {
         ])
         .map(|bytes| bytes.to_vec())
         .collect()
+}
+
+/// Decodes `data` as a call of a cut and as a response, and checks their round trips.
+pub(crate) fn cut_call(data: &[u8]) -> bool {
+    let call = super::wire::decode_cut(&Bytes::copy_from_slice(data)).and_then(|call| Call::decode(&call));
+    let call = call.inspect(|call| assert_eq!(Call::decode(&call.encode()).as_ref(), Some(call)));
+    let response = Response::decode(data)
+        .inspect(|response| assert_eq!(Response::decode(&response.encode()).as_ref(), Some(response)));
+    call.is_some() || response.is_some()
+}
+
+/// Returns encodings of the calls of a cut and of their responses.
+pub(crate) fn cut_call_seeds(cut: CutId, range: Captured) -> Vec<Bytes> {
+    let span = range.bounds.clone();
+    let calls = [
+        Call::Probe(span.clone()),
+        Call::Hold {
+            cut,
+            span,
+            pin: true,
+            hold_ms: 500,
+        },
+        Call::Release(cut),
+    ];
+    let responses = [
+        Response::Confirmed(vec![range.period]),
+        Response::Captured(vec![range]),
+    ];
+    let calls = calls.iter().map(|call| super::wire::encode_cut(&call.encode()));
+    calls.chain(responses.iter().map(Response::encode)).collect()
 }
