@@ -3,7 +3,7 @@
 //! Ranges have no common clock and no common log, so a cut creates its moment by briefly holding back *answers*.
 //! The node that takes the cut is its *coordinator*, and sends three calls to every node:
 //!
-//! 1. **Probe.** The node reads each range that it leads. If the responses do not cover the keys, the attempt
+//! 1. **Probe.** The node reads each range of the cut that it leads. If the responses do not cover the keys, the attempt
 //!    fails before it has delayed any client.
 //! 2. **Hold.** The node starts to hold back all answers of its ranges. It then *captures* each range that it
 //!    leads with a linearizable read, which can also pin the rows. The moment of the cut is when the coordinator
@@ -14,10 +14,11 @@
 //! **Why this is a state that the cluster had.** Up to the moment of the cut, each range has answered only from
 //! states that its capture includes. Later entries may be applied, but no client and no other range has learned of
 //! them, so they can be ordered after the cut. And every captured entry was proposed before it. The last read
-//! excludes that another leader, which was not held, answered in between. No step relies on a clock.
+//! excludes that another leader, which was not held, answered in between. Like every read, it may use the leader's
+//! lease.
 //!
-//! Replication continues during a hold, and nothing is drained, so the pause does not depend on the disks or on
-//! open transactions.
+//! Replication continues during a hold, and nothing is drained. The pause lasts for a round trip and the captures,
+//! which wait only for entries that are already committed. Open transactions do not lengthen it.
 //!
 //! **Transactions.** Each step of a transaction across ranges waits for the answer to the step before it. So if a
 //! capture shows a commit record, every other branch is captured either resolved or with its intent. The record

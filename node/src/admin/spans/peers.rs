@@ -27,6 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LEADER_POLL: Duration = Duration::from_millis(500);
 /// The time that a leader gets to respond after a wait has ended.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// The size of the memtables below which a pin copies them faster than a checkpoint would flush them.
+const CHECKPOINT_BYTES_MIN: u64 = 4 << 20;
 /// The interval at which a node checks whether a requested checkpoint is complete.
 const CHECKPOINT_POLL: Duration = Duration::from_millis(5);
 /// The interval at which a node looks for pinned cuts that are no longer read.
@@ -102,9 +104,13 @@ impl Overview {
         response.unwrap_or_else(lost).encode()
     }
 
-    /// Requests a checkpoint, and waits until one is complete.
+    /// Requests a checkpoint unless the memtables are small, and waits until one is complete.
     async fn checkpoint(&self) {
-        let count = || self.store.upgrade().map(|store| store.stats().checkpoints);
+        let stats = || self.store.upgrade().map(|store| store.stats());
+        if stats().is_none_or(|stats| stats.memtable_bytes < CHECKPOINT_BYTES_MIN) {
+            return;
+        }
+        let count = || stats().map(|stats| stats.checkpoints);
         let before = count();
         self.store.upgrade().inspect(|store| store.want_checkpoint());
         while count() == before {

@@ -24,7 +24,8 @@ impl Shared {
             .gather(&nodes, &Call::Probe(span.clone()), &span, CUT_STEP_TIMEOUT)
             .await;
         self.select(&probed, &span)?;
-        // The probe shows how long a step takes with these links and this many ranges. The hold lasts for two.
+        // The probe shows how long a step takes with these links and this many ranges. A hold lasts for two
+        // steps, and gets twice that time.
         let limit = (4 * ((self.now)() - began)).clamp(CUT_HOLD_MIN, CUT_HOLD_MAX);
         let (node, incarnation) = (self.node.0, self.incarnation);
         let id = CutId {
@@ -56,7 +57,7 @@ impl Shared {
     }
 
     /// Sends a call that captures ranges, and collects the responses until they suffice for a cut of `span`. A node
-    /// that is down or stopped therefore delays nothing, once its ranges have other leaders.
+    /// that is down or stopped is therefore not awaited once its ranges have other leaders.
     async fn gather(
         &self,
         nodes: &BTreeSet<NodeId>,

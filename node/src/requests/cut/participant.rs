@@ -1,6 +1,7 @@
 //! Serves the calls of a cut's coordinator.
 
 use super::calls::{Call, Obstacle, Response};
+use crate::kv::spans::KeySpan;
 use crate::range_ops::capture::{Capture, Captured};
 use crate::requests::limits::{CUT_HOLD_MAX, CUT_READ_TIMEOUT, FORWARDED_BYTES_MAX};
 use crate::requests::txn::task::spawn;
@@ -68,7 +69,8 @@ impl Shared {
                     ..Capture::default()
                 };
                 Ok(Response::Captured(
-                    self.capture(self.led_ranges(), &capture, CUT_READ_TIMEOUT).await,
+                    self.capture(self.led_ranges(&capture.span).0, &capture, CUT_READ_TIMEOUT)
+                        .await,
                 ))
             }
             Call::Hold {
@@ -124,8 +126,14 @@ impl Shared {
                 shared.view.pins().discard(cut);
             }
         });
-        // Leave time for the response and the release, because the cut may not need the ranges that are slow.
-        let captured = self.capture(self.led_ranges(), capture, limit * 2 / 3).await;
+        // The other ranges are needed only as the homes of transactions, so a slow one must not prolong the pause.
+        let (needed, others) = self.led_ranges(&capture.span);
+        let (needed, others) = (
+            self.capture(needed, capture, limit * 2 / 3),
+            self.capture(others, capture, limit / 8),
+        );
+        let mut captured = needed.await;
+        captured.extend(others.await);
         self.hold.note_captured(
             cut,
             captured.iter().map(|range| GroupId(range.period.group)).collect(),
@@ -133,32 +141,52 @@ impl Shared {
         Ok(captured)
     }
 
-    fn led_ranges(&self) -> Vec<GroupId> {
-        let mut groups = self.view.led_here();
-        groups.retain(|group| *group != GroupId::META);
-        groups
+    /// Returns the ranges that this node leads: those that have a key in `span`, and the others.
+    fn led_ranges(&self, span: &KeySpan) -> (Vec<GroupId>, Vec<GroupId>) {
+        let routes = self.view.routes();
+        let overlaps = |group: &GroupId| {
+            routes
+                .descriptor(*group)
+                .is_some_and(|range| range.span().overlap(span.as_span()).is_some())
+        };
+        self.view
+            .led_here()
+            .into_iter()
+            .filter(|group| *group != GroupId::META)
+            .partition(overlaps)
     }
 
-    /// Reads `groups` on this node, and returns the captures that succeed within `timeout`.
-    async fn capture(&self, groups: Vec<GroupId>, capture: &Capture, timeout: Duration) -> Vec<Captured> {
-        if groups.is_empty() {
-            return Vec::new();
+    /// Starts to read `groups` on this node. The returned future completes when all have answered, or after
+    /// `timeout`. It returns the captures that have succeeded by the time that it is awaited.
+    fn capture(
+        &self,
+        groups: Vec<GroupId>,
+        capture: &Capture,
+        timeout: Duration,
+    ) -> impl Future<Output = Vec<Captured>> + use<> {
+        let started = (!groups.is_empty()).then(|| {
+            let ((complete, completed), query) = (self.alarm(timeout), capture.encode());
+            let state = Mutex::new((groups.len(), Vec::new()));
+            let collector = Arc::new(Collector { state, complete });
+            for group in groups {
+                let sink = collector.clone();
+                (self.push)(
+                    group,
+                    event(group, Kind::Read, query.clone(), Ticket { sink, number: 0 }),
+                );
+            }
+            (collector, completed)
+        });
+        async move {
+            let Some((collector, completed)) = started else {
+                return Vec::new();
+            };
+            completed.outcome().await;
+            let answers = std::mem::take(&mut collector.lock().1);
+            answers
+                .iter()
+                .filter_map(|answer| Captured::decode(answer))
+                .collect()
         }
-        let ((complete, completed), query) = (self.alarm(timeout), capture.encode());
-        let state = Mutex::new((groups.len(), Vec::new()));
-        let collector = Arc::new(Collector { state, complete });
-        for group in groups {
-            let sink = collector.clone();
-            (self.push)(
-                group,
-                event(group, Kind::Read, query.clone(), Ticket { sink, number: 0 }),
-            );
-        }
-        completed.outcome().await;
-        let answers = std::mem::take(&mut collector.lock().1);
-        answers
-            .iter()
-            .filter_map(|answer| Captured::decode(answer))
-            .collect()
     }
 }
