@@ -127,6 +127,8 @@ struct Local {
     locks: Locks,
     /// The version of the last change that a feed has recorded, or 0.
     last_change: u64,
+    /// The size of the largest change that a feed has recorded lately. It decays with each batch.
+    change_bytes: u64,
     /// The term of the last applied entry.
     applied_term: Term,
     /// The index of the last entry that may have changed the range's bounds.
@@ -407,7 +409,7 @@ impl StateMachine for Machine {
             return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
         }
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
-        // `is_free` means that no key has a deadline. A frozen range never counts as free, because it
+        // `is_free` means that nothing expires, neither a key nor the history of a feed. A frozen range never counts as free, because it
         // publishes no expiry time even if its keys have deadlines.
         let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
         local
@@ -450,7 +452,11 @@ impl StateMachine for Machine {
     }
 
     fn rewrites(&self, group: GroupId, command: &[u8]) -> u64 {
-        let row_bytes = self.groups.get(&group).map_or(0, |local| local.row_bytes);
+        // Under a feed, each rewrite of one large value adds a copy of it, so the average would be far too low.
+        let row_bytes = self
+            .groups
+            .get(&group)
+            .map_or(0, |local| local.row_bytes + local.change_bytes);
         kv::growth::rewrites(command) * row_bytes
     }
 
@@ -497,6 +503,7 @@ impl StateMachine for Machine {
             pending: None,
             locks: Locks::load(&rows),
             last_change: 0,
+            change_bytes: 0,
             applied_term: applied.term,
             reshaped: applied.index,
         };
@@ -650,6 +657,7 @@ impl Local {
         self.expiry.store(next, Ordering::Relaxed);
         self.load.weighs(range_stats.bytes);
         (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
+        self.change_bytes = range_stats.largest_change.max(self.change_bytes * 255 / 256);
     }
 }
 

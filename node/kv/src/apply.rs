@@ -50,7 +50,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
             return Err(Failure::Locked);
         }
         if self.is_fenced(keys) {
-            return Err(Failure::Loading);
+            // An earlier copy of a retried command may have taken effect before the fence was raised.
+            let (Command::Once { mark, .. }, Some(key)) = (&command, keys.routing_key()) else {
+                return Err(Failure::Loading);
+            };
+            return self.kept_answer(key, mark)?.ok_or(Failure::Loading);
         }
         self.run(&command)
     }

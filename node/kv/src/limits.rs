@@ -68,10 +68,13 @@ pub const FLOAT_TEXT_MAX: usize = 512;
 pub const DEADLINE_MAX: u64 = i64::MAX as u64;
 /// The maximum number of feeds that can be added to one range.
 pub const FEEDS_MAX: usize = 32;
-/// The maximum number of segments into which feeds and fences may divide one range.
-pub const SEGMENTS_MAX: usize = 1024;
-/// The number of segments from which a merge joins those that differ only in their floors.
-pub const FLOORS_MAX: usize = 64;
+/// The size in bytes beyond which the row with a range's feeds and fences cannot grow, except by a merge.
+pub const SPANS_BYTES_MAX: usize = 1 << 20;
+/// The number of segments from which a merge joins all those that differ only in their floors.
+pub const FLOORS_MAX: usize = 256;
+/// The step by which a range's version advances when its history is invalidated. It exceeds the number of
+/// changes that a recovery can lose, so no position from before is mistaken for a later one.
+pub const INVALIDATION_STEP: u64 = 1 << 32;
 /// The number of changes that one upkeep entry deletes from a history, or adds to its index.
 pub const HISTORY_STEP_ROWS: usize = 4096;
 /// The least time by which a change may outlive its feed's limit, in milliseconds.

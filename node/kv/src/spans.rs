@@ -28,5 +28,5 @@ pub(crate) mod segments;
 mod tests;
 mod write;
 
-pub use read::{evaluate, fence_within, history_bytes};
-pub use segments::{Feed, Fence, FenceState, KeySpan, Segment};
+pub use read::{can_be_merged, evaluate, fence_within};
+pub use segments::{Feed, Fence, FenceState, KeySpan, SPANS, Segment};

@@ -52,6 +52,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
                     row_bytes: 0,
                     steps: 0,
                     last_change: 0,
+                    largest_change: 0,
                 }
             }
         }

@@ -1,4 +1,7 @@
 //! Removes expired keys from ranges that receive no writes.
+//!
+//! The same entries do the other upkeep of a range: they count its keys after a split or a merge, and they index and
+//! trim the history of its feeds.
 
 use crate::apply::Expiries;
 use crate::kv::StringCommand;

@@ -165,7 +165,9 @@ pub enum Refused {
     #[error("the clocks of the two ranges are seconds apart, and keys would expire early")]
     Clocks,
     /// The range keeps more changes for its feeds than a merge may copy.
-    #[error("the range keeps more than 16 MiB of changes for its feeds: try again when they have aged out")]
+    #[error(
+        "the range keeps more than 16 MiB of changes for its feeds, or is still counting them: try again later"
+    )]
     History,
 }
 

@@ -146,7 +146,7 @@ pub enum SpanRequest {
         span: KeySpan,
         /// The name of the restore, of at most 256 bytes.
         restore: String,
-        /// The version above which all later versions of these keys lie. It must be below 2^62.
+        /// The version above which all later versions of these keys lie. It must be at most 2^62.
         version_min: u64,
         /// Whether the span may hold keys. They stay until a `Load` replaces them.
         may_have_keys: bool,
@@ -226,7 +226,7 @@ pub enum SpanRefusal {
     /// No feed covers some of the keys.
     #[error("no feed keeps the changes of these keys")]
     NoFeed,
-    /// The changes after a position are no longer kept, or the position is not one of this cluster.
+    /// The changes after a position are no longer kept, or the position lies beyond the range's version.
     #[error("the changes after the cursor are no longer kept")]
     Compacted,
     /// The restore with this name has fenced some of the keys.
@@ -239,7 +239,7 @@ pub enum SpanRefusal {
     #[error("the span is not empty")]
     NotEmpty,
     /// The range has the maximum number of feeds or of fenced spans.
-    #[error("a range may have at most 32 feeds and 1,024 fenced spans")]
+    #[error("a range may have at most 32 feeds, and 1 MiB of settings for its feeds and fences")]
     TooMany,
     /// This attempt to take a cut failed for the given reason. A later one may succeed.
     #[error("cannot take a cut: {0}")]

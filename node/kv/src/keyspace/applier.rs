@@ -31,6 +31,8 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) loaded_spans: Option<Rc<Spans>>,
     /// The changes of the current entry that belong in the history.
     pub(crate) recorded: Vec<Recorded>,
+    /// The size of the largest change that this batch has added to the history.
+    pub(crate) largest_change: u64,
 }
 
 impl<'s, S: State + ?Sized> Applier<'s, S> {
@@ -53,6 +55,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             loaded_spans: spans.clone(),
             spans,
             recorded: Vec::new(),
+            largest_change: 0,
         }
     }
 
@@ -68,6 +71,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
         RangeStats {
             steps: self.steps,
+            largest_change: self.largest_change,
             ..self.counters.range_stats()
         }
     }

@@ -129,6 +129,8 @@ pub struct RangeStats {
     pub steps: u64,
     /// An upper bound for the versions of the changes that feeds have kept, or 0 if they have kept none.
     pub last_change: u64,
+    /// The size in bytes of the largest change that the batch has added to the history.
+    pub largest_change: u64,
 }
 
 /// Returns the range's statistics as of the last finished batch.
@@ -256,6 +258,7 @@ impl Counters {
             row_bytes: self.bytes / self.keys.max(1),
             steps: 0,
             last_change: self.last_change(),
+            largest_change: 0,
         }
     }
 

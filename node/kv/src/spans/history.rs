@@ -18,7 +18,7 @@ use crate::keyspace::applier::Applier;
 use crate::keyspace::escaped::{self, TERMINATOR};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
-use crate::limits::HISTORY_STEP_ROWS;
+use crate::limits::{HISTORY_STEP_ROWS, INVALIDATION_STEP};
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
 use std::ops::{Bound, ControlFlow};
@@ -241,6 +241,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 spans.oldest_ms = change.time_ms;
             }
             spans.bytes += change.size;
+            self.largest_change = self.largest_change.max(change.size);
             self.state.put(change.row_key(), change.value());
             self.state.put(history_row(&change.key, version), row);
             self.counters.spans.get_or_insert_default().last_change = version;
@@ -283,11 +284,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    /// Invalidates every position in this range. A repair of the clock calls this, because it changes deadlines
-    /// without recording that.
+    /// Invalidates every position in this range, because keys have changed without a record. That happens when a
+    /// repair of the clock shifts deadlines, and when a recovery loses entries.
     pub(crate) fn discard_history(&mut self) {
         if let Some(mut spans) = self.spans.as_deref().cloned() {
-            self.counters.version += 1;
+            self.counters.version += INVALIDATION_STEP;
             let with_feeds = spans
                 .segments
                 .iter_mut()

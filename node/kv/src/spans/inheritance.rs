@@ -70,16 +70,18 @@ pub(crate) fn absorb<S: State + ?Sized>(state: &mut S, counters: &mut Counters, 
         return;
     };
     state.delete(INCOMING);
-    let (right, mut spans) = (
+    let (mut right, mut spans) = (
         Spans::decode(&right),
         Spans::load(state, counters).unwrap_or_default(),
     );
-    // Each merge adds a floor. Only older floors are joined, because their readers have moved on since.
-    if spans.segments.len() >= FLOORS_MAX {
-        spans.join(|_, _| true);
+    // Each merge adds a segment. If too many are left, some readers get `Compacted` although they missed nothing.
+    let is_too_long = spans.segments.len() >= FLOORS_MAX;
+    spans.join(|first, second| is_too_long || (second.seam > 0 && first.shares_versions_with(second)));
+    if let Some(first) = right.segments.first_mut() {
+        first.seam = counters.version;
     }
-    spans.segments.extend(right.segments);
-    spans.join(|first, second| first == second);
+    spans.segments.append(&mut right.segments);
+    spans.join(|first, _| first.feeds.is_empty());
     if right.bytes > 0 || right.unindexed.is_some() {
         let from = history_rows(Span { start, end: None }).0.to_vec();
         let from = spans

@@ -48,6 +48,9 @@ pub enum Action<'a> {
     Abort(&'a str),
     /// Removes the fences of the restore with this name.
     Unfence(&'a str),
+    /// Invalidates every position in the whole range, because `debug recover` may have lost changes. It changes
+    /// nothing in a range without feeds and fences, so it needs no feature level.
+    Invalidate,
 }
 
 /// A read of a span. Any of them may answer `Refused`.
@@ -122,7 +125,7 @@ pub enum Refusal {
     NotFenced,
     /// The span to fence holds keys.
     NotEmpty,
-    /// The range would exceed `limits::FEEDS_MAX` or `limits::SEGMENTS_MAX`.
+    /// The range would exceed `limits::FEEDS_MAX` or `limits::SPANS_BYTES_MAX`.
     TooMany,
 }
 
@@ -197,7 +200,7 @@ impl<'a> Write<'a> {
         match &self.action {
             Action::AddFeed(_) | Action::Fence { .. } => true,
             Action::Load { rows, .. } => !rows.is_empty(),
-            Action::RemoveFeed(_) | Action::Abort(_) | Action::Unfence(_) => false,
+            Action::RemoveFeed(_) | Action::Abort(_) | Action::Unfence(_) | Action::Invalidate => false,
         }
     }
 }

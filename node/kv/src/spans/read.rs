@@ -12,7 +12,8 @@ use crate::keyspace::span::Span;
 use crate::keyspace::split::rows_of;
 use crate::keyspace::state::{Counters, State, user_key};
 use crate::limits::{
-    EXAMINED_CHANGES_MAX, PAGE_CHANGES_MAX, POSITIONS_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX,
+    EXAMINED_CHANGES_MAX, MERGED_HISTORY_BYTES_MAX, PAGE_CHANGES_MAX, POSITIONS_MAX, SCAN_BYTES_MAX,
+    SCAN_EXAMINED_MAX,
 };
 use crate::record::Record;
 use bytes::Bytes;
@@ -62,9 +63,11 @@ pub fn fence_within<S: State + ?Sized>(state: &S, span: Span<'_>) -> Option<Stri
     spans.fenced(span).map(|(_, fence)| fence.restore.clone())
 }
 
-/// Returns the approximate size of the changes that the range keeps.
-pub fn history_bytes<S: State + ?Sized>(state: &S) -> u64 {
-    Spans::load(state, &Counters::load(state)).map_or(0, |spans| spans.bytes)
+/// Returns `true` if the range's history is small enough for a merge to copy it. Its size is not known while its
+/// index is rebuilt.
+pub fn can_be_merged<S: State + ?Sized>(state: &S) -> bool {
+    let spans = Spans::load(state, &Counters::load(state));
+    spans.is_none_or(|spans| spans.bytes <= MERGED_HISTORY_BYTES_MAX && spans.unindexed.is_none())
 }
 
 /// Returns all keys that `read` names, or `None` if it is invalid.

@@ -6,10 +6,11 @@ use crate::keyspace::state::{Counters, SpanSummary, State};
 use crate::limits::{MERGE_GRACE_MS, TRIM_SLACK_MS_MIN};
 use crate::txn::footprint::Footprint;
 use bytes::Bytes;
+use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
-/// The key of the internal row that holds [`Spans`].
-pub(super) const SPANS: &[u8] = &[0x00, 0x08];
+/// The key of the internal row that holds a range's segments. The row is absent if it has none and no history.
+pub const SPANS: &[u8] = &[0x00, 0x08];
 
 /// An owned half-open interval of user keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +80,9 @@ pub struct Segment {
     pub feeds: Vec<Feed>,
     /// The history has every change of these keys with a higher version. It is 0 without feeds.
     pub floor: u64,
+    /// The range's version when a merge added the border at the segment's start, or 0. Lower versions on the two
+    /// sides of that border are unrelated.
+    pub seam: u64,
     /// The fence of the restore that is loading the keys.
     pub fence: Option<Fence>,
 }
@@ -86,11 +90,26 @@ pub struct Segment {
 impl Segment {
     /// Returns the part of the segment that lies within `span`, if there is one.
     pub(super) fn within(&self, span: Span<'_>) -> Option<Segment> {
-        let span = self.span.as_span().overlap(span)?.into();
-        Some(Segment { span, ..self.clone() })
+        let span: KeySpan = self.span.as_span().overlap(span)?.into();
+        let seam = if span.start == self.span.start {
+            self.seam
+        } else {
+            0
+        };
+        Some(Segment {
+            span,
+            seam,
+            ..self.clone()
+        })
     }
 
-    /// Returns `true` if `next` starts where this segment ends, and differs at most in its floor.
+    /// Returns `true` if one floor can serve this segment and `next` from now on. That holds once both have been
+    /// trimmed past the merge that made them neighbours.
+    pub(super) fn shares_versions_with(&self, next: &Segment) -> bool {
+        self.feeds.is_empty() || next.seam <= self.floor.min(next.floor)
+    }
+
+    /// Returns `true` if `next` starts where this segment ends, and has the same feeds and the same fence.
     fn is_continued_by(&self, next: &Segment) -> bool {
         self.span.end.as_ref() == Some(&next.span.start)
             && self.feeds == next.feeds
@@ -141,6 +160,11 @@ impl Spans {
             ),
             None => state.delete(SPANS),
         }
+    }
+
+    /// Returns the size of the row in bytes.
+    pub(super) fn row_bytes(&self) -> usize {
+        postcard::serialize_with_flavor(self, Size::default()).expect("plain data always has a byte form")
     }
 
     /// Brings the summary in `counters` up to date.
@@ -265,7 +289,7 @@ impl Spans {
         });
         let after = span.end.map(|start| self.within(Span { start, end: None }));
         self.segments = [before, inside, after.unwrap_or_default()].concat();
-        self.join(|first, second| first == second);
+        self.join(|first, second| first.floor == second.floor && first.shares_versions_with(second));
     }
 
     /// Returns the parts of the segments that lie within `span`.
@@ -277,12 +301,12 @@ impl Spans {
     }
 
     /// Drops the segments without settings, and joins neighbours that have the same settings if `may_join`
-    /// accepts their floors. The result has the higher floor.
-    pub(super) fn join(&mut self, may_join: impl Fn(u64, u64) -> bool) {
+    /// accepts them. The result has the higher floor.
+    pub(super) fn join(&mut self, may_join: impl Fn(&Segment, &Segment) -> bool) {
         self.segments
             .retain(|segment| !segment.feeds.is_empty() || segment.fence.is_some());
         self.segments.dedup_by(|next, last| {
-            let joins = last.is_continued_by(next) && may_join(last.floor, next.floor);
+            let joins = last.is_continued_by(next) && may_join(last, next);
             if joins {
                 (last.span.end, last.floor) = (next.span.end.take(), last.floor.max(next.floor));
             }

@@ -408,7 +408,7 @@ fn old_changes_are_trimmed_by_age_and_by_size() {
     range.write(span("", ""), feed("all", 10_000)).unwrap();
     range.apply_all(&vec![put("a", &"x".repeat(1000)); 20]);
     range.keep_up();
-    assert!((9000..=10_000).contains(&super::history_bytes(&range.rows)));
+    assert!((9000..=10_000).contains(&super::segments::Spans::decode(&range.rows[super::SPANS]).bytes));
     assert_eq!(range.changes_after(trimmed + 1), Err(Refusal::Compacted));
     assert_eq!(
         range
@@ -432,6 +432,55 @@ fn a_merge_keeps_the_floors_of_both_ranges() {
         Ok(seen(&[("x", "unread")]))
     );
     assert_eq!(left.changes_after(0), Err(Refusal::Compacted));
+}
+
+#[test]
+fn trimming_one_side_of_a_merge_does_not_compact_the_other() {
+    let mut left = Range::with_feed(1 << 20);
+    let mut right = left.split("m");
+    left.apply_all(&vec![put("a", "old"); 100]);
+    right.apply(put("x", "read"));
+    left.absorb(right);
+    left.time += 2 * KEEP_MS;
+    left.keep_up();
+    assert_eq!(left.changes(&mut [(span("m", ""), 1)]), Ok(Vec::new()));
+}
+
+#[test]
+fn a_position_from_before_a_recovery_never_becomes_valid_again() {
+    let mut range = Range::with_feed(1 << 20);
+    range.write(span("", ""), Action::Invalidate).unwrap();
+    range.apply_all(&vec![put("a", "new"); 20]);
+    assert_eq!(range.changes_after(10), Err(Refusal::Compacted));
+
+    let mut plain = Range::default();
+    let mut older = plain.clone();
+    plain.write(span("", ""), Action::Invalidate).unwrap();
+    older.apply(Bytes::from_static(b"a command that the release cannot decode"));
+    assert_eq!(plain.rows, older.rows);
+}
+
+#[test]
+fn a_retried_command_gets_its_kept_answer_behind_a_fence() {
+    let mut range = Range::with_feed(1 << 20);
+    let once = |number| {
+        let mark = crate::Mark {
+            client: 1,
+            number,
+            expires: 9000,
+        };
+        Command::Once {
+            mark,
+            command: Slice(&put("a", "1")),
+        }
+        .encode()
+    };
+    range.apply(once(1));
+    range.write(span("", ""), fence("one", true)).unwrap();
+    assert_eq!(
+        (range.apply(once(1)), range.apply(once(2))),
+        (Answer::Done.encode(), failed(Failure::Loading))
+    );
 }
 
 #[test]
@@ -472,7 +521,7 @@ fn a_repair_of_the_clock_invalidates_every_position() {
 }
 
 #[test]
-fn the_number_of_feeds_is_limited() {
+fn the_number_and_the_size_of_feeds_are_limited() {
     let mut range = Range::with_feed(1);
     (1..FEEDS_MAX).for_each(|number| {
         assert_eq!(
@@ -485,6 +534,15 @@ fn the_number_of_feeds_is_limited() {
         Err(Refusal::TooMany)
     );
     assert_eq!(range.write(span("", ""), feed("all", 2)), Ok(None));
+    let long = |number: usize| format!("a{number}{}", "x".repeat(100_000));
+    let mut removals = (0..20).map(|number| {
+        range.write(
+            span(&long(number), &(long(number) + "y")),
+            Action::RemoveFeed("1"),
+        )
+    });
+    assert!(removals.any(|outcome| outcome == Err(Refusal::TooMany)));
+    assert_eq!(range.write(span("", ""), Action::RemoveFeed("1")), Ok(None));
 }
 
 #[test]
@@ -557,7 +615,7 @@ fn a_fence_needs_a_span_without_keys_locks_and_other_fences() {
     );
     range.write(span("b", "c"), load("one", &[])).unwrap();
     range.write(span("b", "c"), Action::Unfence("one")).unwrap();
-    assert_eq!(range.query(&Query::Count), Answer::Integer(1));
+    assert_eq!(range.query(&Query::Get { key: Slice(b"b") }), Answer::Nil);
 }
 
 #[test]

@@ -8,7 +8,8 @@ use crate::keyspace::applier::{Applier, Found};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{State, user_row};
 use crate::limits::{
-    DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SEGMENTS_MAX, VALUE_BYTES_MAX, VERSION_MIN_MAX,
+    DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SPANS_BYTES_MAX, VALUE_BYTES_MAX,
+    VERSION_MIN_MAX,
 };
 use crate::prefetch::heads_with_lengths;
 use crate::txn::locks::Locks;
@@ -23,7 +24,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .ok_or(Failure::Undecodable)?;
         let span = self.span.clip(write.span.as_span()).ok_or(Failure::WrongRange)?;
         let mut spans = self.spans.as_deref().cloned().unwrap_or_default();
-        let mut end = span.end.map(<[u8]>::to_vec);
+        let (mut end, mut version) = (span.end.map(<[u8]>::to_vec), 0);
         let outcome = match write.action {
             Action::AddFeed(feed) => add_feed(&mut spans, span, &feed, self.counters.version),
             Action::RemoveFeed(name) => remove_feed(&mut spans, span, name),
@@ -33,22 +34,37 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 version_min,
                 may_have_keys,
             } => {
-                let outcome = fence(&mut spans, span, restore, |part| {
+                version = version_min;
+                fence(&mut spans, span, restore, |part| {
                     may_have_keys || self.has_no_keys(part)
-                });
-                outcome.map(|()| self.counters.version = self.counters.version.max(version_min))
+                })
             }
             Action::Load { restore, rows } => {
                 self.load(&mut spans, span, restore, &rows).map(|stop| end = stop)
             }
             Action::Abort(restore) => set_fence(&mut spans, span, restore, Some(FenceState::Aborted)),
             Action::Unfence(restore) => set_fence(&mut spans, span, restore, None),
+            Action::Invalidate => {
+                self.discard_history();
+                return Ok(Body::Done.until(span.end));
+            }
         };
-        let body = outcome.map_or_else(Body::Refused, |()| {
-            self.set_spans(spans);
-            Body::Done
-        });
+        let body = outcome
+            .and_then(|()| self.check_size(&spans))
+            .map_or_else(Body::Refused, |()| {
+                self.counters.version = self.counters.version.max(version);
+                self.set_spans(spans);
+                Body::Done
+            });
         Ok(body.until(end.as_deref()))
+    }
+
+    /// Refuses new settings that are too large. A merge can exceed the limit, so they may always shrink.
+    fn check_size(&self, new: &Spans) -> Result<(), Refusal> {
+        let bytes = new.row_bytes();
+        let fits =
+            bytes <= SPANS_BYTES_MAX || self.spans.as_ref().is_some_and(|old| bytes <= old.row_bytes());
+        fits.then_some(()).ok_or(Refusal::TooMany)
     }
 
     /// Returns `true` if no key of `span` exists. So many expired keys that they cannot all be examined count as
@@ -91,7 +107,6 @@ impl<S: State + ?Sized> Applier<'_, S> {
             end: beyond.as_ref().map(Found::key).or(span.end),
             ..span
         };
-        let before = spans.segments.len();
         spans.change(span, |segment| {
             let raised = segment
                 .fence
@@ -101,9 +116,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 .into_iter()
                 .for_each(|fence| fence.state = FenceState::Loaded);
         });
-        if spans.segments.len() > before.max(SEGMENTS_MAX) {
-            return Err(Refusal::TooMany);
-        }
+        self.check_size(spans)?;
         let is_replaced = |old: &&Found| rows.binary_search_by(|row| row.key.0.cmp(old.key())).is_ok();
         stored
             .iter()
@@ -145,7 +158,7 @@ fn is_valid(write: &Write<'_>) -> bool {
 
 /// Adds `feed` to `span`. Keys that had no feed get their history from `version` onwards.
 fn add_feed(spans: &mut Spans, span: Span<'_>, feed: &Feed, version: u64) -> Result<(), Refusal> {
-    let before = (spans.segments.len(), feed_count(&spans.segments));
+    let before = feed_count(&spans.segments);
     spans.change(span, |segment| {
         if segment.feeds.is_empty() {
             segment.floor = version;
@@ -154,9 +167,8 @@ fn add_feed(spans: &mut Spans, span: Span<'_>, feed: &Feed, version: u64) -> Res
         segment.feeds.push(feed.clone());
         segment.feeds.sort_by(|one, other| one.name.cmp(&other.name));
     });
-    // A merge can exceed the limits, and the settings of an existing feed must still be changeable then.
-    let fits = spans.segments.len() <= before.0.max(SEGMENTS_MAX)
-        && feed_count(&spans.segments) <= before.1.max(FEEDS_MAX);
+    // A merge can exceed the limit, and the settings of an existing feed must still be changeable then.
+    let fits = feed_count(&spans.segments) <= before.max(FEEDS_MAX);
     fits.then_some(()).ok_or(Refusal::TooMany)
 }
 
@@ -183,7 +195,7 @@ fn fence(
     restore: &str,
     accept: impl Fn(Span<'_>) -> bool,
 ) -> Result<(), Refusal> {
-    let (before, mut outcome) = (spans.segments.len(), Ok(()));
+    let mut outcome = Ok(());
     spans.change(span, |segment| match &segment.fence {
         _ if outcome.is_err() => {}
         Some(fence) if fence.restore == restore => {}
@@ -196,10 +208,7 @@ fn fence(
             })
         }
     });
-    outcome?;
-    (spans.segments.len() <= before.max(SEGMENTS_MAX))
-        .then_some(())
-        .ok_or(Refusal::TooMany)
+    outcome
 }
 
 /// Gives the fences of `restore` in `span` this state, or removes them if it is `None`.

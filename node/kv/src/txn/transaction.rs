@@ -97,6 +97,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             spans: self.spans.clone(),
             loaded_spans: None,
             recorded: Vec::new(),
+            largest_change: 0,
         };
         let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
         for step in steps {

@@ -4,8 +4,7 @@
 //! runs it on a copy to predict the result of a log.
 
 use super::{Answer, Merge, Refused};
-use crate::kv::limits::MERGED_HISTORY_BYTES_MAX;
-use crate::kv::spans::history_bytes;
+use crate::kv::spans::can_be_merged;
 use crate::kv::spans::inheritance::{self, INCOMING};
 use crate::kv::split::{Totals, absorb};
 use crate::kv::{Slice, State};
@@ -125,7 +124,7 @@ impl<S: State> Merging<'_, S> {
             None if generation != self.range.generation => {
                 return Err(Refused::Generation(self.range.generation));
             }
-            None if history_bytes(self.rows) > MERGED_HISTORY_BYTES_MAX => return Err(Refused::History),
+            None if !can_be_merged(self.rows) => return Err(Refused::History),
             None => {
                 let frozen = Frozen { at, into };
                 save(self.rows, FROZEN, &frozen);

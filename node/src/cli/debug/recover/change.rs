@@ -8,6 +8,7 @@ use super::replay::{MergeRows, Replay, has_state, in_force, last, repair_step};
 use super::span::{Key, Range};
 use crate::exit::{Code, Failure};
 use crate::kv::Slice;
+use crate::kv::spans::protocol::{Action, Write};
 use crate::meta::Command;
 use crate::meta::descriptor::RangeDescriptor;
 use crate::range_ops::merge::Merge;
@@ -267,6 +268,7 @@ impl<'a> Writer<'a> {
                 .for_each(|command| tail.command(command.encode()));
         }
         tail.end_merges(survivor.thaws);
+        tail.invalidate_cursors();
         tail.members(&members, 1);
         let end = item.range.as_ref().and_then(|range| range.span.end.as_ref());
         self.split(&mut tail, end.zip(item.trim_id))?;
@@ -541,6 +543,16 @@ impl Tail {
         }
         if let Some((right, frozen)) = incoming(&self.replay.rows) {
             self.command(Merge::Decline { right, frozen }.encode());
+        }
+    }
+
+    /// Appends the entry after which the readers of the range's feeds must start over, because they may have read
+    /// changes that are lost.
+    fn invalidate_cursors(&mut self) {
+        if self.replay.range.group != GroupId::META {
+            self.finish_repair();
+            let (span, action) = (self.replay.range.span().into(), Action::Invalidate);
+            self.command(Write { span, action }.encode());
         }
     }
 

@@ -1,17 +1,20 @@
 //! Computes a range's bounds and merge state from its log, without a running node. The logic mirrors the
 //! node's state machine in `node/src/apply.rs`.
 //!
-//! The replay ignores user data, except in two cases in which the data decides whether the range rejects a
+//! The replay ignores user data, except in three cases in which the data decides whether the range rejects a
 //! split or a merge. It then applies every command.
 //!
 //! * A repair of the range's clock blocks them until it has visited all keys.
 //! * A transaction blocks them until its entries end its intent. They name the intent by a number from the
 //!   range's version counter, which every write advances.
+//! * The history of a feed blocks a freeze while it is too large.
 
 use super::span::Range;
 use crate::exit::{Code, Failure};
 use crate::kv::clock_repair::{Repair, Repairs};
+use crate::kv::spans::SPANS;
 use crate::kv::spans::inheritance::moved_rows;
+use crate::kv::spans::protocol::{Action, Write};
 use crate::kv::txn::Place;
 use crate::kv::txn::locks::Locks;
 use crate::kv::txn::protocol::{Message, Resolve, is_message};
@@ -30,10 +33,16 @@ use std::collections::BTreeMap;
 pub(super) type MergeRows = BTreeMap<Bytes, Bytes>;
 
 /// Returns `true` if the replay needs all rows of the range, because a clock repair or a transaction is
-/// unfinished at the last checkpoint or starts after it.
+/// unfinished at the last checkpoint or starts after it, or because the log may merge a range that has feeds.
 pub(super) fn needs_data(found: &RestoredGroup, rows: &MergeRows) -> bool {
     let starts_one = |entry: &Entry| match &entry.payload {
-        Payload::Command(_, payload) => Repair::decode(payload).is_some() || is_message(payload),
+        Payload::Command(_, payload) => {
+            let merges_history = is_merge(payload) && rows.contains_key(SPANS);
+            // `Invalidate` cannot add a feed, and every recovery leaves one in the log.
+            let changes_spans =
+                Write::decode(payload).is_some_and(|write| write.action != Action::Invalidate);
+            Repair::decode(payload).is_some() || is_message(payload) || changes_spans || merges_history
+        }
         _ => false,
     };
     let is_unfinished = || Repairs::load(rows).is_unfinished() || !Locks::load(rows).is_empty();

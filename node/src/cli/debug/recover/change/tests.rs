@@ -143,7 +143,8 @@ fn a_cut_log_continues_at_the_cut_and_makes_up_for_generations() {
     assert_eq!(list[0].effect, Effect::Leads { commits: 0 });
     let after = after(found(1), &batch);
     assert_eq!(after.restored.entries[3].id, EntryId::new(TERMS, 4));
-    assert_eq!(last(&after.restored).index, Index(3 + 30 + GENERATIONS));
+    // One entry invalidates the cursors of feeds, and each of the others raises the generation.
+    assert_eq!(last(&after.restored).index, Index(3 + 1 + 30 + GENERATIONS));
     assert!(changed(&plan, 1, &[after], &[]).unwrap().list[0].is_done);
 }
 
