@@ -80,6 +80,12 @@ pub const TARGETS: &[Target] = &[
     target("client_response", client::response, client::response_seeds),
     target("client_envelope", client::envelope, client::envelope_seeds),
     target("client_transacted", client::transacted, client::transacted_seeds),
+    target(
+        "client_span_response",
+        client::span_response,
+        client::span_response_seeds,
+    ),
+    target("client_cursor", client::cursor, client::cursor_seeds),
     target("client_frames", client::frames, client::frames_seeds),
     target("resp", flotilla::fuzzing::resp, flotilla::fuzzing::resp_seeds),
     target(

@@ -10,12 +10,16 @@
 //! ```
 
 use crate::client::{ClientOptions, Condition, Found, Swapped, Write};
+use crate::cursor::Cursor;
 use crate::error::{ConnectError, Error, Incomplete};
 use crate::expiry::Ttl;
+use crate::feeds::{FeedError, FeedOptions, FeedStatus};
 use crate::pool::Pool;
 use crate::protocol::Status;
+use crate::spans::SpanError;
 use crate::transaction::{Transaction, TransactionOutcome};
 use crate::via::Via;
+use crate::watch::{WatchError, WatchEvent, WatchStart};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -278,6 +282,44 @@ impl Client {
         Rows { rows, thread }
     }
 
+    /// Starts to watch the keys with `prefix`. A feed must cover them.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Client::watch`].
+    pub fn watch(&self, prefix: &[u8], start: impl Into<WatchStart>) -> Result<Watch, WatchError> {
+        let watch = self.wait(crate::Watch::open(self.via.clone(), prefix, start.into()))?;
+        let thread = self.thread.clone();
+        Ok(Watch { watch, thread })
+    }
+
+    /// Starts to keep the changes of the keys with `prefix`. Returns `true` if the feed is new.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Client::add_feed`].
+    pub fn add_feed(&self, name: &str, prefix: &[u8], options: &FeedOptions) -> Result<bool, FeedError> {
+        self.wait(self.client(prefix).add_feed(name, prefix, options))
+    }
+
+    /// Returns the feeds of all databases, in the order of their names.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Client::feeds`].
+    pub fn feeds(&self) -> Result<Vec<FeedStatus>, SpanError> {
+        self.wait(self.client(b"").feeds())
+    }
+
+    /// Removes the feed with this name. Returns `true` if it existed.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Client::remove_feed`].
+    pub fn remove_feed(&self, name: &str) -> Result<bool, SpanError> {
+        self.wait(self.client(b"").remove_feed(name))
+    }
+
     /// Returns a summary of the cluster, as the connected node sees it.
     ///
     /// # Errors
@@ -330,5 +372,43 @@ impl Iterator for Rows {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.thread.handle.block_on(self.rows.next())
+    }
+}
+
+/// An endless iterator over the changes of some keys. This is the blocking form of [`crate::Watch`].
+#[must_use = "a watch reads nothing until it is iterated"]
+pub struct Watch {
+    watch: crate::Watch,
+    thread: Arc<Thread>,
+}
+
+impl Watch {
+    /// Returns the cursor that follows exactly the events that were delivered so far.
+    pub fn cursor(&self) -> &Cursor {
+        self.watch.cursor()
+    }
+
+    /// Returns an error that the watch is currently retrying, if there is one.
+    pub fn obstacle(&self) -> Option<&WatchError> {
+        self.watch.obstacle()
+    }
+
+    /// Returns up to `limit` events as soon as there is one, or an empty list after `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// See [`crate::Watch::next`].
+    pub fn next_batch(&mut self, limit: usize, timeout: Duration) -> Result<Vec<WatchEvent>, WatchError> {
+        // The timer must be created within the runtime.
+        let batch = async { tokio::time::timeout(timeout, self.watch.next_batch(limit)).await };
+        self.thread.handle.block_on(batch).unwrap_or(Ok(Vec::new()))
+    }
+}
+
+impl Iterator for Watch {
+    type Item = Result<WatchEvent, WatchError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.thread.handle.block_on(self.watch.next()))
     }
 }

@@ -15,7 +15,7 @@ use std::ops::Range;
 /// The maximum number of positions in one request for changes.
 const POSITIONS_PER_REQUEST: usize = 256;
 
-/// A point in the history of some keys, from which a watch can resume.
+/// A point in the history of some keys, from which a [watch](crate::Client::watch) can resume.
 ///
 /// `to_string` gives an opaque text with a checksum, and `parse` reads it again. The text consists of letters,
 /// digits, `-` and `_`, and starts with a letter. It is not encrypted, and contains some of the keys.
@@ -92,10 +92,7 @@ impl Cursor {
     pub fn spans(&self) -> Vec<KeySpan> {
         let mut spans: Vec<KeySpan> = Vec::new();
         for span in self.sorted_spans() {
-            match spans.last_mut() {
-                Some(last) if last.touches(span) => last.end.clone_from(&span.end),
-                _ => spans.push(span.clone()),
-            }
+            span.append_to(&mut spans);
         }
         spans
     }

@@ -3,6 +3,10 @@
 //! Each function returns whether the bytes were valid input, and panics if a decoder violates one of its
 //! properties.
 
+mod spans;
+
+pub use spans::{cursor, cursor_seeds, span_response, span_response_seeds};
+
 use crate::frames::Frames;
 use crate::protocol::{
     Action, AuditRow, AuditVerdict, Call, ClockRow, ClockVerdict, Envelope, Expect, HEAD_BYTES, LoadRow,
@@ -239,7 +243,8 @@ pub fn envelope_seeds() -> Vec<Vec<u8>> {
             ..Envelope::new(5_000, action)
         })
     };
-    forms.into_iter().map(seed).collect()
+    let spans = (spans::requests().into_iter()).map(|request| (0, None, Action::Span(request)));
+    forms.into_iter().chain(spans).map(seed).collect()
 }
 
 /// Returns a seed corpus for [`transacted`], with each verdict.

@@ -18,6 +18,7 @@
 //!
 //! [`Client`] provides all requests. [`Pool`] sends each request to the node that leads the key's range.
 //! [`blocking::Client`] works without an async runtime. A [`Transaction`] reads and writes any keys atomically.
+//! A [`Watch`] delivers the changes of the keys with a prefix.
 
 pub mod blocking;
 mod client;
@@ -26,6 +27,7 @@ mod cursor;
 mod dial;
 mod error;
 mod expiry;
+mod feeds;
 mod frames;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -41,12 +43,15 @@ mod spans;
 mod tls;
 mod transaction;
 mod via;
+mod watch;
 
 pub use client::{Client, ClientOptions, Condition, Found, Page, Swapped, Write};
 pub use cursor::{Cursor, CursorError};
 pub use error::{ConnectCause, ConnectError, Error, Incomplete};
 pub use expiry::Ttl;
+pub use feeds::{FeedError, FeedOptions, FeedStatus};
 pub use pool::Pool;
+pub use protocol::spans::{Effect, Feed, KeyEvent, Record};
 pub use protocol::{
     AuditRow, AuditVerdict, ClockRow, ClockVerdict, LoadRow, MemberRow, NodeRow, PartRow, RangeRow, Reason,
     ReplicaRole, ReplicaRow, SplitBy, SplitOrder, SplitReport, Status,
@@ -55,6 +60,7 @@ pub use rows::Rows;
 pub use spans::SpanError;
 pub use tls::{Tls, TlsError};
 pub use transaction::{FailedCondition, Transaction, TransactionOutcome};
+pub use watch::{Watch, WatchError, WatchEvent, WatchStart};
 
 /// Compiles the README's examples as doctests.
 #[cfg(doctest)]

@@ -21,6 +21,10 @@ pub const PARTS_MAX: usize = 256;
 pub const PARTS_BYTES_MAX: usize = 4 << 20;
 /// The default number of rows that a scan requests per page.
 pub const PAGE_ROWS: u32 = 1000;
+/// The maximum number of long polls that a watch has in flight. If it covers more ranges, they take turns.
+pub const WATCH_POLLS_MAX: usize = 1024;
+/// The maximum number of ranges from which a watch that has fallen behind requests a page at once.
+pub const WATCH_PAGES_MAX: usize = 32;
 /// The longest time to live, in milliseconds. This is a thousand years.
 pub const TTL_MS_MAX: u64 = 1000 * 365 * 24 * 60 * 60 * 1000;
 /// The maximum number of bytes in a connection's send queue. Beyond it, requests are rejected at once.

@@ -5,6 +5,7 @@
 
 use crate::client::{Client, understand, unexpected};
 use crate::error::Error;
+use crate::limits::{RESEND_WAIT_MAX, RESEND_WAIT_MIN};
 use crate::protocol::Action;
 use crate::protocol::spans::{
     Changes, Cut, CutRange, Effect, KeySpan, Listing, Position, Record, Segment, SpanRefusal, SpanRequest,
@@ -14,9 +15,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The number of ranges to which a call for a whole span sends its requests at once.
-const RANGES_AT_ONCE: usize = 64;
+pub(crate) const RANGES_AT_ONCE: usize = 64;
 /// The difference between a range's clock and the time of a cut up to which deadlines are not corrected.
 const SKEW_IGNORED_MS: u64 = 5000;
 
@@ -80,20 +82,27 @@ impl Client {
         span: &KeySpan,
         request: impl Fn(KeySpan) -> SpanRequest,
     ) -> Result<Vec<SpanResponse>, SpanError> {
-        let serve = async |part: KeySpan| {
-            let (mut responses, mut rest) = (Vec::new(), Some(part));
-            while let Some(part) = rest {
-                let response = self.span_call(request(part.clone())).await?;
-                let (SpanResponse::Done { end } | SpanResponse::Segments { end, .. }) = &response else {
-                    return Err(wrong_response());
-                };
-                rest = part.after(end.clone());
-                responses.push(response);
-            }
-            Ok(responses)
-        };
         let parts = stream::iter(self.divide(span).await?);
-        parts.map(serve).buffered(RANGES_AT_ONCE).try_concat().await
+        let calls = parts.map(|part| self.span_call_in_order(part, &request));
+        calls.buffered(RANGES_AT_ONCE).try_concat().await
+    }
+
+    /// Sends the request that `request` builds to one range of `span` after the other, and returns the responses.
+    async fn span_call_in_order(
+        &self,
+        span: KeySpan,
+        request: &impl Fn(KeySpan) -> SpanRequest,
+    ) -> Result<Vec<SpanResponse>, SpanError> {
+        let (mut responses, mut rest) = (Vec::new(), Some(span));
+        while let Some(part) = rest {
+            let response = self.span_call(request(part.clone())).await?;
+            let (SpanResponse::Done { end } | SpanResponse::Segments { end, .. }) = &response else {
+                return Err(wrong_response());
+            };
+            rest = part.after(part.covered(end.clone())?.end);
+            responses.push(response);
+        }
+        Ok(responses)
     }
 
     /// Divides `span` at the borders of the ranges that the connected node knows. The result may be outdated.
@@ -181,6 +190,27 @@ impl Client {
     }
 }
 
+impl Client {
+    /// Returns the stored keys that start with `prefix` in this client's database.
+    pub(crate) fn spans_of(&self, prefix: &[u8]) -> Result<Vec<KeySpan>, Error> {
+        let spans = KeySpan::of_prefix(self.database(), prefix);
+        let reserved = "in database 0, this prefix is reserved for the keys of the other databases";
+        match spans.is_empty() {
+            true => Err(Error::BadRequest(reserved.to_owned())),
+            false => Ok(spans),
+        }
+    }
+}
+
+impl KeySpan {
+    /// Returns the part of a request's span that a response with this `end` covers. Fails if that part is empty,
+    /// because repeating the request would never end.
+    pub(crate) fn covered(&self, end: Option<Bytes>) -> Result<KeySpan, SpanError> {
+        let start = self.start.clone();
+        self.overlap(&KeySpan { start, end }).ok_or_else(wrong_response)
+    }
+}
+
 impl Cut {
     /// Returns the range that holds `key`, or `None` if the cut does not cover it.
     pub fn range_of(&self, key: &[u8]) -> Option<&CutRange> {
@@ -245,7 +275,26 @@ impl Cut {
     }
 }
 
+/// Repeats `attempt` after transient errors until `timeout` has passed, and returns its last result.
+pub(crate) async fn retry<T, F>(timeout: Duration, attempt: impl Fn() -> F) -> Result<T, SpanError>
+where
+    F: Future<Output = Result<T, SpanError>>,
+{
+    let (deadline, mut wait) = (Instant::now() + timeout, RESEND_WAIT_MIN);
+    loop {
+        match attempt().await {
+            Err(error) if error.is_transient() && Instant::now() + wait < deadline => {}
+            result => return result,
+        }
+        sleep(wait).await; // pace: back off while a range has no leader or the node is unreachable.
+        wait = (wait * 2).min(RESEND_WAIT_MAX);
+    }
+}
+
 /// Returns the error for a response of another kind than the request demands.
 pub(crate) fn wrong_response() -> SpanError {
     Error::Protocol("the response does not match the request".to_owned()).into()
 }
+
+#[cfg(test)]
+mod tests;

@@ -82,6 +82,14 @@ impl KeySpan {
         self.end.as_ref() == Some(&next.start)
     }
 
+    /// Appends the span to a list in key order, or extends the list's last span if the two touch.
+    pub(crate) fn append_to(&self, spans: &mut Vec<KeySpan>) {
+        match spans.last_mut() {
+            Some(last) if last.touches(self) => last.end.clone_from(&self.end),
+            _ => spans.push(self.clone()),
+        }
+    }
+
     /// Returns the part of the span below `key`, or `None` if there is none.
     pub fn before(&self, key: &[u8]) -> Option<KeySpan> {
         self.overlap(&KeySpan {
@@ -250,7 +258,7 @@ pub enum SpanRefusal {
 }
 
 /// The settings of a feed, which keeps the changes of some keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Feed {
     /// The name, of at most 256 bytes.
     pub name: String,
@@ -300,7 +308,7 @@ pub struct Position {
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The stored key.
+    /// The stored key. A watch removes the prefix of its database.
     #[serde(with = "blob")]
     pub key: Bytes,
     /// The value.
@@ -341,7 +349,7 @@ pub struct Changes {
 /// One change of one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyEvent {
-    /// The stored key.
+    /// The stored key. A watch removes the prefix of its database.
     #[serde(with = "blob")]
     pub key: Bytes,
     /// The version of the change. Later changes of the same key have higher versions.

@@ -1,0 +1,197 @@
+//! The fuzzing entry points and the seeds for cursors, and for the messages about spans of keys.
+
+use crate::cursor::{Cursor, text};
+use crate::protocol::spans::{
+    Changes, Cut, CutId, CutRange, Effect, Feed, FenceState, KeyEvent, KeySpan, Listing, Position, Record,
+    Segment, SpanRefusal, SpanRequest, SpanResponse,
+};
+
+const CUT: CutId = CutId {
+    node: 1,
+    incarnation: 2,
+    number: 300,
+};
+
+/// Decodes the response to a request for a span, and returns `true` if it is valid.
+///
+/// # Panics
+///
+/// Panics if the response changes when it is encoded and decoded again.
+pub fn span_response(data: &[u8]) -> bool {
+    let Some(response) = SpanResponse::read(data) else {
+        return false;
+    };
+    let again = SpanResponse::read(&response.encode());
+    assert_eq!(
+        again,
+        Some(response),
+        "a decoded response must survive a round trip"
+    );
+    true
+}
+
+/// Decodes a cursor, and returns `true` if it is valid. `data` is either the text or, because a fuzzer cannot
+/// guess a checksum, the body within the text.
+///
+/// # Panics
+///
+/// Panics if the cursor changes when it is written and parsed again.
+pub fn cursor(data: &[u8]) -> bool {
+    let parsed = str::from_utf8(data).ok().and_then(|text| text.parse().ok());
+    let Some(cursor) = parsed.or_else(|| text::decode_body(data).ok()) else {
+        return false;
+    };
+    let again = cursor.to_string().parse();
+    assert_eq!(again, Ok(cursor), "a decoded cursor must survive a round trip");
+    true
+}
+
+/// Returns a seed corpus for [`cursor`], with a cursor in the middle of a list.
+pub fn cursor_seeds() -> Vec<Vec<u8>> {
+    let mut cursor = Cursor::from_parts(Vec::new(), KeySpan::of_prefix(0, b"")).expect("the spans are valid");
+    cursor.cluster = Some(300);
+    cursor.advance(b"", Some(b"b"), 7);
+    cursor.advance(b"b", Some(b"c"), 1 << 40);
+    vec![cursor.to_string().into_bytes(), text::encode_body(&cursor)]
+}
+
+fn span() -> KeySpan {
+    KeySpan::of_prefix(0, b"a").remove(0)
+}
+
+fn position() -> Position {
+    Position {
+        span: span(),
+        version: 300,
+    }
+}
+
+fn feed() -> Feed {
+    Feed {
+        name: "feed".to_owned(),
+        database: Some(0),
+        prefix: "a".into(),
+        keep_ms: 3_600_000,
+        bytes_max: 64 << 20,
+    }
+}
+
+fn records() -> Vec<Record> {
+    vec![Record {
+        key: "a1".into(),
+        value: "value".into(),
+        version: 7,
+        deadline: Some(1 << 40),
+    }]
+}
+
+fn events() -> Vec<KeyEvent> {
+    let put = Effect::Put {
+        value: "value".into(),
+        deadline: Some(1 << 41),
+    };
+    let event = |(version, effect)| KeyEvent {
+        key: "a1".into(),
+        version,
+        time_ms: 1 << 40,
+        effect,
+    };
+    (7..)
+        .zip([put, Effect::Deleted, Effect::Expired])
+        .map(event)
+        .collect()
+}
+
+/// Returns one request of each kind.
+pub(super) fn requests() -> Vec<SpanRequest> {
+    let name = || "name".to_owned();
+    vec![
+        SpanRequest::Describe(KeySpan::ALL),
+        SpanRequest::AddFeed(span(), feed()),
+        SpanRequest::RemoveFeed(span(), name()),
+        SpanRequest::Position(span()),
+        SpanRequest::List(span()),
+        SpanRequest::Changes {
+            after: vec![position()],
+            wait_ms: 5000,
+        },
+        SpanRequest::Fence {
+            span: span(),
+            restore: name(),
+            version_min: 1 << 40,
+            may_have_keys: true,
+        },
+        SpanRequest::Load {
+            span: span(),
+            restore: name(),
+            records: records(),
+        },
+        SpanRequest::Abort(span(), name()),
+        SpanRequest::Unfence(span(), name()),
+        SpanRequest::Cut {
+            span: span(),
+            pin: true,
+        },
+        SpanRequest::KeepCut(CUT),
+        SpanRequest::ReadCut {
+            cut: CUT,
+            node: 3,
+            span: span(),
+        },
+        SpanRequest::ReleaseCut(CUT),
+    ]
+}
+
+/// Returns a seed corpus for [`span_response`], with each response, refusal, effect and state of a fence.
+pub fn span_response_seeds() -> Vec<Vec<u8>> {
+    let segment = |state| Segment {
+        span: span(),
+        feeds: vec![feed()],
+        fence: Some(("name".to_owned(), state)),
+    };
+    let range = CutRange {
+        position: position(),
+        node: 3,
+        bytes: Some(1 << 20),
+        time_ms: 1 << 40,
+    };
+    let responses = [
+        SpanResponse::Done { end: None },
+        SpanResponse::Segments {
+            end: span().end,
+            segments: [FenceState::Raised, FenceState::Loaded, FenceState::Aborted]
+                .map(segment)
+                .into(),
+            history_bytes: 300,
+        },
+        SpanResponse::Listing(Listing {
+            end: span().end,
+            version: 300,
+            records: records(),
+        }),
+        SpanResponse::Changes(Changes {
+            end: span().end,
+            version: 300,
+            is_current: true,
+            events: events(),
+        }),
+        SpanResponse::Cut(Cut {
+            id: CUT,
+            time_ms: 1 << 40,
+            ranges: vec![range],
+            pending: events(),
+        }),
+    ];
+    let refusals = [
+        SpanRefusal::NoFeed,
+        SpanRefusal::Compacted,
+        SpanRefusal::Fenced("name".to_owned()),
+        SpanRefusal::NotFenced,
+        SpanRefusal::NotEmpty,
+        SpanRefusal::TooMany,
+        SpanRefusal::CutFailed("why".to_owned()),
+        SpanRefusal::CutLost("why".to_owned()),
+    ];
+    let all = responses.into_iter().chain(refusals.map(SpanResponse::Refused));
+    all.map(|response| response.encode().to_vec()).collect()
+}
