@@ -1,6 +1,8 @@
-//! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan`, `cas` and `txn`.
+//! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan`, `cas` and `txn`, and follows
+//! their changes with `watch`.
 
 mod txn;
+mod watch;
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
@@ -103,6 +105,15 @@ pub(super) enum KvCommand {
         #[command(flatten)]
         shared: Shared,
     },
+    /// Print the changes of the keys with a prefix as they happen.
+    ///
+    /// A feed must cover the prefix (see `flotilla feed add`). Every change is printed once, and the changes of
+    /// each key are printed in order. The command keeps retrying while the cluster is unavailable.
+    ///
+    /// Each line has the type (`put`, `delete`, `expire`, `exists` or `listed`), the key and the value,
+    /// separated by tabs. With `-o json`, each line is one JSON object. After --count or Ctrl-C, the command prints
+    /// its cursor on standard error, unless it has a cursor file.
+    Watch(watch::WatchArguments),
 }
 
 /// The flags shared by all `kv` commands.
@@ -194,6 +205,7 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
             cas(&shared.key(key)?, value.as_deref(), expected, shared, output)
         }
         KvCommand::Txn { steps, shared } => transact(steps, shared, output),
+        KvCommand::Watch(arguments) => watch::run(arguments, output),
     }
 }
 

@@ -18,6 +18,7 @@ mod connect;
 mod debug;
 mod explain;
 mod export;
+mod feed;
 mod hot;
 mod import;
 mod init;
@@ -117,6 +118,9 @@ enum Command {
     /// Read and write keys.
     #[command(subcommand)]
     Kv(kv::KvCommand),
+    /// Add, list and remove feeds, which keep changes for `flotilla kv watch`.
+    #[command(subcommand)]
+    Feed(feed::FeedCommand),
     /// Create, list, verify and prune backups.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
@@ -297,6 +301,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Meta(command) => meta::run(&command, output),
         Command::Ops(command) => ops::run(&command, output),
         Command::Kv(command) => kv::run(&command, output),
+        Command::Feed(command) => feed::run(&command, output),
         Command::Backup(command) => backup::run(&command, output),
         Command::Restore(arguments) => restore::run(&arguments, output),
         Command::Export(arguments) => export::run(&arguments, output),

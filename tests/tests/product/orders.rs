@@ -236,7 +236,9 @@ fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
         "kv put" => &["a 1"],
         "kv cas" => &["a 2 --absent"],
         "kv txn" => &["get a incr b 1", "if-absent b"],
-        "kv get" | "kv del" | "range locate" => &["a"],
+        "kv get" | "kv del" | "range locate" | "feed add" | "feed rm" => &["a"],
+        // No feed covers this prefix, so the command fails. `watches.rs` checks its lines of JSON.
+        "kv watch" => &["unwatched"],
         "range split" => &["--at k", "--at k", "--at q --dry-run"],
         "range add-replica" | "range merge" => &["2 --dry-run", "2 --wait"],
         "range repair-clock" => &["2", "--all --dry-run"],
