@@ -43,3 +43,4 @@ mod slow_links;
 mod snapshots;
 mod splits;
 mod stuck;
+mod watches;
