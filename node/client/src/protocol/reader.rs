@@ -74,6 +74,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     plain! {
         deserialize_bool: flag => visit_bool;
         deserialize_u8: byte => visit_u8;
+        deserialize_u16: number => visit_u16;
         deserialize_u32: number => visit_u32;
         deserialize_u64: number => visit_u64;
         deserialize_u128: number => visit_u128;
@@ -85,7 +86,7 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 u16 f32 f64 char unit unit_struct map identifier ignored_any
+        i8 i16 i32 f32 f64 char unit unit_struct map identifier ignored_any
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Unreadable> {

@@ -91,6 +91,7 @@ impl<'a> ser::Serializer for Writer<'a> {
 
     numbers! {
         serialize_bool(value: bool) => value;
+        serialize_u16(value: u16) => value;
         serialize_u32(value: u32) => value;
         serialize_u64(value: u64) => value;
         serialize_u128(value: u128) => value;
@@ -101,7 +102,6 @@ impl<'a> ser::Serializer for Writer<'a> {
         serialize_i8(i8);
         serialize_i16(i16);
         serialize_i32(i32);
-        serialize_u16(u16);
         serialize_f32(f32);
         serialize_f64(f64);
         serialize_char(char);
