@@ -31,12 +31,15 @@ mod lock;
 pub mod merge;
 mod part;
 mod progress;
+pub mod prune;
 mod rate_limit;
 pub mod repository;
 pub mod restore;
 pub mod share;
 pub mod target;
 mod task;
+#[cfg(test)]
+mod testing;
 pub mod verify;
 
 pub use encryption::{Encryption, Identity};

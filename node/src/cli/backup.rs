@@ -2,6 +2,7 @@
 
 mod ls;
 mod progress;
+mod prune;
 mod verify;
 
 pub(super) use progress::with_progress;
@@ -9,6 +10,7 @@ pub(super) use progress::with_progress;
 use super::output::Format;
 use crate::exit::{Code, Failure};
 use clap::{Args, Subcommand};
+use flotilla_backup::format::BackupId;
 use flotilla_backup::{ErrorKind, Identity, Repository, S3Options};
 use std::path::PathBuf;
 
@@ -23,6 +25,11 @@ pub(super) enum BackupCommand {
     /// Needs no cluster. Checks the hash of every file, and decodes every record unless the backup is encrypted and
     /// --identity is missing. Exits with code 71 if a file is damaged or missing, and names the newest sound backup.
     Verify(verify::VerifyArguments),
+    /// Delete old backups, and the files that failed backups have left.
+    ///
+    /// Needs no cluster. Always keeps the newest backup, the last two full ones, and every backup that a kept one
+    /// needs. Deletes nothing if a manifest cannot be read.
+    Prune(prune::PruneArguments),
 }
 
 /// The location of a repository, and the settings for S3.
@@ -113,6 +120,12 @@ impl From<flotilla_backup::Error> for Failure {
 pub(super) fn run(command: &BackupCommand, output: Format) -> Result<(), Failure> {
     match command {
         BackupCommand::Ls(arguments) => ls::run(arguments, output),
+        BackupCommand::Prune(arguments) => prune::run(arguments, output),
         BackupCommand::Verify(arguments) => verify::run(arguments, output),
     }
+}
+
+/// Returns the word for the kind of a backup in tables and in JSON.
+fn kind(id: &BackupId) -> &'static str {
+    if id.is_full() { "full" } else { "incremental" }
 }

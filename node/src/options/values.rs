@@ -34,12 +34,13 @@ const SIZE_UNITS: [(&str, u64); 18] = [
     ("TB", 1_000_000_000_000),
 ];
 
-const TIME_UNITS: [(&str, u64); 5] = [
+const TIME_UNITS: [(&str, u64); 6] = [
     ("us", 1),
     ("ms", 1_000),
     ("s", 1_000_000),
     ("m", 60_000_000),
     ("h", 3_600_000_000),
+    ("d", 86_400_000_000),
 ];
 
 /// Parses a whole number in the range `least..=most`.
@@ -294,6 +295,7 @@ mod tests {
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
         assert_eq!(duration("5m"), Ok(Duration::from_secs(300)));
+        assert_eq!(duration("14d"), Ok(Duration::from_secs(14 * 86_400)));
         for bad in ["10", "s", "1.5s", "10 days", ""] {
             assert!(duration(bad).is_err(), "{bad}");
         }

@@ -62,11 +62,7 @@ impl FromStr for BackupId {
             let (kind, tag) = rest.split_once('-')?;
             let time = NaiveDateTime::parse_from_str(time, TIME_PATTERN).ok()?;
             let id = BackupId::new(time.and_utc().timestamp_millis().try_into().ok()?, kind, tag);
-            let is_tag = tag.len() == 8
-                && tag
-                    .bytes()
-                    .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-            (matches!(kind, "full" | "incr") && is_tag && id.text == text).then_some(id)
+            (matches!(kind, "full" | "incr") && super::is_tag(tag) && id.text == text).then_some(id)
         };
         parse()
             .ok_or_else(|| format!("`{text}` is not the ID of a backup: `flotilla backup ls` lists the IDs"))

@@ -4,6 +4,8 @@
 //! specification, and a test checks its examples.
 
 pub(crate) mod block;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
 mod id;
 mod index;
 mod json;
@@ -74,9 +76,20 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
+/// Returns `true` if `text` has the form of a [`random_tag`].
+pub(crate) fn is_tag(text: &str) -> bool {
+    text.len() == 8
+        && text
+            .bytes()
+            .all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+}
+
 /// Returns eight random hexadecimal digits, which make a name unique.
 pub(crate) fn random_tag() -> String {
     let mut bytes = [0; 4];
     aws_lc_rs::rand::fill(&mut bytes).expect("the system has a source of randomness");
     hex(&bytes)
 }
+
+#[cfg(test)]
+mod tests;

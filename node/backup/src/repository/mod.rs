@@ -11,7 +11,7 @@ mod files;
 mod s3;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::random_tag;
+use crate::format::{BackupId, is_tag, random_tag};
 use bytes::Bytes;
 use directory::Directory;
 use std::ops::Range;
@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The beginning of the name of an object that exists only during a write, or that a killed process has left.
-pub(crate) const TEMPORARY_PREFIX: &str = ".tmp-";
+const TEMPORARY_PREFIX: &str = ".tmp-";
 
 /// The settings for S3 that do not come from the `AWS_` variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -233,6 +233,14 @@ impl Repository {
     }
 }
 
+/// Returns `true` if `path` is that of a temporary object of this repository, and not of one in a foreign folder.
+pub(crate) fn is_temporary(path: &str) -> bool {
+    let is_temporary_name = |name: &str| name.strip_prefix(TEMPORARY_PREFIX).is_some_and(is_tag);
+    let folder = path.split('/').next().unwrap_or(path);
+    let is_own = is_temporary_name(folder) || folder == "locks" || folder.parse::<BackupId>().is_ok();
+    is_own && path.split('/').any(is_temporary_name)
+}
+
 #[cfg(feature = "s3")]
 fn open_s3(address: &str, options: &S3Options) -> Result<Storage> {
     let variables = std::env::vars_os()
@@ -252,3 +260,6 @@ fn open_s3(_address: &str, _options: &S3Options) -> Result<Storage> {
     )
     .with_hint("use a directory, or build Flotilla with the Cargo feature `s3`, which is on by default"))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,6 @@
 //! `flotilla backup ls`, which lists the backups in a repository.
 
-use super::RepositoryArguments;
+use super::{RepositoryArguments, kind};
 use crate::cli::connect::runtime;
 use crate::cli::output::{self, Align, Column, Format, json_bytes, json_list};
 use crate::exit::Failure;
@@ -67,10 +67,6 @@ pub(super) fn run(arguments: &LsArguments, format: Format) -> Result<(), Failure
     backups
         .into_iter()
         .try_for_each(|(_, manifest)| manifest.map(drop).map_err(Failure::from))
-}
-
-fn kind(id: &BackupId) -> &'static str {
-    if id.is_full() { "full" } else { "incremental" }
 }
 
 fn row((id, manifest): &Backup) -> Vec<String> {

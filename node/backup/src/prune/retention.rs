@@ -1,0 +1,82 @@
+//! Decides which backups a prune keeps, and in which order it deletes the others.
+
+use crate::format::{BackupId, Manifest};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of full backups that are kept at any age.
+const FULL_BACKUPS_KEPT: usize = 2;
+
+/// The manifests of all backups in a repository.
+pub(super) type Manifests = BTreeMap<BackupId, Manifest>;
+
+/// Returns the backups to keep, including parents whose manifests are missing.
+///
+/// A backup that lacks a file or an ancestor must not displace an older one that can be restored. So the newest
+/// backup and the last full ones are chosen twice: among all backups, and among the restorable ones.
+pub(super) fn kept(
+    manifests: &Manifests,
+    cutoff_ms: u64,
+    is_following: bool,
+    has_all_files: impl Fn(&Manifest) -> bool,
+) -> BTreeSet<BackupId> {
+    let mut restorable = BTreeSet::new();
+    for id in children_first(manifests, &BTreeSet::new()).into_iter().rev() {
+        let manifest = &manifests[&id];
+        if has_all_files(manifest)
+            && manifest
+                .parent
+                .as_ref()
+                .is_none_or(|parent| restorable.contains(parent))
+        {
+            restorable.insert(id);
+        }
+    }
+    let young = manifests.keys().filter(|id| id.time_ms() >= cutoff_ms);
+    let extended = manifests.keys().rfind(|id| is_following && !id.is_full());
+    let mut kept = BTreeSet::new();
+    for id in young
+        .chain(extended)
+        .chain(latest(manifests.keys()))
+        .chain(latest(restorable.iter()))
+    {
+        let mut next = Some(id);
+        while let Some(id) = next.filter(|id| kept.insert((*id).clone())) {
+            next = manifests.get(id).and_then(|manifest| manifest.parent.as_ref());
+        }
+    }
+    kept
+}
+
+/// Returns the last of the sorted `ids`, and the last full backups among them.
+fn latest<'a>(
+    ids: impl DoubleEndedIterator<Item = &'a BackupId> + Clone,
+) -> impl Iterator<Item = &'a BackupId> {
+    let full = ids.clone().rev().filter(|id| id.is_full());
+    ids.rev().take(1).chain(full.take(FULL_BACKUPS_KEPT))
+}
+
+/// Returns the backups that are not `kept`, each before its parent. The times of the backups do not give this
+/// order, because the cluster's clock may have been set back.
+pub(super) fn children_first(manifests: &Manifests, kept: &BTreeSet<BackupId>) -> Vec<BackupId> {
+    let others = manifests.keys().filter(|id| !kept.contains(id));
+    let mut children: BTreeMap<&BackupId, usize> = others.map(|id| (id, 0)).collect();
+    for parent in manifests.values().filter_map(|manifest| manifest.parent.as_ref()) {
+        children.entry(parent).and_modify(|count| *count += 1);
+    }
+    let mut childless: Vec<&BackupId> = children
+        .iter()
+        .filter(|(_, count)| **count == 0)
+        .map(|(id, _)| *id)
+        .collect();
+    let mut order = Vec::new();
+    while let Some(id) = childless.pop() {
+        order.push(id.clone());
+        if let Some(parent) = &manifests[id].parent
+            && let Some(count) = children.get_mut(parent)
+        {
+            *count -= 1;
+            childless.extend((*count == 0).then_some(parent));
+        }
+    }
+    order
+}

@@ -1,0 +1,178 @@
+//! Tests which backups and leftovers a prune deletes.
+
+use super::*;
+use crate::create::Stop;
+use crate::lock::Lock;
+use crate::testing::{Fixture, first_part, string};
+use std::time::{Duration, SystemTime};
+
+fn times(folders: &[Folder]) -> Vec<u64> {
+    folders.iter().map(|folder| folder.id.time_ms()).collect()
+}
+
+async fn plan(fixture: &Fixture, cutoff_ms: u64) -> Plan {
+    Plan::new(&fixture.repository, cutoff_ms).await.unwrap()
+}
+
+/// Writes a full backup and its descendants at the given times.
+async fn chain(fixture: &Fixture, times: &[u64]) -> Vec<Manifest> {
+    let mut chain = Vec::new();
+    for time in times {
+        chain.push(fixture.add(*time, chain.last()).await);
+    }
+    chain
+}
+
+/// Sets the time of all objects in `folder` two hours back.
+async fn age(fixture: &Fixture, folder: &str) {
+    for object in fixture.repository.list(folder).await.unwrap() {
+        let file = std::fs::File::open(fixture.file(&object.path)).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(7200))
+            .unwrap();
+    }
+}
+
+async fn lock(fixture: &Fixture, kind: Kind) -> Lock {
+    let stop = Stop::default();
+    Lock::acquire(
+        &fixture.repository,
+        kind.lock_folder(),
+        "a test",
+        String::new(),
+        &stop,
+    )
+    .await
+    .unwrap()
+}
+
+#[tokio::test]
+async fn young_backups_keep_their_ancestors_and_children_go_first() {
+    let fixture = Fixture::new();
+    // The clock was set back within the first chain.
+    for times in [&[10, 12, 11][..], &[20, 21, 22], &[30, 31], &[40, 41, 42]] {
+        chain(&fixture, times).await;
+    }
+    assert_eq!(times(&plan(&fixture, 22).await.backups), [11, 12, 10]);
+    let all_old = plan(&fixture, 99).await;
+    assert_eq!(
+        (times(&all_old.backups), all_old.kept),
+        (vec![31, 22, 21, 20, 11, 12, 10], 4)
+    );
+
+    all_old
+        .apply(&fixture.repository, &Progress::default())
+        .await
+        .unwrap();
+    let left = fixture.repository.ids().await.unwrap();
+    assert_eq!(
+        left.iter().map(BackupId::time_ms).collect::<Vec<_>>(),
+        [30, 40, 41, 42]
+    );
+    assert_eq!(std::fs::read_dir(fixture.file("")).unwrap().count(), 4);
+}
+
+#[tokio::test]
+async fn a_prune_that_fails_midway_leaves_only_whole_chains() {
+    let fixture = Fixture::new();
+    let old = chain(&fixture, &[1, 2, 3]).await;
+    fixture.add(4, None).await;
+    fixture.add(5, None).await;
+    let plan = plan(&fixture, 99).await;
+    let obstacle = fixture.file(&old[1].id.path(Manifest::FILE));
+    std::fs::remove_file(&obstacle).unwrap();
+    std::fs::create_dir(&obstacle).unwrap();
+    assert!(
+        plan.apply(&fixture.repository, &Progress::default())
+            .await
+            .is_err()
+    );
+    assert_eq!(fixture.repository.ids().await.unwrap()[0], old[0].id);
+    assert!(
+        old.iter()
+            .all(|backup| fixture.file(&first_part(backup)).exists())
+    );
+}
+
+#[tokio::test]
+async fn an_incomplete_backup_does_not_displace_a_restorable_one() {
+    let fixture = Fixture::new();
+    for time in 1..=3 {
+        fixture.add(time, None).await;
+    }
+    let broken = chain(&fixture, &[4, 5, 6]).await;
+    fixture.repository.delete(&first_part(&broken[0])).await.unwrap();
+    fixture
+        .repository
+        .delete(&broken[1].id.path(Manifest::FILE))
+        .await
+        .unwrap();
+    let plan = plan(&fixture, 99).await;
+    assert_eq!((times(&plan.backups), times(&plan.leftovers)), (vec![1], vec![]));
+}
+
+#[tokio::test]
+async fn a_damaged_manifest_prevents_all_deletions() {
+    let fixture = Fixture::new();
+    let old = chain(&fixture, &[1, 100]).await;
+    fixture.add(2, None).await;
+    fixture.add(3, None).await;
+    let path = old[1].id.path(Manifest::FILE);
+    fixture.flip(&path, 900);
+    let error = Plan::new(&fixture.repository, 99).await.unwrap_err();
+    assert!(
+        error.kind() == ErrorKind::Damaged && error.to_string().contains(&path),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn leftovers_stay_while_a_running_command_may_own_them() {
+    let fixture = Fixture::new();
+    let records = [string(0, "key", "value")];
+    let followed = chain(&fixture, &[1, 2]).await;
+    for (time, parent, is_old) in [
+        (3, None, true),
+        (4, followed.last(), true),
+        (5, None, false),
+        (6, followed.last(), false),
+    ] {
+        let id = fixture.write(time, parent, &records).await.id;
+        if is_old {
+            age(&fixture, &id.to_string()).await;
+        }
+    }
+    fixture.add(7, None).await;
+    fixture.add(8, None).await;
+    let doomed = async || {
+        let plan = plan(&fixture, 99).await;
+        (times(&plan.backups), times(&plan.leftovers))
+    };
+    let following = lock(&fixture, Kind::Follow).await;
+    assert_eq!(doomed().await, (vec![], vec![3, 4]));
+    let _creating = lock(&fixture, Kind::Create).await;
+    assert_eq!(doomed().await, (vec![], vec![4]));
+    following.release().await;
+    assert_eq!(doomed().await, (vec![2, 1], vec![4, 6]));
+}
+
+#[tokio::test]
+async fn of_other_files_only_old_temporary_ones_are_deleted() {
+    let fixture = Fixture::new();
+    for path in [
+        "notes/manifest.json",
+        ".tmp-0123abcd/probe",
+        ".tmp-notes",
+        "other/.tmp-0123abcd",
+    ] {
+        fixture.repository.put_new(path, "text".into()).await.unwrap();
+    }
+    age(&fixture, "").await;
+    fixture
+        .repository
+        .put_new(".tmp-4567abcd/probe", "text".into())
+        .await
+        .unwrap();
+    let plan = plan(&fixture, 99).await;
+    let paths: Vec<&str> = plan.objects().map(|object| object.path.as_str()).collect();
+    assert_eq!(paths, [".tmp-0123abcd/probe"]);
+}

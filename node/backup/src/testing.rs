@@ -1,0 +1,156 @@
+//! A repository in a temporary directory, for the tests of this crate.
+
+use crate::format::{BackupId, Index, Manifest, Record, Scope, State};
+use crate::{Encryption, Identity, PartReader, PartWriter, Repository, Result, S3Options};
+use bytes::Bytes;
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(crate) struct Fixture {
+    pub(crate) repository: Repository,
+    /// The encryption of the backups that [`Fixture::add`] writes.
+    pub(crate) encryption: Encryption,
+    pub(crate) part_bytes: u64,
+    directory: tempfile::TempDir,
+}
+
+impl Fixture {
+    pub(crate) fn new() -> Fixture {
+        let directory = tempfile::tempdir().unwrap();
+        let location = directory.path().join("repository");
+        Fixture {
+            repository: Repository::open(location.to_str().unwrap(), &S3Options::default()).unwrap(),
+            encryption: Encryption::default(),
+            part_bytes: crate::PART_BYTES,
+            directory,
+        }
+    }
+
+    /// Returns the file of the object at `path`.
+    pub(crate) fn file(&self, path: &str) -> PathBuf {
+        self.repository.locate(path).into()
+    }
+
+    /// Creates a key pair, and encrypts further backups to it. Returns `None` if `age` is not installed.
+    pub(crate) async fn encrypt(&mut self, name: &str) -> Option<Identity> {
+        let file = self.directory.path().join(name);
+        if !is_installed("age-keygen") {
+            return None;
+        }
+        Command::new("age-keygen").arg("-o").arg(&file).output().unwrap();
+        let recipient = Command::new("age-keygen")
+            .arg("-y")
+            .arg(&file)
+            .output()
+            .unwrap()
+            .stdout;
+        self.encryption = Encryption::new(&[String::from_utf8(recipient).unwrap()])
+            .await
+            .unwrap();
+        Some(Identity::new(&file).await.unwrap())
+    }
+
+    /// Writes the files of a backup, and returns the manifest that would complete it.
+    pub(crate) async fn write(
+        &self,
+        time_ms: u64,
+        parent: Option<&Manifest>,
+        records: &[Record],
+    ) -> Manifest {
+        let id = parent.map_or(BackupId::full(time_ms), |_| BackupId::incremental(time_ms));
+        let mut writer =
+            PartWriter::new(&self.repository, &self.encryption, &id, "1").with_part_bytes(self.part_bytes);
+        for record in records {
+            writer.push(record).await.unwrap();
+        }
+        let index = Index {
+            version_max: 9,
+            parts: writer.finish().await.unwrap(),
+        };
+        Manifest {
+            contents: self
+                .repository
+                .write_index(&id, "1", index, &self.encryption)
+                .await
+                .unwrap(),
+            id,
+            cluster: "cluster".to_owned(),
+            parent: parent.map(|parent| parent.id.clone()),
+            scope: Scope::default(),
+            recipients: self.encryption.recipients().to_vec(),
+            cursor: Vec::new(),
+        }
+    }
+
+    /// Writes a complete backup.
+    pub(crate) async fn add_with(
+        &self,
+        time_ms: u64,
+        parent: Option<&Manifest>,
+        records: &[Record],
+    ) -> Manifest {
+        let manifest = self.write(time_ms, parent, records).await;
+        self.repository.commit(&manifest).await.unwrap();
+        manifest
+    }
+
+    /// Writes a complete backup with one record.
+    pub(crate) async fn add(&self, time_ms: u64, parent: Option<&Manifest>) -> Manifest {
+        self.add_with(time_ms, parent, &[string(0, "key", "value")]).await
+    }
+
+    /// Returns the records of one backup up to the first error, and that error.
+    pub(crate) async fn read(
+        &self,
+        manifest: &Manifest,
+        identity: Option<&Identity>,
+    ) -> (Vec<Record>, Result<()>) {
+        let mut records = Vec::new();
+        let outcome = async {
+            for part in self.repository.read_index(manifest, identity).await?.parts {
+                let mut reader = PartReader::open(&self.repository, &manifest.id, &part, identity);
+                while let Some(record) = reader.next().await? {
+                    records.push(record);
+                }
+            }
+            Ok(())
+        };
+        let outcome = outcome.await;
+        (records, outcome)
+    }
+
+    /// Inverts one bit of the object at `path`.
+    pub(crate) fn flip(&self, path: &str, bit: usize) {
+        let mut content = std::fs::read(self.file(path)).unwrap();
+        content[bit / 8] ^= 1 << (bit % 8);
+        std::fs::write(self.file(path), content).unwrap();
+    }
+}
+
+/// Returns the record of a string without a deadline.
+pub(crate) fn string(database: u16, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Record {
+    Record {
+        database,
+        key: key.into(),
+        state: State::String {
+            value: value.into(),
+            deadline: None,
+        },
+    }
+}
+
+/// Returns the path of the first part of a backup.
+pub(crate) fn first_part(manifest: &Manifest) -> String {
+    manifest.id.path(&manifest.contents.parts[0].name)
+}
+
+/// Returns `true` if `program` can be run. Otherwise reports that the test was not run.
+pub(crate) fn is_installed(program: &str) -> bool {
+    let is_installed = Command::new(program).arg("--version").output().is_ok();
+    if !is_installed {
+        // The test harness does not capture direct writes to stderr.
+        writeln!(std::io::stderr(), "NOT RUN: {program} is not installed").unwrap();
+    }
+    is_installed
+}
