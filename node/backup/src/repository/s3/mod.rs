@@ -46,11 +46,7 @@ impl Bucket {
             Error::new(ErrorKind::Usage, message).with_hint("write it like s3://BUCKET/PREFIX")
         };
         // The message omits the name, because a URL with a password would end up here.
-        if !name.starts_with(char::is_alphanumeric)
-            || !name
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-        {
+        if !name.starts_with(char::is_alphanumeric) || !settings::is_word(name) {
             return Err(usage(
                 "the bucket's name must consist of letters, digits, dots and dashes",
             ));

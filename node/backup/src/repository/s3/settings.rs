@@ -9,6 +9,7 @@ use crate::repository::S3Options;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -48,6 +49,13 @@ pub(super) fn builder(
         }
     }
     check_credentials(&builder, options)?;
+    if let Some(region) = builder
+        .get_config_value(&Setting::Region)
+        .filter(|region| !is_word(region))
+    {
+        return Err(invalid(format!("`{region}` is not the name of a region"))
+            .with_hint("set AWS_REGION like eu-west-1"));
+    }
     let configured = [Setting::S3Endpoint, Setting::Endpoint]
         .iter()
         .find_map(|setting| builder.get_config_value(setting));
@@ -92,16 +100,41 @@ fn check_credentials(builder: &AmazonS3Builder, options: &S3Options) -> Result<(
 
 /// Returns `true` if `endpoint` is a URL with plain HTTP, and `false` if it has HTTPS.
 fn is_http(endpoint: &str) -> Result<bool> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:/[]".contains(&byte);
     match endpoint.split_once("://") {
-        Some((scheme @ ("http" | "https"), rest)) if !rest.is_empty() && rest.bytes().all(is_allowed) => {
-            Ok(scheme == "http")
-        }
+        Some((scheme @ ("http" | "https"), address)) if is_address(address) => Ok(scheme == "http"),
         _ if endpoint.contains('@') => Err(invalid("the S3 endpoint contains a user name")
             .with_hint("put the credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")),
         _ => Err(invalid(format!("the S3 endpoint `{endpoint}` is not a URL"))
             .with_hint("write it like https://s3.example.com:9000")),
     }
+}
+
+/// Returns `true` for `HOST[:PORT][/PATH]`. `object_store` would panic when it signs a request for a malformed URL.
+fn is_address(address: &str) -> bool {
+    let (authority, path) = address.split_once('/').unwrap_or((address, ""));
+    let (host, port) = authority
+        .rsplit_once(':')
+        .filter(|_| !authority.ends_with(']'))
+        .unwrap_or((authority, "0"));
+    let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(bracketed) => bracketed.parse::<Ipv6Addr>().is_ok(),
+        // A name whose last label is a number counts as an IPv4 address.
+        None if host
+            .rsplit('.')
+            .next()
+            .is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit())) =>
+        {
+            host.parse::<Ipv4Addr>().is_ok()
+        }
+        None => is_word(host),
+    };
+    is_host && port.parse::<u16>().is_ok() && !port.starts_with('+') && path.split('/').all(is_word)
+}
+
+/// Returns `true` if `text` needs no escaping in any part of a URL.
+pub(super) fn is_word(text: &str) -> bool {
+    text.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
 fn retries(variables: &Variables) -> Result<RetryConfig> {
@@ -137,5 +170,83 @@ fn read_certificates(file: &Path) -> Result<Vec<Certificate>> {
     match Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))? {
         certificates if certificates.is_empty() => Err(unusable(&"it contains no certificate in PEM format")),
         certificates => Ok(certificates),
+    }
+}
+
+/// These tests only inspect builders. They create no client, and so cannot send a request.
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEYS: [(&str, &str); 2] = [
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "hidden\r\n"),
+    ];
+
+    fn configure(options: &S3Options, variables: &[(&str, &str)]) -> Result<AmazonS3Builder> {
+        let variables = variables
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        builder(options, &variables.collect(), Duration::from_secs(1))
+    }
+
+    #[test]
+    fn without_both_keys_only_the_flag_allows_a_role() {
+        let with_flag = S3Options {
+            instance_role: true,
+            ..S3Options::default()
+        };
+        for variables in [
+            &[][..],
+            &[("AWS_ACCESS_KEY_ID", " "), ("AWS_SECRET_ACCESS_KEY", "")],
+            &[("AWS_WEB_IDENTITY_TOKEN_FILE", "token"), ("AWS_ROLE_ARN", "role")],
+            &[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/path")],
+            &[("AWS_SKIP_SIGNATURE", "true"), ("AWS_SESSION_TOKEN", "token")],
+        ] {
+            let error = configure(&S3Options::default(), variables).unwrap_err();
+            assert!(
+                error.hint().unwrap().contains("--s3-instance-role"),
+                "{variables:?}"
+            );
+            assert!(configure(&with_flag, variables).is_ok());
+        }
+        assert!(configure(&with_flag, &KEYS[..1]).is_err() && configure(&with_flag, &KEYS[1..]).is_err());
+        let builder = configure(&S3Options::default(), &KEYS).unwrap();
+        assert_eq!(
+            builder.get_config_value(&Setting::SecretAccessKey).unwrap(),
+            "hidden"
+        );
+    }
+
+    #[test]
+    fn the_flag_overrides_the_endpoint_of_the_variables() {
+        let variables = [KEYS[0], KEYS[1], ("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:1")];
+        let settings = |endpoint: Option<&str>| {
+            let options = S3Options {
+                endpoint: endpoint.map(str::to_owned),
+                ..S3Options::default()
+            };
+            let wanted = [Setting::S3Endpoint, Setting::Client(ClientConfigKey::AllowHttp)];
+            configure(&options, &variables)
+                .map(|builder| wanted.map(|key| builder.get_config_value(&key).unwrap()))
+        };
+        assert_eq!(settings(None).unwrap(), ["http://127.0.0.1:1", "true"]);
+        assert_eq!(
+            settings(Some("https://[::1]:2")).unwrap(),
+            ["https://[::1]:2", "false"]
+        );
+        for bad in [
+            "127.0.0.1:2",
+            "http://",
+            "http://a b",
+            "http://a:port",
+            "http://[::1",
+            "https://user:hidden@127.0.0.1",
+        ] {
+            assert!(
+                !settings(Some(bad)).unwrap_err().to_string().contains("hidden"),
+                "{bad}"
+            );
+        }
     }
 }
