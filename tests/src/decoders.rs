@@ -3,6 +3,7 @@
 //! or reserve more memory than its input justifies.
 
 use flotilla::fuzzing::RecoveryFiles;
+use flotilla_backup::format::fuzzing as backup;
 use flotilla_backup::lines::fuzzing as lines;
 use flotilla_client::fuzzing as client;
 use multiraft::custom::{network_fuzzing, storage_fuzzing};
@@ -176,6 +177,14 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::config_seeds,
     ),
     target("json_lines", lines::lines, lines::lines_seeds),
+    // A short frame may hold a block of up to 17 MiB.
+    Target {
+        bounded: false,
+        ..target("backup_part", backup::part, backup::part_seeds)
+    },
+    target("backup_records", backup::records, backup::records_seeds),
+    target("backup_manifest", backup::manifest, backup::manifest_seeds),
+    target("backup_index", backup::index, backup::index_seeds),
     target("store_record", store::record, store::record_seeds),
     target("store_entry", store::entry, store::entry_seeds),
     target("store_header", store::header, store::header_seeds),

@@ -6,3 +6,6 @@ mod writer;
 
 pub use reader::PartReader;
 pub use writer::{PART_BYTES, PartWriter};
+
+#[cfg(test)]
+mod tests;
