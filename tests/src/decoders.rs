@@ -5,6 +5,7 @@
 use flotilla::fuzzing::RecoveryFiles;
 use flotilla_backup::format::fuzzing as backup;
 use flotilla_backup::lines::fuzzing as lines;
+use flotilla_backup::share::fuzzing as share;
 use flotilla_client::fuzzing as client;
 use multiraft::custom::{network_fuzzing, storage_fuzzing};
 use multiraft::node::fuzzing as node;
@@ -188,6 +189,11 @@ pub const TARGETS: &[Target] = &[
     target("store_record", store::record, store::record_seeds),
     target("store_entry", store::entry, store::entry_seeds),
     target("store_header", store::header, store::header_seeds),
+    target(
+        "backup_coordination",
+        share::coordination,
+        share::coordination_seeds,
+    ),
     target("store_identity", store::identity, store::identity_seeds),
     target("store_group_row", store::group_row, store::group_row_seeds),
     target("store_data_row", store::data_row, store::data_row_seeds),

@@ -37,21 +37,24 @@ pub async fn create(job: &Job, share: Share, share_wait: Duration) -> Result<Man
     }
     let lock = job.lock(Kind::Create, &cluster).await?;
     let copy = async |cut: &PinnedCut, id: &BackupId| match share == Share::WHOLE {
-        true => copy_share(job, cut, id, share).await,
+        true => job.stop.guard(copy_share(job, cut, id, share)).await,
         false => {
             let plan = share::Plan::new(job, &cluster, &lock, cut, id, share);
             share::lead(job, cut, &plan, share_wait).await
         }
     };
     let outcome = full_backup(job, &cluster, |_| Vec::new(), copy).await;
-    if share != Share::WHOLE {
-        share::clean_up(job, &lock, outcome.as_ref().ok()).await;
+    if let Ok(manifest) = &outcome
+        && share != Share::WHOLE
+    {
+        share::delete_reports(job, &manifest.id).await;
     }
     lock.release().await;
     outcome
 }
 
 /// Pins a cut, lets `copy` write its files, and completes the backup with the positions that `cursor` returns.
+/// `copy` must end when the job is stopped.
 pub(crate) async fn full_backup(
     job: &Job,
     cluster: &str,
@@ -61,7 +64,7 @@ pub(crate) async fn full_backup(
     let take = async { Ok(PinnedCut::take(&job.cluster, &job.scope).await?) };
     let cut = job.stop.guard(take).await?;
     let id = BackupId::full(cut.cut().time_ms);
-    let contents = job.stop.guard(copy(&cut, &id)).await;
+    let contents = copy(&cut, &id).await;
     cut.release().await;
     if contents.is_err() {
         job.delete_files(&id, |_| true).await;

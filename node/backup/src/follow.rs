@@ -216,7 +216,9 @@ impl Follower<'_> {
         self.full = Some(tokio::spawn(async move {
             let job = &job;
             let cursor = |cut: &PinnedCut| incremental::positions(cut.cut(), &job.scope);
-            let copy = async |cut: &PinnedCut, id: &BackupId| copy_share(job, cut, id, Share::WHOLE).await;
+            let copy = async |cut: &PinnedCut, id: &BackupId| {
+                job.stop.guard(copy_share(job, cut, id, Share::WHOLE)).await
+            };
             let manifest = full_backup(job, &cluster, cursor, copy).await?;
             let _ = events.send(FollowEvent::Completed(manifest.clone().into()));
             Ok(manifest)

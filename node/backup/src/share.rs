@@ -9,9 +9,11 @@
 //! The locks show whether a process is alive, so a backup fails soon after any of its processes has died.
 
 mod first;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod other;
 
-pub(crate) use first::{clean_up, lead};
+pub(crate) use first::{delete_reports, lead};
 pub(crate) use other::contribute;
 
 use crate::create::Job;
@@ -144,6 +146,11 @@ impl Plan {
             cut: cut.cut().id,
             settings: Settings::new(job, cluster, share),
         }
+    }
+
+    /// Returns `true` if the repository has this plan, and neither another one nor none.
+    async fn is_published(&self, job: &Job) -> Result<bool> {
+        Ok(read::<Plan>(job, PLAN).await?.as_ref() == Some(self))
     }
 }
 

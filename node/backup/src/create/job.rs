@@ -102,8 +102,8 @@ impl Job {
             .await
             .map_err(|error| match error {
                 SpanError::Request(error) if error.is_unsupported() => {
-                    Error::new(ErrorKind::Conflict, "some nodes are too old for online backups")
-                        .with_hint("upgrade all nodes; `flotilla node ls` shows their versions")
+                    Error::new(ErrorKind::Conflict, "some nodes are too old for online backups, or have not reported their version")
+                        .with_hint("upgrade the nodes that `flotilla node ls` shows as old, or try again if the cluster has just started")
                 }
                 error => Error::from(error).context("a range does not respond"),
             })?;

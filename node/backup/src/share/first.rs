@@ -4,18 +4,33 @@ use super::{PLAN, Pauses, Plan, Report, SHARES_FOLDER, Share, read, write};
 use crate::create::{Job, copy_share};
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::{BackupId, Contents, Manifest};
-use crate::lock::{self, Lock};
+use crate::format::{BackupId, Contents};
+use crate::lock;
 use futures_util::{TryStreamExt, stream::FuturesUnordered};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// The time for which the first process tries to delete its plan. A plan that remains is ignored.
-const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Publishes `plan`, copies the first share, and returns the files of all shares. Fails as soon as another share
-/// fails or dies, or if one has not started after `wait`.
+/// fails or dies, if one has not started after `wait`, or if the job is stopped.
+///
+/// The plan is withdrawn before this returns, and so before the cut is released. A share that then loses the cut
+/// can see that the cluster is not the cause.
 pub(crate) async fn lead(job: &Job, cut: &PinnedCut, plan: &Plan, wait: Duration) -> Result<Contents> {
+    let outcome = job.stop.guard(collect(job, cut, plan, wait)).await;
+    let withdraw = async {
+        match plan.is_published(job).await? {
+            true => job.repository.delete(PLAN).await,
+            false => Ok(()),
+        }
+    };
+    let _ = timeout(WITHDRAW_TIMEOUT, withdraw).await;
+    outcome
+}
+
+async fn collect(job: &Job, cut: &PinnedCut, plan: &Plan, wait: Duration) -> Result<Contents> {
     write(job, PLAN, plan).await?;
     let count = plan.settings.shares;
     let others = (2..=count).map(|number| await_report(job, &plan.backup, Share { number, count }, wait));
@@ -28,19 +43,10 @@ pub(crate) async fn lead(job: &Job, cut: &PinnedCut, plan: &Plan, wait: Duration
     Ok(contents)
 }
 
-/// Deletes the plan, and the reports of the backup if it is complete.
-pub(crate) async fn clean_up(job: &Job, lock: &Lock, complete: Option<&Manifest>) {
-    if let Some(manifest) = complete {
-        let is_report = |name: &str| name.starts_with(SHARES_FOLDER) && name.ends_with(".json");
-        job.delete_files(&manifest.id, is_report).await;
-    }
-    let delete_plan = async {
-        match read::<Plan>(job, PLAN).await? {
-            Some(plan) if plan.token == lock.token() => job.repository.delete(PLAN).await,
-            _ => Ok(()),
-        }
-    };
-    let _ = timeout(CLEAN_UP_TIMEOUT, delete_plan).await;
+/// Deletes the reports of a backup that is complete. The other processes delete their own locks.
+pub(crate) async fn delete_reports(job: &Job, backup: &BackupId) {
+    let is_report = |name: &str| name.starts_with(SHARES_FOLDER) && name.ends_with(".json");
+    job.delete_files(backup, is_report).await;
 }
 
 /// Waits until `share` is copied, and returns its files.

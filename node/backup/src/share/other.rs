@@ -53,7 +53,7 @@ async fn copy(job: &Job, plan: &Plan, share: Share) -> Result<Contents> {
 /// Reports `error` to the first process, deletes the share's files, and returns the error for the operator.
 async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Error {
     let report = async {
-        let is_running = is_first_running(job, plan).await?;
+        let is_running = plan.is_published(job).await? && is_first_running(job, plan).await?;
         if is_running {
             write(
                 job,
