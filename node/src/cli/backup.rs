@@ -1,5 +1,7 @@
 //! `flotilla backup`, and the arguments that all commands with a repository share.
 
+mod create;
+mod follow;
 mod ls;
 mod progress;
 mod prune;
@@ -16,6 +18,16 @@ use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
+    /// Write a full backup of a running cluster.
+    ///
+    /// The backup holds the state of one moment over all ranges. Exits with code 4, and writes nothing, if the
+    /// repository belongs to another cluster or prefix, if this command is already running on it, or during a restore.
+    Create(create::CreateArguments),
+    /// Back up a running cluster continuously, so that it can be restored to a point in time.
+    ///
+    /// Adds a feed, writes a full backup, and then writes the changes at each interval until SIGINT or SIGTERM. After
+    /// a restart it continues where it had stopped. The feed stays until you remove it with `flotilla feed rm`.
+    Follow(follow::FollowArguments),
     /// List the backups in a repository.
     ///
     /// Needs no cluster. Reads only the manifests; use `flotilla backup verify` to check the data.
@@ -119,6 +131,8 @@ impl From<flotilla_backup::Error> for Failure {
 
 pub(super) fn run(command: &BackupCommand, output: Format) -> Result<(), Failure> {
     match command {
+        BackupCommand::Create(arguments) => create::run(arguments, output),
+        BackupCommand::Follow(arguments) => follow::run(arguments, output),
         BackupCommand::Ls(arguments) => ls::run(arguments, output),
         BackupCommand::Prune(arguments) => prune::run(arguments, output),
         BackupCommand::Verify(arguments) => verify::run(arguments, output),

@@ -1,4 +1,4 @@
-//! The arguments and the connections that `restore`, `export` and `import` share.
+//! The arguments and the connections that `backup`, `restore`, `export` and `import` share.
 
 use super::connect::{ConnectArguments, connect_with};
 use super::inquire;
@@ -70,6 +70,14 @@ impl KeyArguments {
             return Err(Failure::new(Code::Usage, message).hint("choose the database with --database"));
         }
         Ok(prefix.into())
+    }
+}
+
+/// Parses a rate in bytes a second, such as `50MB` or `50MB/s`.
+pub(super) fn rate(text: &str) -> Result<u64, String> {
+    match values::size(text.trim().trim_end_matches("/s"))? {
+        0 => Err("the rate must not be zero: leave the flag out for no limit".to_owned()),
+        rate => Ok(rate),
     }
 }
 

@@ -1,11 +1,11 @@
 //! `flotilla restore`, which loads a backup into a running cluster, and resumes or aborts such a load.
 
 use super::backup::{IdentityArguments, RepositoryArguments, with_progress};
-use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible, limits};
+use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible, limits, rate};
 use super::connect::ConnectArguments;
 use super::output::{self, Format, KeyFormat, json_list};
 use crate::exit::{Code, Failure};
-use crate::options::values;
+
 use crate::placement::words::{counted, size};
 use clap::Args;
 use flotilla_backup::cut::Scope;
@@ -67,13 +67,6 @@ pub(super) struct RestoreArguments {
     abort: bool,
     #[command(flatten)]
     connection: ConnectArguments,
-}
-
-fn rate(text: &str) -> Result<u64, String> {
-    match values::size(text.trim().trim_end_matches("/s"))? {
-        0 => Err("the rate must not be zero: leave the flag out for no limit".to_owned()),
-        rate => Ok(rate),
-    }
 }
 
 pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Failure> {

@@ -90,7 +90,7 @@ fn row((id, manifest): &Backup) -> Vec<String> {
     row
 }
 
-fn item((id, manifest): &Backup) -> Value {
+pub(super) fn item((id, manifest): &Backup) -> Value {
     let (time_ms, time) = (id.time_ms(), format_time(id.time_ms()));
     match manifest {
         Ok(manifest) => json!({
