@@ -1,0 +1,260 @@
+//! A cluster with the commands that run against it, and the repositories in its directory.
+
+use flotilla_backup::format::{BackupId, State};
+use flotilla_backup::{Identity, PartReader, Repository, S3Options};
+use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
+use flotilla_client::{Client, ClientOptions, Tls, blocking};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, flotilla, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use tempfile::NamedTempFile;
+
+/// The values and deadlines of keys, by their databases and their escaped names.
+pub(super) type Contents = BTreeMap<(u16, String), (String, Option<u64>)>;
+
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) client: blocking::Client,
+    options: ClientOptions,
+    runtime: tokio::runtime::Runtime,
+}
+
+/// A running command. It is killed when it is dropped.
+pub(super) struct Process {
+    child: Child,
+    stdout: NamedTempFile,
+    stderr: NamedTempFile,
+}
+
+/// The outcome of a command.
+#[derive(Debug)]
+pub(super) struct Ended {
+    pub(super) code: Option<i32>,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
+}
+
+impl Site {
+    /// Starts a cluster with one range, and waits until all nodes accept requests for spans.
+    pub(super) fn start(nodes: usize) -> Site {
+        let cluster = Cluster::start(nodes, 1, &[]);
+        let path = |name: &str| cluster.dir.path().join(name);
+        let tls = Tls::from_files(&path("ca.crt"), &path("client.crt"), &path("client.key")).unwrap();
+        let endpoints = cluster
+            .nodes
+            .iter()
+            .map(|node| format!("127.0.0.1:{}", node.quic_port));
+        let options = ClientOptions {
+            timeout: WAIT_TIMEOUT,
+            ..ClientOptions::new(endpoints, tls)
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        for endpoint in &options.endpoints {
+            let options = ClientOptions {
+                endpoints: vec![endpoint.clone()],
+                ..options.clone()
+            };
+            let client = runtime.block_on(Client::connect(options)).unwrap();
+            wait_until("no node is old", || {
+                runtime.block_on(client.segments(&KeySpan::ALL)).is_ok()
+            });
+        }
+        let client = blocking::Client::connect(options.clone()).unwrap();
+        Site {
+            cluster,
+            client,
+            options,
+            runtime,
+        }
+    }
+
+    /// Returns the absolute path that a command sees for the relative path `name`.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.cluster.dir.path().canonicalize().unwrap().join(name)
+    }
+
+    /// Starts the command with the words of `line`, in the cluster's directory.
+    pub(super) fn spawn(&self, line: &str) -> Process {
+        let (stdout, stderr) = (NamedTempFile::new().unwrap(), NamedTempFile::new().unwrap());
+        let child = Command::new(flotilla())
+            .args(line.split_whitespace())
+            .args("--timeout 60s --ca ca.crt --cert client.crt --key client.key".split(' '))
+            .args(["--endpoints", &self.options.endpoints[0]])
+            .current_dir(self.cluster.dir.path())
+            .stdout(stdout.reopen().unwrap())
+            .stderr(stderr.reopen().unwrap())
+            .spawn()
+            .unwrap();
+        Process {
+            child,
+            stdout,
+            stderr,
+        }
+    }
+
+    pub(super) fn run(&self, line: &str) -> Ended {
+        self.spawn(line).wait()
+    }
+
+    pub(super) fn create(&self, arguments: &str) -> BackupId {
+        self.run(&format!("backup create {arguments}")).created()
+    }
+
+    pub(super) fn split(&self, keys: &str) {
+        wait_until("the splits", || {
+            self.run(&format!("range split --at {keys}")).code == Some(0)
+        });
+    }
+
+    /// Sends a request for all keys.
+    pub(super) fn call(&self, request: impl Fn(KeySpan) -> SpanRequest) {
+        self.runtime.block_on(async {
+            let client = Client::connect(self.options.clone()).await.unwrap();
+            client.span_call_all(&KeySpan::ALL, request).await.unwrap();
+        });
+    }
+
+    fn repository(&self, name: &str) -> Repository {
+        Repository::open(self.path(name).to_str().unwrap(), &S3Options::default()).unwrap()
+    }
+
+    pub(super) fn ids(&self, repository: &str) -> Vec<BackupId> {
+        self.runtime.block_on(self.repository(repository).ids()).unwrap()
+    }
+
+    /// Returns the paths of all files in a repository, which need not exist.
+    pub(super) fn files(&self, repository: &str) -> Vec<String> {
+        let objects = self.runtime.block_on(self.repository(repository).list(""));
+        objects.into_iter().flatten().map(|object| object.path).collect()
+    }
+
+    pub(super) fn wait_for_file(&self, repository: &str, suffix: &str) {
+        wait_until(suffix, || {
+            self.files(repository).iter().any(|file| file.ends_with(suffix))
+        });
+    }
+
+    /// Returns the state that the chain up to backup `id` describes.
+    pub(super) fn read(&self, repository: &str, id: &BackupId, identity: Option<&str>) -> Contents {
+        let (repository, mut contents) = (self.repository(repository), Contents::new());
+        let identity = identity.map(|file| self.runtime.block_on(Identity::new(&self.path(file))).unwrap());
+        self.runtime.block_on(async {
+            for manifest in repository.chain(id).await.unwrap() {
+                for part in repository
+                    .read_index(&manifest, identity.as_ref())
+                    .await
+                    .unwrap()
+                    .parts
+                {
+                    let mut reader = PartReader::open(&repository, &manifest.id, &part, identity.as_ref());
+                    while let Some(record) = reader.next().await.unwrap() {
+                        let key = (record.database, text(&record.key));
+                        match record.state {
+                            State::String { value, deadline } => {
+                                contents.insert(key, (text(&value), deadline))
+                            }
+                            State::Deleted => contents.remove(&key),
+                        };
+                    }
+                }
+            }
+        });
+        contents.retain(|_, (_, deadline)| deadline.is_none_or(|deadline| deadline > id.time_ms()));
+        contents
+    }
+
+    /// Asserts that `contents` has the keys and values that the cluster has now, and deadlines for the same keys.
+    #[track_caller]
+    pub(super) fn assert_current(&self, contents: &Contents) {
+        let mut current = Vec::new();
+        for database in 0..8 {
+            let client = self.client.with_database(database);
+            for (key, value) in client.scan_prefix(b"").map(Result::unwrap) {
+                let expires = matches!(client.ttl(&key).unwrap(), flotilla_client::Ttl::Left(_));
+                current.push(((database, text(&key)), text(&value), expires));
+            }
+        }
+        current.sort();
+        let found = contents
+            .iter()
+            .map(|(key, (value, deadline))| (key.clone(), value.clone(), deadline.is_some()));
+        assert_eq!(found.collect::<Vec<_>>(), current);
+    }
+}
+
+impl Process {
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Sends `signal`, and waits for the exit.
+    pub(super) fn end(self, signal: Signal) -> Ended {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.wait()
+    }
+
+    pub(super) fn wait(mut self) -> Ended {
+        wait_until("the command exits", || self.child.try_wait().unwrap().is_some());
+        Ended {
+            code: self.child.wait().unwrap().code(),
+            stdout: content(&self.stdout),
+            stderr: content(&self.stderr),
+        }
+    }
+
+    /// Returns the backups that the process has reported so far.
+    pub(super) fn backups(&self) -> Vec<BackupId> {
+        backups(&content(&self.stdout))
+    }
+
+    pub(super) fn wait_for_remark(&self, text: &str) {
+        wait_until(text, || content(&self.stderr).contains(text));
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("{}{}", content(&self.stdout), content(&self.stderr));
+        }
+    }
+}
+
+impl Ended {
+    /// Asserts that the command has succeeded, and returns the backup that it has reported.
+    #[track_caller]
+    pub(super) fn created(&self) -> BackupId {
+        assert_eq!(self.code, Some(0), "{self:?}");
+        backups(&self.stdout).remove(0)
+    }
+}
+
+#[track_caller]
+pub(super) fn assert_fails(ended: &Ended, code: i32, text: &str) {
+    assert!(
+        ended.code == Some(code) && ended.stderr.contains(text),
+        "expected {code} and `{text}`: {ended:?}"
+    );
+}
+
+fn backups(stdout: &str) -> Vec<BackupId> {
+    stdout
+        .split([' ', ':'])
+        .filter_map(|word| word.parse().ok())
+        .collect()
+}
+
+fn content(file: &NamedTempFile) -> String {
+    std::fs::read_to_string(file).unwrap()
+}
+
+fn text(bytes: &[u8]) -> String {
+    bytes.escape_ascii().to_string()
+}
