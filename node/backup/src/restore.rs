@@ -256,11 +256,11 @@ impl Restore {
             SpanError::Refused(SpanRefusal::Fenced(other)) => other_restore(&other),
             other => Error::from(other).context("cannot fence the keys"),
         };
-        Err(if is_undone {
-            error
-        } else {
-            self.explain_stop(error)
-        })
+        match is_undone {
+            true => Err(error),
+            // The error's own hint would say that nothing was changed.
+            false => Err(self.explain_stop(Error::new(error.kind(), error.to_string()))),
+        }
     }
 
     /// Removes a fence behind which nothing is loaded. Returns `false` if it had to stay.
@@ -324,7 +324,7 @@ impl Restore {
     /// Adds the consequences and the remedies to an error that leaves the fence in place.
     fn explain_stop(&self, error: Error) -> Error {
         let remedy = match error.kind() {
-            ErrorKind::Conflict => return error,
+            ErrorKind::Conflict if error.hint().is_some() => return error,
             ErrorKind::Damaged => {
                 "put an intact copy of the file in its place and repeat the command, or add --abort to it and then \
                  restore a backup that `flotilla backup verify` finds sound"
@@ -334,7 +334,7 @@ impl Restore {
         let cause = error.hint().filter(|_| error.kind() != ErrorKind::Damaged);
         let cause = cause.map(|hint| format!("{hint}; ")).unwrap_or_default();
         error.with_hint(format!(
-            "{cause}the keys stay fenced, so clients get -LOADING: {remedy}"
+            "{cause}the keys stay fenced unless the restore was aborted, so clients get -LOADING: {remedy}"
         ))
     }
 }
@@ -356,4 +356,5 @@ fn fence_removed() -> Error {
         ErrorKind::Conflict,
         "another process has aborted or completed the restore",
     )
+    .with_hint("check the result of that process before you restore again")
 }

@@ -70,10 +70,10 @@ fn create_beside(path: &Path) -> io::Result<(File, (TempPath, PathBuf))> {
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let mut builder = tempfile::Builder::new();
     let builder = builder.prefix(".flotilla-export-").suffix(".partial");
-    // The error of `tempfile` names the temporary file, which would only confuse.
-    let created = builder
-        .tempfile_in(path.parent().unwrap_or(&path))
-        .map_err(|error| error.kind())?;
+    let directory = path.parent().unwrap_or(&path);
+    // Check the directory first, because the error of `tempfile` would name the temporary file.
+    directory.metadata()?;
+    let created = builder.tempfile_in(directory)?;
     let (file, temporary) = created.into_parts();
     Ok((file, (temporary, path)))
 }
