@@ -31,7 +31,7 @@ fn start_slowly(site: &Site, line: &str, state: FenceState) -> Running {
 
 #[test]
 fn a_chain_is_restored_into_three_nodes_as_of_any_time() {
-    let (site, taken) = (Site::start(3, &[]), now_ms() - 2 * HOUR_MS);
+    let (mut site, taken) = (Site::start(3, &[]), now_ms() - 2 * HOUR_MS);
     let special = [
         record(0, "gone", Some("g"), Some(taken + HOUR_MS)),
         record(5, "lives", Some("l"), Some(taken + 9 * HOUR_MS)),
@@ -81,6 +81,28 @@ fn a_chain_is_restored_into_three_nodes_as_of_any_time() {
     );
     let left: u64 = site.redis().pttl("gone").unwrap();
     assert!((HOUR_MS - 120_000..=HOUR_MS).contains(&left), "{left}");
+
+    let mut running = site.spawn("restore r --prefix cart: --as new: --rate 40KB");
+    wait_until("the load begins", || {
+        site.runtime.block_on(site.client.get(b"new:000")) != Ok(None)
+    });
+    let ranges = site.runtime.block_on(site.client.ranges()).unwrap();
+    let leader = ranges
+        .iter()
+        .rfind(|range| range.start[..] <= b"new:"[..])
+        .and_then(|range| range.leader);
+    let victim = &mut site.cluster.nodes[leader.unwrap_or(1) as usize - 1];
+    victim.kill();
+    victim.spawn();
+    assert!(
+        running.0.wait().unwrap().success(),
+        "the restore outlasts a crash of its range's leader"
+    );
+    site.cluster.wait_ready();
+    assert_eq!(
+        site.ok("export --prefix new:").replace("new:", "cart:"),
+        site.ok("export --prefix cart:")
+    );
 }
 
 #[test]
@@ -102,6 +124,17 @@ fn clients_get_loading_for_a_prefix_until_a_killed_restore_is_resumed() {
     let running = start_slowly(&site, restore, FenceState::Loaded);
     assert_is_loading(&site);
     drop(running);
+    let flush = redis::cmd("FLUSHDB").exec(&mut site.redis());
+    assert_eq!(
+        flush.unwrap_err().code(),
+        Some("UNKNOWN"),
+        "only the other ranges are flushed"
+    );
+    site.ok("kv put cart:000 live");
+    assert!(
+        redis::cmd("DBSIZE").query::<u64>(&mut site.redis()).unwrap() > 1,
+        "loaded keys are counted"
+    );
     assert_is_loading(&site);
 
     let newer = site.write_backup("r", &Backup::full(2, carts("second")), 1000);
@@ -142,12 +175,10 @@ fn assert_is_loading(site: &Site) {
         "MGET cart:000 old:000",
         "MSET a x old:599 x",
         "KEYS *",
-        "DBSIZE",
-        "FLUSHDB",
     ] {
-        let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
-        let arguments: Vec<&str> = arguments.split_whitespace().collect();
-        let reply = redis::cmd(name).arg(arguments).query::<redis::Value>(&mut redis);
+        let reply = redis::Cmd::new()
+            .arg(line.split(' ').collect::<Vec<_>>())
+            .query::<redis::Value>(&mut redis);
         assert_eq!(
             reply.as_ref().err().and_then(|error| error.code()),
             Some("LOADING"),
@@ -165,12 +196,12 @@ fn assert_is_loading(site: &Site) {
         }
     };
     assert_eq!(error.code(), Some("LOADING"));
-    let transaction = redis::pipe()
-        .atomic()
-        .set("cart:000", "x")
-        .set("old:000", "x")
-        .exec(&mut redis);
-    assert_eq!(transaction.unwrap_err().code(), Some("LOADING"));
+    redis::cmd("MULTI").exec(&mut redis).unwrap();
+    for key in ["cart:000", "old:000"] {
+        redis::cmd("SET").arg(key).arg("x").exec(&mut redis).unwrap();
+    }
+    let error = redis::cmd("EXEC").exec(&mut redis).unwrap_err();
+    assert_eq!(error.code(), Some("LOADING"), "{error}");
     assert_eq!(redis.get::<_, String>("cart:000").unwrap(), "live");
     assert_eq!(redis.set::<_, _, ()>("old", "beside"), Ok(()));
     assert!(
