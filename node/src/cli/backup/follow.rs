@@ -34,7 +34,7 @@ pub(in crate::cli) struct FollowArguments {
     full_after: u64,
     /// Start with a full backup even if the repository has a chain to continue.
     ///
-    /// Pass this once after you have put back copies of the data directories, or have recovered a lost majority.
+    /// Pass this once after you have put back copies of the data directories.
     #[arg(long)]
     new_chain: bool,
     #[command(flatten)]
