@@ -93,7 +93,7 @@ fn a_backup_under_writes_holds_one_moment_of_all_databases() {
             assert!(number(&contents, "transfers") >= before as i64);
         }
     });
-    let id = site.create("all --expect-every 24h");
+    let id = site.create("data-1/../all/ --expect-every 24h");
     let contents = site.read("all", &id, None);
     site.assert_current(&contents);
     let left = contents[&(7, "session".into())].1.unwrap() - id.time_ms();

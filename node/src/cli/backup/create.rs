@@ -13,7 +13,7 @@ use flotilla_backup::create::{Job, Stop, create};
 use flotilla_backup::format::Manifest;
 use flotilla_backup::share::Share;
 use flotilla_backup::{Encryption, Error, ErrorKind, Progress, RateLimit, Repository};
-use std::path::PathBuf;
+use std::path::{Component, PathBuf};
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -85,10 +85,19 @@ impl JobArguments {
 /// Returns a name for the repository that does not depend on the working directory.
 pub(super) fn absolute_location(repository: &Repository) -> String {
     let location = repository.location();
-    match std::path::absolute(location) {
-        Ok(path) if !location.contains("://") => path.components().collect::<PathBuf>().display().to_string(),
-        _ => location.to_owned(),
+    let absolute = std::path::absolute(location).ok();
+    let Some(path) = absolute.filter(|_| !location.contains("://")) else {
+        return location.to_owned();
+    };
+    // Symbolic links are not resolved, because the directory may not exist yet, and a link may be redirected.
+    let mut plain = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => _ = plain.pop(),
+            other => plain.push(other),
+        }
     }
+    plain.display().to_string()
 }
 
 /// Runs `work` to its end. The first SIGINT or SIGTERM triggers `stop`, and a second one cancels the clean-up.
