@@ -6,6 +6,7 @@
 //! different. A compile error in the `items` modules or in `program.rs` means that a public item changed in a
 //! way that breaks other programs. Keep the old form, and mark it as deprecated if there is a better one.
 
+mod backups;
 mod command_line;
 mod data;
 mod dev;
