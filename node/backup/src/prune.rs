@@ -189,10 +189,16 @@ impl Writers {
 
     /// Returns `true` if a running command may still complete the backup in `folder`.
     ///
-    /// `follow` holds its lock for as long as it runs, but writes one backup after the other. So it has given up
-    /// every folder that it has not touched since `followed_ms`, when the last incremental backup was completed.
+    /// `follow` holds its lock for as long as it runs, but writes one incremental backup after the other. So it has
+    /// given up such a folder if it has not touched it since `followed_ms`, when the last one was completed. It
+    /// writes a full backup beside those, so that folder must have been untouched for a long time.
     fn may_own(&self, folder: &Folder, followed_ms: Option<u64>) -> bool {
-        let touched_ms = folder.objects.iter().map(|object| object.modified_ms).max();
+        let slack_ms = if folder.id.is_full() { TEMPORARY_AGE_MS } else { 0 };
+        let touched_ms = folder
+            .objects
+            .iter()
+            .map(|object| object.modified_ms + slack_ms)
+            .max();
         (self.is_creating && folder.id.is_full()) || (self.is_following && touched_ms >= followed_ms)
     }
 }
