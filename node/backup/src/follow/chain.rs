@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The end of a chain.
 #[derive(Debug)]
 pub(super) struct Chain {
+    root: Manifest,
     newest: Manifest,
     incrementals: u64,
 }
@@ -18,12 +19,14 @@ impl Chain {
     /// Returns the chain that consists of the full backup `root`.
     pub(super) fn new(root: Manifest) -> Chain {
         Chain {
-            newest: root,
+            newest: root.clone(),
+            root,
             incrementals: 0,
         }
     }
 
     /// Returns the chain of the newest full backup that has a cursor. The backups of `create` have none.
+    /// Returns `None` if files of that backup or of the chain's newest one are missing.
     ///
     /// The chain ends before any manifest that is damaged or missing, so new backups do not depend on that one.
     pub(super) async fn find(repository: &Repository) -> Result<Option<Chain>> {
@@ -39,14 +42,13 @@ impl Chain {
                 if let Some(newest) = readable(manifest)?
                     && let Some(length) = newest.parent.as_ref().and_then(|parent| lengths.get(parent))
                 {
-                    chain = Chain {
-                        newest,
-                        incrementals: length + 1,
-                    };
+                    (chain.newest, chain.incrementals) = (newest, length + 1);
                     lengths.insert(id, chain.incrementals);
                 }
             }
-            return Ok(Some(chain));
+            let is_whole =
+                is_complete(repository, &chain.root).await? && is_complete(repository, &chain.newest).await?;
+            return Ok(is_whole.then_some(chain));
         }
         Ok(None)
     }
@@ -72,12 +74,24 @@ impl Chain {
         BTreeSet::from_iter(&self.newest.recipients) == BTreeSet::from_iter(recipients)
     }
 
-    /// Returns `true` if the newest backup is still in the repository. Fails if the repository itself is gone.
+    /// Returns `true` if the chain's full backup and its newest one are still in the repository. A rule of the
+    /// bucket may delete old files. Fails if the repository itself is gone.
     pub(super) async fn exists(&self, job: &Job) -> Result<bool> {
-        let (id, path) = (&self.newest.id, self.newest.id.path(Manifest::FILE));
-        let files = job.repository.list(&id.to_string()).await?;
-        Ok(files.iter().any(|file| file.path == path))
+        Ok(is_complete(&job.repository, &self.newest).await?
+            && is_complete(&job.repository, &self.root).await?)
     }
+}
+
+/// Returns `true` if the manifest of a backup and all files that it lists exist.
+async fn is_complete(repository: &Repository, manifest: &Manifest) -> Result<bool> {
+    let objects = repository.list(&manifest.id.to_string()).await?;
+    let paths: BTreeSet<&str> = objects.iter().map(|object| object.path.as_str()).collect();
+    let mut names = manifest
+        .contents
+        .files()
+        .map(|file| file.name.as_str())
+        .chain([Manifest::FILE]);
+    Ok(names.all(|name| paths.contains(manifest.id.path(name).as_str())))
 }
 
 /// Returns `None` for a manifest that is damaged, has a newer format or was deleted.
