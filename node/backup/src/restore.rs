@@ -84,7 +84,8 @@ impl Restore {
             options: name::options_of(mapping, settings.replaces, settings.shifts_deadlines),
             at: match settings.choice {
                 Choice::At(time_ms) => Some(format_time(time_ms)),
-                Choice::Newest | Choice::Id(_) => None,
+                Choice::Id(_) => Some("its ID".to_owned()),
+                Choice::Newest => None,
             },
         };
         let mut restore = Restore {
@@ -140,6 +141,13 @@ impl Restore {
             ))),
             None => Ok(()),
         }
+    }
+
+    async fn has_keys(&self) -> Result<bool> {
+        let target = self.selection.mapping.target();
+        Ok(target_keys::first(&self.cluster, &target, self.settings.limits)
+            .await?
+            .is_some())
     }
 
     async fn fences(&self) -> Result<Fences> {
@@ -226,6 +234,10 @@ impl Restore {
         if self.is_target_empty {
             target_keys::split(&self.cluster, chain.sections()).await;
         }
+        // Another process may have completed the restore since the inspection, and clients may have written since.
+        if self.is_resumed() && self.own_fence().await?.is_none() {
+            return Err(fence_removed());
+        }
         if matches!(self.phase, None | Some(Phase::Fencing)) {
             self.raise_fence(chain.version_max.saturating_add(VERSION_GAP))
                 .await?;
@@ -265,8 +277,7 @@ impl Restore {
 
     /// Removes a fence behind which nothing is loaded. Returns `false` if it had to stay.
     async fn undo_fence(&self) -> Result<bool> {
-        // Remove what the ranges that respond have fenced, even if others do not respond.
-        let fences = self.fences().await.ok().and_then(|fences| fences.own);
+        let fences = self.fences().await?.own;
         if fences.is_some_and(|fence| fence.name == self.name && fence.phase != Phase::Fencing) {
             return Ok(false);
         }
@@ -282,6 +293,9 @@ impl Restore {
     ) -> Result<Outcome> {
         let mut tally = Tally::default();
         let fence = self.own_fence().await?.ok_or_else(fence_removed)?;
+        if fence.phase == Phase::Fencing && !fence.covers(&self.spans) {
+            return Err(fence_removed());
+        }
         if matches!(fence.phase, Phase::Fencing | Phase::Loading) {
             let unloaded = |section: &&Section| {
                 let (span, part) = (fence.unloaded(&section.span)?, section.part.clone());
@@ -304,8 +318,10 @@ impl Restore {
                 fence::remove(&self.cluster, &self.spans, &self.name).await?;
                 true
             }
-            // Another share has seen that everything is loaded.
-            None if self.settings.share != Share::WHOLE => true,
+            // Another share has seen that everything is loaded. An abort would have deleted this share's keys.
+            None if self.settings.share != Share::WHOLE && (tally.keys == 0 || self.has_keys().await?) => {
+                true
+            }
             Some(_) if self.settings.share != Share::WHOLE => false,
             _ => return Err(fence_removed()),
         };

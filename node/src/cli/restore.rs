@@ -53,8 +53,9 @@ pub(super) struct RestoreArguments {
     /// Load only the Kth of N shares, so that N machines can restore together.
     ///
     /// Run the same command once for each K from 1 to N, in any order. The process that finishes last removes the
-    /// fence. A restore can be resumed with another N, or without this flag.
-    #[arg(long, value_name = "K/N")]
+    /// fence. A restore can be resumed with another N, or without this flag. It cannot be combined with --replace,
+    /// because a share that starts after the restore has ended would replace the keys again.
+    #[arg(long, value_name = "K/N", conflicts_with = "replace")]
     share: Option<Share>,
     /// Make all checks, read all needed parts and count their keys, but change nothing.
     #[arg(long)]

@@ -96,6 +96,11 @@ impl Fence {
         joined(&self.parts)
     }
 
+    /// Returns `true` if the fence has no gap within `spans`.
+    pub(super) fn covers(&self, spans: &[KeySpan]) -> bool {
+        covers(&self.parts, spans)
+    }
+
     /// Returns the smallest part of `span` that contains all of its keys that are not loaded, if there are any.
     /// The fence must have no gaps.
     pub(super) fn unloaded(&self, span: &KeySpan) -> Option<KeySpan> {
@@ -114,16 +119,10 @@ impl Fence {
 
 fn phase_of(parts: &[(KeySpan, FenceState)], spans: &[KeySpan]) -> Phase {
     let has = |state| parts.iter().any(|part| part.1 == state);
-    let fenced = joined(parts);
-    let is_whole = |span: &KeySpan| {
-        fenced
-            .iter()
-            .any(|part| part.overlap(span).as_ref() == Some(span))
-    };
     match (
         has(FenceState::Raised),
         has(FenceState::Loaded),
-        spans.iter().all(is_whole),
+        covers(parts, spans),
     ) {
         _ if has(FenceState::Aborted) => Phase::Aborting,
         (_, false, _) => Phase::Fencing,
@@ -132,6 +131,15 @@ fn phase_of(parts: &[(KeySpan, FenceState)], spans: &[KeySpan]) -> Phase {
         (false, true, true) => Phase::Loaded,
         (false, true, false) => Phase::Unfencing,
     }
+}
+
+fn covers(parts: &[(KeySpan, FenceState)], spans: &[KeySpan]) -> bool {
+    let fenced = joined(parts);
+    spans.iter().all(|span| {
+        fenced
+            .iter()
+            .any(|part| part.overlap(span).as_ref() == Some(span))
+    })
 }
 
 fn joined(parts: &[(KeySpan, FenceState)]) -> Vec<KeySpan> {

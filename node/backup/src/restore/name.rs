@@ -23,7 +23,7 @@ pub(super) struct RestoreName {
     pub(super) target: String,
     /// The description of the other choices that decide what is loaded, from [`options_of`].
     pub(super) options: String,
-    /// The time for which the backup was chosen, if it was chosen by time.
+    /// The time for which the backup was chosen, or "its ID", or `None` if it was chosen as the newest.
     pub(super) at: Option<String>,
 }
 
