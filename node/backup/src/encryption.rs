@@ -86,6 +86,13 @@ impl Identity {
     ///
     /// Fails with `Configuration` if `age` is not installed, or if it cannot use the file without a prompt.
     pub async fn new(file: &Path) -> Result<Identity> {
+        if file.to_string_lossy().contains("AGE-SECRET-KEY-") {
+            let error = Error::new(
+                ErrorKind::Configuration,
+                "the identity is a secret key instead of a file",
+            );
+            return Err(error.with_hint("pass the name of the file that holds the key"));
+        }
         let context = format!("cannot use the identity file {}", file.display());
         let checked = std::path::absolute(file).and_then(|file| check_identity_file(&file).map(|()| file));
         let file = checked.map_err(|error| {

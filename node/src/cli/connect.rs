@@ -190,6 +190,8 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 pub(super) fn failure(error: Error) -> Failure {
     let text = error.to_string();
     match error {
+        _ if error.is_loading() => Failure::new(Code::NotHealthy, "the keys are being restored")
+            .hint("nothing was changed; wait for `flotilla restore`, or repeat it if it was interrupted"),
         Error::Refused(Reason::NoLeader) => {
             Failure::new(Code::NotHealthy, text).hint("run `flotilla status` to see what is wrong")
         }

@@ -116,7 +116,9 @@ async fn of_backup(
     for section in chain.sections() {
         let mut records = chain.read(section).await?;
         while let Some(record) = records.next().await? {
-            if !lines.push(record).await? {
+            // An earlier backup of the chain may hold a key that had expired, but was not yet deleted, at this one.
+            let exists = record.deadline.is_none_or(|deadline| deadline > time_ms);
+            if exists && !lines.push(record).await? {
                 return Ok(time_ms);
             }
         }
