@@ -239,6 +239,13 @@ fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
         "kv get" | "kv del" | "range locate" | "feed add" | "feed rm" => &["a"],
         // No feed covers this prefix, so the command fails. `watches.rs` checks its lines of JSON.
         "kv watch" => &["unwatched"],
+        "backup create" | "backup ls" | "backup verify" | "backup forget" => &["backups"],
+        "backup prune" => &["backups --keep 1d"],
+        // The command runs until it is stopped, unless its repository is unusable.
+        "backup follow" => &["/dev/null/backups"],
+        "restore" => &["backups", "backups --prefix a --as copy"],
+        "export" => &["--file keys.jsonl"],
+        "import" => &["keys.jsonl"],
         "range split" => &["--at k", "--at k", "--at q --dry-run"],
         "range add-replica" | "range merge" => &["2 --dry-run", "2 --wait"],
         "range repair-clock" => &["2", "--all --dry-run"],
