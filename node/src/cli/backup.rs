@@ -2,6 +2,7 @@
 
 mod create;
 mod follow;
+mod forget;
 mod ls;
 mod progress;
 mod prune;
@@ -42,6 +43,11 @@ pub(super) enum BackupCommand {
     /// Needs no cluster. Always keeps the newest backup, the last two full ones, and every backup that a kept one
     /// needs. Deletes nothing if a manifest cannot be read.
     Prune(prune::PruneArguments),
+    /// Stop tracking the age of the backups in a retired repository.
+    ///
+    /// Removes the repository from `flotilla status` and from the metrics, which resolves its alert. Deletes no
+    /// backup. The next backup to the repository adds it again. Exits with code 3 if it is not recorded.
+    Forget(forget::ForgetArguments),
 }
 
 /// The location of a repository, and the settings for S3.
@@ -136,6 +142,7 @@ pub(super) fn run(command: &BackupCommand, output: Format) -> Result<(), Failure
         BackupCommand::Ls(arguments) => ls::run(arguments, output),
         BackupCommand::Prune(arguments) => prune::run(arguments, output),
         BackupCommand::Verify(arguments) => verify::run(arguments, output),
+        BackupCommand::Forget(arguments) => forget::run(arguments, output),
     }
 }
 

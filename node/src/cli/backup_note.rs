@@ -36,7 +36,8 @@ pub(super) async fn glance(client: &Client) -> Option<Vec<LastBackup>> {
     tokio::time::timeout(GLANCE, recorded(client)).await.ok()?.ok()
 }
 
-async fn recorded(client: &Client) -> Result<Vec<LastBackup>, Failure> {
+/// Returns the last backup of each repository.
+pub(super) async fn recorded(client: &Client) -> Result<Vec<LastBackup>, Failure> {
     let answer = client.meta(&Query::Backups.encode()).await;
     match Answer::decode(&answer.map_err(failure)?) {
         Ok(Answer::Backups(backups)) => Ok(backups),

@@ -4,6 +4,7 @@
 //! flotilla-tests --test product scrub::` runs the tests of `scrub.rs`.
 
 mod audits;
+mod backup_age;
 mod backup_repositories;
 mod backups;
 mod certificates;

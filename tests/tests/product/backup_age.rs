@@ -1,0 +1,74 @@
+//! Tests that `status`, the metrics and the web page report the age of the last backup.
+
+use flotilla_tests::cluster::{Cluster, ask, get, wait_until};
+use serde_json::{Value, json};
+use std::time::UNIX_EPOCH;
+
+const SUCCESS: &str = "flotilla_backup_success_timestamp_seconds";
+
+/// Runs a command that must succeed, and returns its output.
+fn succeed(cluster: &Cluster, words: &[&str]) -> String {
+    let output = ask(cluster.dir.path(), &cluster.nodes[0], words);
+    assert!(output.status.success(), "{words:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the output of `status` once it exits with 0 and the meta group has responded in time.
+fn status(cluster: &Cluster, format: &str) -> String {
+    let mut text = String::new();
+    wait_until("status reports a healthy cluster", || {
+        let output = ask(cluster.dir.path(), &cluster.nodes[0], &["status", "-o", format]);
+        text = String::from_utf8(output.stdout).unwrap();
+        output.status.success() && !text.contains("backup    unknown") && !text.contains("\"backups\":null")
+    });
+    text
+}
+
+fn backups(cluster: &Cluster) -> Value {
+    serde_json::from_str::<Value>(&status(cluster, "json")).unwrap()["items"][0]["backups"].take()
+}
+
+#[test]
+fn a_backup_is_reported_across_a_restart_until_it_is_forgotten() {
+    let mut cluster = Cluster::start(1, 2, &[]);
+    let repository = cluster.dir.path().join("daily").display().to_string();
+    assert!(status(&cluster, "table").contains("\nbackup    none recorded\n"));
+
+    let begin = UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    succeed(&cluster, &["backup", "create", &repository, "--expect-every=1ms"]);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].spawn();
+    cluster.wait_ready();
+    wait_until("the backup is late", || backups(&cluster)[0]["late"] == true);
+    let text = status(&cluster, "table");
+    assert!(
+        text.contains(&format!("warning   the backup to {repository} is late\n")),
+        "{text}"
+    );
+    assert!(
+        text.contains(&format!(" ago to {repository} (expected every 1ms)\n")),
+        "{text}"
+    );
+
+    let (node, time) = (
+        &cluster.nodes[0],
+        backups(&cluster)[0]["timeMs"].as_f64().unwrap() / 1000.0,
+    );
+    assert!(
+        (begin - 1.0..begin + 60.0).contains(&time),
+        "{time} after {begin}"
+    );
+    wait_until("the metric has the backup's time", || {
+        (node.metric(SUCCESS) - time).abs() < 0.0005
+    });
+    assert_eq!(node.metric("flotilla_backup_expected_interval_seconds"), 0.001);
+    let (_, page) = get(node.http_port, "/ui/cluster.json").unwrap();
+    assert!(page.contains("is late") && page.contains("last backup"), "{page}");
+
+    let unknown = ask(cluster.dir.path(), node, &["backup", "forget", "s3://other"]);
+    assert_eq!(unknown.status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains(&repository));
+    succeed(&cluster, &["backup", "forget", &repository]);
+    assert_eq!(backups(&cluster), json!([]));
+    wait_until("the metric is gone", || node.metric(SUCCESS).is_nan());
+}
