@@ -2,7 +2,7 @@
 
 import figures
 import queries as q
-from panels import IDLE, board, each_node, graph, stat, steps
+from panels import IDLE, board, column, each_node, graph, stat, steps, table
 
 SHORTAGES = {0: ("enough", "green"), 1: ("no growth", "red"), 2: ("falls behind", "red"), 3: ("no writes", "red")}
 space = stat("Space, worst node", (
@@ -149,6 +149,19 @@ rejected = graph("Connections refused", (
     "see docs/operating/certificates.md, section 'Refused connections'.",
 ), {"all": f"sum({REJECTED})", "{{reason}}": f"sum by (reason) ({REJECTED}) > 0"}, "ops", colours={"all": "text"})
 
+BACKUP_AGE = "clamp_min(time() - max by (repository) (flotilla_backup_success_timestamp_seconds), 0)"
+BACKUP_INTERVAL = "max by (repository) (flotilla_backup_expected_interval_seconds)"
+backups = table("Backups", (
+    "The age of the last successful backup to each repository. 'Expected every' is the value of `--expect-every`, and "
+    "'Intervals' is the age divided by it.",
+    "no row, or more than 3 intervals.",
+    "run `flotilla status`, and see the runbook FlotillaBackupLate.",
+), {"repository": "Repository"}, {
+    "Age": column(BACKUP_AGE, "s"),
+    "Expected every": column(BACKUP_INTERVAL, "s"),
+    "Intervals": column(f"{BACKUP_AGE} / {BACKUP_INTERVAL}", colours=steps("green", orange=2, red=3), decimals=1),
+}, "No backup is recorded, or no node responds", "-Intervals")
+
 BOARD = board("storage", "Storage and network", "Slow and refused writes, the use of disk and memory, and the links between nodes.", [
     (3, space, full_in, damage, certificate),
     "The way of a write",
@@ -163,4 +176,6 @@ BOARD = board("storage", "Storage and network", "Slow and refused writes, the us
     "Between nodes",
     (7, unreachable, round_trip, each_node(**figures.CLOCK), rejected),
     (7, sent, waiting, dropped),
+    "Backups",
+    (5, backups),
 ])

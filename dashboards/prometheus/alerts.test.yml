@@ -613,3 +613,28 @@ tests:
               description: "Requests for the keys that it has locked fail. Run `flotilla txn ls` to see which range it waits for."
               runbook_url: docs/operating/runbooks.md#flotillatransactionstuck
       - {eval_time: 3m, alertname: FlotillaTransactionStuck}
+
+  - name: backups every two minutes stop and resume, while those of another cluster go on and one of its nodes is cut off
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="s3://b/prod"}', values: 0x8 540}
+      - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla",instance="a",repository="s3://b/prod"}', values: 120x9}
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="b",repository="s3://b/prod"}', values: 0x9}
+      - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla",instance="b",repository="s3://b/prod"}', values: 120x9}
+      # This repository has no schedule, and its newer backup must not hide the late one.
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="/once"}', values: 0x6 420x2}
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla-2",instance="a",repository="s3://b/prod"}', values: 0+60x9}
+      - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla-2",instance="a",repository="s3://b/prod"}', values: 60x9}
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla-2",instance="b",repository="s3://b/prod"}', values: 0x9}
+      - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla-2",instance="b",repository="s3://b/prod"}', values: 60x9}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: FlotillaBackupLate}
+      - eval_time: 8m
+        alertname: FlotillaBackupLate
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla, repository: "s3://b/prod"}
+            exp_annotations:
+              summary: "The last backup of flotilla to s3://b/prod is 8m 0s old"
+              description: "No backup has succeeded for three expected intervals. Read the output of the job that takes the backups."
+              runbook_url: docs/operating/runbooks.md#flotillabackuplate
+      - {eval_time: 9m, alertname: FlotillaBackupLate}

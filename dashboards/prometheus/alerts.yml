@@ -314,6 +314,18 @@ groups:
           summary: "An audit on {{ $labels.instance }} found that a range's replicas differ, and no state has a majority"
           description: "Run `flotilla range check` to identify the range."
           runbook_url: docs/operating/runbooks.md#flotillareplicasdiffer
+      - alert: FlotillaBackupLate
+        # A node that is cut off from the meta group exports an old time, so the newest time of all nodes counts.
+        expr: |
+          time() - max by (job, repository) (flotilla_backup_success_timestamp_seconds)
+          > 3 * max by (job, repository) (flotilla_backup_expected_interval_seconds)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The last backup of {{ $labels.job }} to {{ $labels.repository }} is {{ humanizeDuration $value }} old"
+          description: "No backup has succeeded for three expected intervals. Read the output of the job that takes the backups."
+          runbook_url: docs/operating/runbooks.md#flotillabackuplate
 
       # Time
 

@@ -71,6 +71,7 @@ fn good_times(judge: &Judge<'_>, cluster: &Cluster) {
     judge.scene("idle");
     judge.load.send_to(3);
     judge.scene("load");
+    backups(judge, cluster);
     metrics_exist(judge, cluster);
     // Use only node 1, because the others are about to fail, and their clients' results would depend on
     // timing.
@@ -80,6 +81,15 @@ fn good_times(judge: &Judge<'_>, cluster: &Cluster) {
     order(cluster, &["node", "drain", "3"]);
     judge.scene("node 3 is drained");
     order(cluster, &["node", "undrain", "3"]);
+}
+
+fn backups(judge: &Judge<'_>, cluster: &Cluster) {
+    let path = |name: &str| cluster.dir.path().join(name).display().to_string();
+    let (daily, stopped) = (path("daily"), path("stopped"));
+    order(cluster, &["backup", "create", &daily, "--expect-every=24h"]);
+    order(cluster, &["backup", "create", &stopped, "--expect-every=1s"]);
+    judge.scene("one of two backups is late");
+    order(cluster, &["backup", "forget", &stopped]);
 }
 
 fn bad_time_keeping(judge: &Judge<'_>, cluster: &Cluster, preload: &Preload) {
