@@ -3,8 +3,8 @@
 //! Clients of both protocols run throughout, while ranges are split at their keys, moved and merged.
 //! Afterwards every key's history must be linearizable, transactions must be strictly serializable, and every
 //! acknowledged write must be readable through every node. Service must have resumed soon after each fault
-//! was healed, and all replicas must be correctly placed and equal. A run in which too little happened is
-//! INVALID and fails.
+//! was healed, and all replicas must be correctly placed and equal. Backups are taken throughout, and each must
+//! hold one moment. A run in which too little happened is INVALID and fails.
 //!
 //! ```text
 //! cargo run -p flotilla-tests --bin kill-test -- --seconds 3600 --seed 7
@@ -13,6 +13,7 @@
 //! The seed decides the clients' requests and the schedule of faults, but the operating system decides how
 //! they interleave. So a seed reproduces the plan of a run, not the run itself.
 
+mod backups;
 mod cutter;
 mod lives;
 mod mover;
@@ -36,6 +37,7 @@ pub use report::Report;
 
 use crate::cluster::{Cluster, Node, Preload, flotilla};
 use crate::history::{Limits, Operation, Verdict, judge, losses};
+use backups::Backups;
 use cutter::Cuts;
 use flotilla_client::{ClientOptions, Tls};
 use lives::Lives;
@@ -155,6 +157,16 @@ impl Plan {
         self.seconds / 5
     }
 
+    /// Returns the minimum number of full backups for a valid run.
+    fn backups_min(&self) -> u64 {
+        (self.seconds / 90).max(1)
+    }
+
+    /// Returns the minimum number of points in time that a continuous backup must store in a valid run.
+    fn points_min(&self) -> u64 {
+        (self.seconds / 30).max(2)
+    }
+
     /// Returns how often each kind of fault must have happened. A fault and its recovery take at most twelve
     /// seconds on average.
     fn times_min(&self) -> u64 {
@@ -177,6 +189,7 @@ pub fn run(plan: Plan) -> Report {
     let cuts = Arc::new(Cuts::default());
     let moves = Arc::new(Moves::default());
     let ledger = Arc::new(Ledger::default());
+    let backups = Backups::start(&record, cluster, plan);
     let clients = Clients::start(&record, &cuts, &moves, &ledger, cluster, &plan);
     let (faults, mut failures) = torment(&plan, &record, &cuts, &ledger, &mut nemesis, &watchdog);
     failures.extend(stocked.err().map(|error| format!("before all faults: {error}")));
@@ -197,8 +210,12 @@ pub fn run(plan: Plan) -> Report {
     watchdog.enter("the way of all replicas to their places", STEP_MAX);
     let settled = settled::settle(&nemesis.cluster, &moves);
     failures.extend(settled.as_ref().err().cloned());
+    watchdog.enter("the last backups and changes", STEP_MAX);
+    let backups = backups.finish();
     watchdog.enter("stopping", STEP_MAX);
     failures.extend(stop_cleanly(&mut nemesis));
+    watchdog.enter("restoring", STEP_MAX);
+    let backups = backups.check();
     failures.extend(record.odds().into_iter().take(5));
     watchdog.enter("judging", STEP_MAX);
     let history = record.history();
@@ -222,6 +239,7 @@ pub fn run(plan: Plan) -> Report {
         stored,
         lives,
         transactions: Findings::new(&ledger),
+        backups,
         failures,
     };
     keep_or_remove(&record, &ledger, &mut nemesis.cluster, &report);

@@ -7,7 +7,7 @@ use super::nemesis::Kind;
 use super::probe::Comeback;
 use super::store_work::StoreWork;
 use super::transactions::Findings;
-use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, nanos};
+use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, backups, nanos};
 use crate::history::{Ask, Judgement, Operation, Outcome, Verdict};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,6 +55,8 @@ pub struct Report {
     pub(super) lives: Lives,
     /// The results of the transaction clients.
     pub(super) transactions: Findings,
+    /// The results of the backups, restores and watches.
+    pub(super) backups: backups::Findings,
     /// The descriptions of all failures.
     pub(super) failures: Vec<String>,
 }
@@ -73,11 +75,13 @@ impl Report {
             }
         }
         all.extend(self.transactions.failures());
+        all.extend(self.backups.failures());
         all.extend(self.faults.iter().filter_map(late));
         if all.is_empty() {
             let shortfall = self
                 .shortfall()
-                .or_else(|| self.transactions.shortfall(&self.plan));
+                .or_else(|| self.transactions.shortfall(&self.plan))
+                .or_else(|| self.backups.shortfall(&self.plan));
             all.extend(shortfall.map(|why| format!("INVALID: {why}")));
         }
         (!all.is_empty()).then(|| all.join("\n"))
@@ -267,7 +271,7 @@ impl fmt::Display for Report {
         self.show_longest(f)?;
         self.show_splits(f)?;
         self.show_moves(f)?;
-        write!(f, "{}", self.transactions)?;
+        write!(f, "{}{}", self.transactions, self.backups)?;
         self.show_history(f)
     }
 }
@@ -385,7 +389,7 @@ impl Report {
         match self.failure() {
             None => write!(
                 f,
-                "passed: every key is linearizable, transactions are strictly serializable, all {} acknowledged writes are accounted for through every node",
+                "passed: every key is linearizable, transactions are strictly serializable, every checked backup holds one moment, all {} acknowledged writes are accounted for through every node",
                 self.acknowledged_writes
             ),
             Some(why) => write!(f, "FAILED: {why}"),

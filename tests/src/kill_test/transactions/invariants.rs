@@ -104,6 +104,17 @@ pub(super) fn check_copies(session: &mut Session<'_>, ledger: &Ledger) -> Result
     Ok(())
 }
 
+/// Describes the invariant that is broken in a state whose keys `read` returns, such as a backup.
+pub(in crate::kill_test) fn torn_state(read: impl Fn(&str) -> Option<i64>) -> Option<String> {
+    let [balances, copies]: [Values; 2] = [account, copy].map(|key| ALL.map(|site| read(&key(site))));
+    let sum: i64 = balances.iter().flatten().sum();
+    if sum != 0 {
+        return Some(format!("the accounts sum to {sum} instead of 0: {balances:?}"));
+    }
+    let differ = copies.iter().any(|copy| *copy != copies[0]);
+    differ.then(|| format!("the keys of one MSET differ: {copies:?}"))
+}
+
 fn report(session: &Session<'_>, ledger: &Ledger, what: &str, values: Values) {
     let seconds = session.record.now() as f64 / 1e9;
     ledger.report_torn(format!(

@@ -19,8 +19,9 @@ mod session;
 mod sites;
 
 pub(super) use findings::Findings;
+pub(super) use invariants::torn_state;
 pub(super) use ledger::Ledger;
-pub(super) use sites::draw_prefix;
+pub(super) use sites::{PAIR_PREFIXES, SITES, draw_prefix, key as site_key};
 
 use super::NODES;
 use super::record::Record;

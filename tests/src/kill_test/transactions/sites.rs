@@ -11,8 +11,10 @@ use crate::sim::Rng;
 const PREFIXES: [&str; SITES] = [
     "28:txn-a", "28:txn-b", "78:txn-a", "78:txn-b", "c8:txn-a", "c8:txn-b",
 ];
+/// The prefixes of the three pairs of sites.
+pub(in crate::kill_test) const PAIR_PREFIXES: [&str; SITES / 2] = ["28:txn-", "78:txn-", "c8:txn-"];
 /// The number of sites.
-pub(super) const SITES: usize = 6;
+pub(in crate::kill_test) const SITES: usize = 6;
 /// The indexes of all sites.
 pub(super) const ALL: [usize; SITES] = [0, 1, 2, 3, 4, 5];
 
@@ -22,7 +24,7 @@ pub(in crate::kill_test) fn draw_prefix(rng: &mut Rng) -> &'static str {
 }
 
 /// Returns the key called `name` at `site`.
-pub(super) fn key(site: usize, name: &str) -> String {
+pub(in crate::kill_test) fn key(site: usize, name: &str) -> String {
     format!("{}:{name}", PREFIXES[site])
 }
 
