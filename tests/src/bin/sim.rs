@@ -55,6 +55,9 @@ struct Arguments {
     /// Override the seed's choice of transactions across ranges: `true` (uses store-redb) or `false`.
     #[arg(long)]
     transactions: Option<bool>,
+    /// Override the seed's choice of feeds, cuts and restores: `true` (implies transactions) or `false`.
+    #[arg(long)]
+    feeds: Option<bool>,
     /// Ignore all invariants of transactions except this one, such as `strict serializability`.
     #[arg(long, value_name = "INVARIANT")]
     only: Option<String>,
@@ -62,7 +65,7 @@ struct Arguments {
     #[arg(long, value_parser = Bug::parse)]
     bug: Option<Bug>,
     /// Enable the faults that expose this bug, without the bug itself. Applies to bugs that leave a range or
-    /// replica stuck, let a read overtake a write, or concern transactions.
+    /// replica stuck, let a read overtake a write, or concern transactions, feeds or cuts.
     #[arg(long, value_name = "BUG", value_parser = Bug::parse)]
     faults_of: Option<Bug>,
 }
@@ -83,6 +86,7 @@ fn main() -> ExitCode {
         unsplit: arguments.unsplit,
         placed: arguments.placed,
         transactions: arguments.transactions,
+        feeds: arguments.feeds,
         only: arguments.only.clone(),
     };
     match arguments.seed {
@@ -238,6 +242,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     }
     if let Some(transactions) = arguments.transactions {
         text += &format!(" --transactions {transactions}");
+    }
+    if let Some(feeds) = arguments.feeds {
+        text += &format!(" --feeds {feeds}");
     }
     if let Some(only) = &arguments.only {
         text += &format!(" --only '{only}'");

@@ -169,11 +169,33 @@ pub enum Bug {
     ForgetIsRejected,
     /// A gateway does not repeat a read of several ranges although a transaction has just changed its keys.
     GatewayIgnoresAges,
+    /// A page of changes ends between two changes that have the same version after a merge.
+    PageEndsWithinVersion,
+    /// A reader whose changes were trimmed continues at the current position instead of getting `Compacted`.
+    FloorIsIgnored,
+    /// A merge moves the keys of a range without their history.
+    MergeLosesHistory,
+    /// A feed leaves out the expiry of keys.
+    ExpiryIsNotRecorded,
+    /// A range keeps only half of the history that its feed demands.
+    HistoryIsTrimmedEarly,
+    /// A range gets no upkeep entries after its feed is removed.
+    HistoryOutlivesFeed,
+    /// A node delivers the answers of its ranges as soon as it has captured them for a cut.
+    CutHoldsNoAnswers,
+    /// A node confirms its captures without checking that it still leads those ranges.
+    CutSkipsConfirmation,
+    /// A cut leaves out the changes of committed transactions that are not installed everywhere.
+    CutDropsPending,
+    /// An incremental backup includes the changes that follow its cut.
+    ChainPassesItsCut,
+    /// A restore removes the fence of each span as soon as that span is loaded.
+    LoadRemovesFence,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 78] = [
+    pub const ALL: [Bug; 89] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -252,6 +274,17 @@ impl Bug {
         Bug::SplitDropsIntents,
         Bug::ForgetIsRejected,
         Bug::GatewayIgnoresAges,
+        Bug::PageEndsWithinVersion,
+        Bug::FloorIsIgnored,
+        Bug::MergeLosesHistory,
+        Bug::ExpiryIsNotRecorded,
+        Bug::HistoryIsTrimmedEarly,
+        Bug::HistoryOutlivesFeed,
+        Bug::CutHoldsNoAnswers,
+        Bug::CutSkipsConfirmation,
+        Bug::CutDropsPending,
+        Bug::ChainPassesItsCut,
+        Bug::LoadRemovesFence,
     ];
 
     /// Returns the kind of disk that this bug needs, if it needs a specific one.
@@ -297,7 +330,8 @@ impl Bug {
             | Bug::MetaForgetsGrants
             | Bug::ForwardsAreUnfenced
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
-            _ => (self.needs_placement() || self.needs_transactions()).then_some(DiskKind::NodeFile),
+            _ => (self.needs_placement() || self.needs_transactions() || self.needs_feeds())
+                .then_some(DiskKind::NodeFile),
         }
     }
 
@@ -357,6 +391,24 @@ impl Bug {
                 | Bug::SplitDropsIntents
                 | Bug::ForgetIsRejected
                 | Bug::GatewayIgnoresAges
+        )
+    }
+
+    /// Returns `true` if the bug shows only in runs with feeds, cuts and restores.
+    pub(super) fn needs_feeds(self) -> bool {
+        matches!(
+            self,
+            Bug::PageEndsWithinVersion
+                | Bug::FloorIsIgnored
+                | Bug::MergeLosesHistory
+                | Bug::ExpiryIsNotRecorded
+                | Bug::HistoryIsTrimmedEarly
+                | Bug::HistoryOutlivesFeed
+                | Bug::CutHoldsNoAnswers
+                | Bug::CutSkipsConfirmation
+                | Bug::CutDropsPending
+                | Bug::ChainPassesItsCut
+                | Bug::LoadRemovesFence
         )
     }
 

@@ -8,6 +8,7 @@ use super::bugs::Bug;
 use super::options::DiskKind;
 use super::product;
 use super::rng::fold;
+use super::spans::observer::{Frontier, Observation};
 use bytes::Bytes;
 use flotilla::meta::descriptor::RangeDescriptor;
 use multiraft::{
@@ -235,6 +236,8 @@ pub(super) enum Step {
     HarmfulOrder(String),
     /// A read was answered before entries that were committed ahead of it.
     Overtaken,
+    /// The state of a range after an entry that no replica has applied before, in a run with a feed.
+    Observed(Observation),
     /// The state that the preceding entries produced.
     Reached(State),
     /// The replica was created with this state, or a restart recovered it.
@@ -249,6 +252,9 @@ pub(super) enum Step {
 pub(super) trait Played: StateMachine + Send {
     /// Returns the steps since the last call.
     fn take_news(&mut self) -> Vec<Step>;
+
+    /// Makes the product's state machine report its rows after each entry beyond `frontier`.
+    fn observe(&mut self, _frontier: Frontier) {}
 
     /// Returns the node's clock and those of its groups, if this is the product's state machine.
     fn expiries(&self) -> Option<Arc<flotilla::apply::Expiries>> {

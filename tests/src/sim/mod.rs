@@ -11,7 +11,7 @@
 //! With some seeds, the workers run the product's state machine over store-redb on an in-memory disk. Their
 //! ranges split, and requests are routed as in the product. In some of these runs the cluster also places its
 //! replicas automatically, while an operator sends admin requests and a node fails permanently, and some have
-//! transactions across ranges. The other seeds use faster models of the state machine and the store.
+//! transactions across ranges, with or without feeds and cuts. The other seeds use faster models of the state machine and the store.
 //!
 //! The simulator does not cover threads and QUIC, which have their own tests.
 //!
@@ -53,6 +53,7 @@ mod rng;
 mod routing;
 mod rules;
 mod schedule;
+mod spans;
 mod splits;
 mod streams;
 #[cfg(test)]
@@ -79,7 +80,7 @@ pub struct Settings {
     /// The bug to seed, if any.
     pub bug: Option<Bug>,
     /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck,
-    /// for those of transactions, and for `ReadOvertakesWriteOfItsKey`.
+    /// for those of transactions, feeds and cuts, and for `ReadOvertakesWriteOfItsKey`.
     pub faults_of: Option<Bug>,
     /// Whether to run without faults.
     pub calm: bool,
@@ -91,6 +92,8 @@ pub struct Settings {
     pub placed: Option<bool>,
     /// Whether clients run transactions across ranges. With `None`, the seed decides.
     pub transactions: Option<bool>,
+    /// Whether clients follow a feed and take cuts, which implies transactions. With `None`, the seed decides.
+    pub feeds: Option<bool>,
     /// The name of one invariant of transactions. Violations of their other invariants are then ignored, which
     /// shows what this one finds alone.
     pub only: Option<String>,
@@ -100,7 +103,7 @@ impl Settings {
     /// Returns the kind of disk for the run. `drawn` is the seed's choice, which the settings can override.
     fn disk_kind(&self, drawn: DiskKind) -> DiskKind {
         let of_bug = self.bug.and_then(Bug::disk);
-        let needs_product = self.placed == Some(true) || self.transactions == Some(true);
+        let needs_product = [self.placed, self.transactions, self.feeds].contains(&Some(true));
         let of_features = needs_product.then_some(DiskKind::NodeFile);
         of_bug.or(of_features).or(self.disk).unwrap_or(drawn)
     }
@@ -137,8 +140,13 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));
     match settings.bug.or(settings.faults_of) {
         Some(bug) if bug.needs_transactions() => options.provoke_transactions(seed, bug),
+        Some(bug) if bug.needs_feeds() => options.provoke_feeds(seed, bug),
         Some(_) => {} // unrelated bugs are found sooner without transactions
-        None => options.draw_transactions(seed, settings.transactions),
+        None => {
+            let for_feeds = settings.feeds.filter(|is_wanted| *is_wanted);
+            options.draw_transactions(seed, for_feeds.or(settings.transactions));
+            options.draw_feeds(seed, settings.feeds);
+        }
     }
     options
 }

@@ -7,6 +7,7 @@ use super::disk::Sizes;
 use super::hazards::Hazards;
 use super::placing::Placement;
 use super::rng::Rng;
+use super::spans;
 use super::transactions::Workload;
 use std::fmt;
 use std::time::Duration;
@@ -54,6 +55,8 @@ pub struct Options {
     pub(super) placement: Option<Placement>,
     /// The workload of the transaction clients, if the run has any.
     pub(super) transactions: Option<Workload>,
+    /// The workload of the clients of feeds, cuts and restores, if the run has any.
+    pub(super) feeds: Option<spans::Workload>,
     /// The faults of single nodes.
     pub(super) hazards: Hazards,
     /// Whether these are a restarted process's options, which differ from those that the run began with.
@@ -221,6 +224,7 @@ impl Options {
             merges: every(&mut rng.fork("merges"), 700, (60, 500), (1, 1)),
             placement: None,
             transactions: None,
+            feeds: None,
             safety: rng.between(1500, 4000) * MS,
             restless: match rng.fork("rest").below(8) {
                 0 => nodes,
@@ -468,6 +472,9 @@ impl fmt::Display for Options {
         }
         if let Some(workload) = &self.transactions {
             write!(f, "; transactions: {workload:?}")?;
+        }
+        if let Some(workload) = &self.feeds {
+            write!(f, "; feeds: {workload:?}")?;
         }
         write!(f, "{}", self.hazards)
     }

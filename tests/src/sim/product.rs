@@ -7,10 +7,13 @@ use super::bugs::Bug;
 use super::keys;
 use super::machine::{Applied, Command, Executed, Heard, List, Merging, Played, Query, Seen, State, Step};
 use super::rng::fold;
+use super::spans::bugs::drop_history;
+use super::spans::observer::{Frontier, ObservedRange};
 use super::transactions::bugs::FaultyRange;
 use super::transactions::operation::is_list_or_account;
 use bytes::Bytes;
 use flotilla::apply::{Expiries, Machine, Watch};
+use flotilla::kv::state::user_key;
 use flotilla::kv::txn::locks::intent_row;
 use flotilla::kv::{self, Slice, Span};
 use flotilla::meta;
@@ -77,6 +80,8 @@ pub(super) struct Product {
     unopened: Vec<GroupId>,
     /// The answers that frozen ranges keep giving with `Bug::FrozenRangeAnswers`.
     said: BTreeMap<(GroupId, Bytes), Queried>,
+    /// The entries whose rows have been reported, if the run has a feed.
+    frontier: Option<Frontier>,
     bug: Option<Bug>,
 }
 
@@ -106,6 +111,7 @@ impl Product {
             news: Vec::new(),
             unopened: Vec::new(),
             said: BTreeMap::new(),
+            frontier: None,
             bug,
         }
     }
@@ -245,6 +251,21 @@ impl Product {
         })
     }
 
+    /// Applies the entries of a range, and reports its rows if the run has a feed.
+    fn apply_observed(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        let Some(frontier) = &self.frontier else {
+            return self.machine.apply(group, entries, answers);
+        };
+        let mut range = ObservedRange {
+            group,
+            machine: &mut self.machine,
+            rows: &mut self.rows,
+            view: &self.view,
+        };
+        let observations = range.apply(frontier, entries, answers);
+        self.news.extend(observations.into_iter().map(Step::Observed));
+    }
+
     /// Returns a group's state after the entry `applied`.
     fn state(&mut self, group: GroupId, applied: EntryId) -> State {
         let descriptor = self.machine.descriptor(group);
@@ -253,7 +274,7 @@ impl Product {
         self.rows.scan(group, &[], None, &mut |key, value| {
             checksum = fold(fold(checksum, key), value);
             // The rows of intents and commit records share their first two bytes.
-            if key.starts_with(&intent[..2]) || is_list_or_account(key) {
+            if key.starts_with(&intent[..2]) || user_key(key).is_some_and(is_list_or_account) {
                 rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
             ControlFlow::Continue(())
@@ -279,6 +300,10 @@ impl Played for Product {
         Some(Arc::clone(&self.expiries))
     }
 
+    fn observe(&mut self, frontier: Frontier) {
+        self.frontier = Some(frontier);
+    }
+
     fn take_news(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.news)
     }
@@ -299,7 +324,7 @@ impl StateMachine for Product {
             }
             _ => match self.faulty(group) {
                 Some(mut range) => answers.extend(entries.iter().map(|entry| range.apply(entry))),
-                None => self.machine.apply(group, entries, answers),
+                None => self.apply_observed(group, entries, answers),
             },
         }
         match self.bug {
@@ -365,6 +390,7 @@ impl StateMachine for Product {
     fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
         match self.bug {
             Some(Bug::FrozenRangeAnswers) => Ok(self.query(group, query, stamp)),
+            Some(Bug::MergeLosesHistory) => self.machine.try_query(group, query, stamp).map(drop_history),
             Some(Bug::ColdRowsSeemAbsent) if group != GroupId::META => {
                 let queried = self.machine.try_query(group, query, stamp);
                 Ok(queried.unwrap_or_else(|_| Queried::Answer(kv::Answer::Nil.encode())))

@@ -84,6 +84,21 @@ pub struct Totals {
     pub lock_waits: u64,
     pub splits_waited: u64,
     pub merges_waited: u64,
+    pub feed_lists: u64,
+    pub changes_delivered: u64,
+    pub deletions_delivered: u64,
+    pub expiries_delivered: u64,
+    pub changes_trimmed: u64,
+    pub compacted: u64,
+    pub splits_under_feeds: u64,
+    pub merges_under_feeds: u64,
+    pub cuts: u64,
+    pub cuts_failed: u64,
+    pub cuts_with_pending: u64,
+    pub pinned_backups: u64,
+    pub chained_backups: u64,
+    pub restores: u64,
+    pub fenced_reads: u64,
 }
 
 macro_rules! fields {
@@ -163,7 +178,22 @@ macro_rules! fields {
             entries_locked_out,
             lock_waits,
             splits_waited,
-            merges_waited
+            merges_waited,
+            feed_lists,
+            changes_delivered,
+            deletions_delivered,
+            expiries_delivered,
+            changes_trimmed,
+            compacted,
+            splits_under_feeds,
+            merges_under_feeds,
+            cuts,
+            cuts_failed,
+            cuts_with_pending,
+            pinned_backups,
+            chained_backups,
+            restores,
+            fenced_reads
         )
     };
 }

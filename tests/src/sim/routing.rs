@@ -247,6 +247,11 @@ impl World {
         let (number, life) = (self.calls.last, self.node(from).life);
         let from = (from, life);
         self.calls.open.insert(number, Call { from, to, done });
+        if let Some((delay, what)) = self.disturb_cut(to, &request) {
+            return self
+                .schedule
+                .push(self.now + delay, Happening::Pass { number, what });
+        }
         let permille = match self.bug {
             Some(Bug::ForwardsAreUnfenced) if self.is_faulty() => PROVOKED_PERMILLE,
             _ => self.network.options.late,
@@ -320,10 +325,10 @@ impl World {
     }
 
     fn serve_call(&mut self, number: u64, to: NodeId, request: Bytes) {
-        let router = self.router(to);
-        let outbox = router.outbox.clone();
+        let outbox = self.router(to).outbox.clone();
         let reply = Box::new(move |answer| outbox.push(Errand::Reply { number, answer }));
-        router.requests.serve(request, reply);
+        let reply = self.rewrite_cut_reply(to, &request, reply);
+        self.router(to).requests.serve(request, reply);
         self.route(to);
     }
 

@@ -45,6 +45,8 @@ pub(super) enum Happening {
     GiveUp { number: u64 },
     /// A transaction client acts, or its request reaches a node.
     Transaction(ClientEvent),
+    /// The timer or the request with this number expires, for which a client of a feed may be waiting.
+    Resume { number: u64 },
     /// A fault is injected.
     Fault(Fault),
     /// A process starts again.

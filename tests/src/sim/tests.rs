@@ -233,6 +233,45 @@ fn splits_and_merges_wait_for_transactions() {
     panic!("no split or no merge waited in {RUNS} runs: {sum}");
 }
 
+#[test]
+fn feeds_and_backups_are_whole_and_every_case_happens() {
+    let settings = Settings {
+        feeds: Some(true),
+        ..Settings::default()
+    };
+    let mut sum = super::Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if !of_feeds(&sum).contains(&0) {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("a case of feeds, cuts or restores is missing in {RUNS} runs: {sum}");
+}
+
+/// Returns the counts of the events of feeds, cuts and restores.
+fn of_feeds(sum: &super::Totals) -> [u64; 15] {
+    [
+        sum.feed_lists,
+        sum.changes_delivered,
+        sum.deletions_delivered,
+        sum.expiries_delivered,
+        sum.changes_trimmed,
+        sum.compacted,
+        sum.splits_under_feeds,
+        sum.merges_under_feeds,
+        sum.cuts,
+        sum.cuts_failed,
+        sum.cuts_with_pending,
+        sum.pinned_backups,
+        sum.chained_backups,
+        sum.restores,
+        sum.fenced_reads,
+    ]
+}
+
 /// Runs seeds with `bug` until `checker` reports a violation. In some runs, other checkers may report one
 /// first.
 fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
@@ -361,6 +400,17 @@ finds! {
     a_split_that_drops_intents_breaks_drained: SplitDropsIntents, "drained", 10;
     a_record_that_stays_breaks_nothing_left: ForgetIsRejected, "nothing_left", 10;
     a_read_that_ignores_ages_breaks_the_constant_sum: GatewayIgnoresAges, "constant_sum", 20;
+    a_page_that_ends_within_a_version_breaks_feed_whole: PageEndsWithinVersion, "feed_whole", 10;
+    an_ignored_floor_breaks_feed_whole: FloorIsIgnored, "feed_whole", 5;
+    a_merge_that_loses_history_breaks_feed_whole: MergeLosesHistory, "feed_whole", 10;
+    an_expiry_that_is_not_recorded_breaks_feed_whole: ExpiryIsNotRecorded, "feed_whole", 5;
+    a_history_that_is_trimmed_early_breaks_feed_whole: HistoryIsTrimmedEarly, "feed_whole", 5;
+    a_history_that_outlives_its_feed_breaks_no_history_left: HistoryOutlivesFeed, "no_history_left", 5;
+    a_cut_that_holds_no_answers_breaks_backup_whole: CutHoldsNoAnswers, "backup_whole", 10;
+    a_cut_without_its_confirmation_breaks_backup_whole: CutSkipsConfirmation, "backup_whole", 20;
+    a_cut_without_its_pending_changes_breaks_backup_whole: CutDropsPending, "backup_whole", 5;
+    a_chain_that_passes_its_cut_breaks_backup_whole: ChainPassesItsCut, "backup_whole", 5;
+    a_fence_that_is_removed_early_breaks_fence_holds: LoadRemovesFence, "fence_holds", 5;
 }
 
 macro_rules! history_finds {

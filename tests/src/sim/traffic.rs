@@ -167,6 +167,9 @@ impl World {
         {
             return self.finish_copy(number, outcome);
         }
+        if self.resume(number, outcome) {
+            return;
+        }
         let Some(request) = self.clients.finish(number, outcome) else {
             self.note_order(number, outcome);
             return;

@@ -1,6 +1,6 @@
 //! Injects faults, heals them first for some nodes and then for all, and checks that the cluster recovers.
 
-use super::check::NOTHING_LEFT;
+use super::check::{NO_HISTORY_LEFT, NOTHING_LEFT};
 use super::clock::{MS, Nanos};
 use super::faults::{ALL, Fault};
 use super::progress::Progress;
@@ -431,9 +431,9 @@ impl World {
                 (since, missing)
             }
             Phase::Rest { since } => (*since, self.noise(*since)),
-            &Phase::Agreement { since } | &Phase::Settling { since } => match self.checkers.locks_left() {
-                Some(left) => {
-                    name = NOTHING_LEFT;
+            &Phase::Agreement { since } | &Phase::Settling { since } => match self.unfinished_work() {
+                Some((invariant, left)) => {
+                    name = invariant;
                     (since, Some((self.progress.of_all(), left)))
                 }
                 None => (since, self.disagreement(since)),
@@ -454,6 +454,15 @@ impl World {
             None => self.advance_phase(),
         }
         self.schedule.push(now + JUDGE_EVERY, Happening::Judge);
+    }
+
+    /// Describes the locks, the history or the client of a feed that should be gone in a quiet cluster, and returns
+    /// the invariant that demands this.
+    fn unfinished_work(&self) -> Option<(&'static str, String)> {
+        let locks = self.checkers.locks_left().map(|left| (NOTHING_LEFT, left));
+        let history = || Some((NO_HISTORY_LEFT, self.checkers.history_left()?));
+        let task = || Some((LIVENESS, format!("{} does not finish", self.unfinished_task()?)));
+        locks.or_else(history).or_else(task)
     }
 
     /// Describes the group that has stalled longest among those that have not served a write yet (`silent`),

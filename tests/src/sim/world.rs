@@ -22,6 +22,7 @@ use super::report::Totals;
 use super::rng::Rng;
 use super::routing::Calls;
 use super::schedule::{Happening, Place, Schedule};
+use super::spans::SpanClients;
 use super::streams::Streams;
 use super::transactions::TransactionClients;
 use super::transcript::{Transcript, describe};
@@ -29,7 +30,9 @@ use super::trouble::{Core, Phase, at};
 use super::wrong_clocks::WrongClocks;
 use super::{disks, keys};
 use multiraft::wire::{Contents, GroupMessage};
-use multiraft::{Event, GroupId, Index, NodeId, Outgoing, RestoredGroup, RoleKind, Status, Term, Turn};
+use multiraft::{
+    Event, GroupId, Index, NodeId, Outcome, Outgoing, RestoredGroup, RoleKind, Status, Term, Turn,
+};
 use std::collections::BTreeMap;
 
 /// The maximum number of turns in a run. Reaching it means that a worker is spinning.
@@ -54,6 +57,7 @@ pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) clients: Clients,
     pub(super) transactions: Option<TransactionClients>,
+    pub(super) spans: Option<SpanClients>,
     pub(super) answered: Answered,
     pub(super) checkers: Checkers,
     pub(super) totals: Totals,
@@ -108,6 +112,7 @@ impl World {
             clients: Clients::new(rng.fork("clients"), options),
             transactions: (options.transactions.clone())
                 .map(|workload| TransactionClients::new(rng.fork("transactions"), workload)),
+            spans: (options.feeds.clone()).map(|workload| SpanClients::new(rng.fork("feeds"), workload)),
             answered: Answered::default(),
             checkers: Checkers::new(
                 view,
@@ -142,6 +147,7 @@ impl World {
             self.start(NodeId(node));
         }
         self.begin_calls();
+        self.begin_feeds();
         self.plan_faults();
         self.plan_wrong_clocks();
     }
@@ -178,6 +184,7 @@ impl World {
             Happening::Answer { number, outcome } => self.finish(number, &outcome),
             Happening::GiveUp { number } => self.give_up(number),
             Happening::Transaction(event) => self.transact(&event),
+            Happening::Resume { number } => _ = self.resume(number, &Outcome::Unknown),
             Happening::Fault(fault) => {
                 self.break_something(fault);
                 self.check_verdict();
@@ -216,6 +223,7 @@ impl World {
         self.greet(node);
         if !self.is_strange(node) {
             self.check_start(node, &restored, missing);
+            self.observe_rows(node);
         }
         for worker in 0..self.node(node).seats.len() {
             self.wake(node, worker);
@@ -337,7 +345,7 @@ impl World {
                 Step::Overtaken => self.totals.overtaking_reads += 1,
                 Step::Over(group) => self.members.end(*group, true),
                 Step::Executed(entry) => self.suspect(node, entry),
-                Step::Merged(..) | Step::Opened(_) | Step::Reached(_) => {}
+                Step::Merged(..) | Step::Observed(_) | Step::Opened(_) | Step::Reached(_) => {}
             }
             self.checkers.on_step(node, self.now, &step);
             if let Step::Merged(group, id, merging) = &step {

@@ -3,6 +3,7 @@
 //! The history of the lists must be strictly serializable, and every read of all accounts must find the sum
 //! with which they began.
 
+use super::spans::BACKUP_WHOLE;
 use super::{Verdict, Violation, require};
 use crate::history::serializable::{self, Transaction};
 
@@ -13,6 +14,8 @@ const SUM: &str = "constant_sum";
 #[derive(Debug, Default)]
 pub(super) struct History {
     transactions: Vec<Transaction>,
+    /// The backups, each as a read of the lists that it covers.
+    backups: Vec<Transaction>,
 }
 
 impl History {
@@ -22,13 +25,32 @@ impl History {
         }
     }
 
+    pub(super) fn on_backup(&mut self, backup: Transaction) {
+        if !backup.accesses.is_empty() {
+            self.backups.push(backup);
+        }
+    }
+
     pub(super) fn check(&self) -> Verdict {
-        let summary = serializable::check(&self.transactions);
-        summary.map(drop).map_err(|anomaly| Violation {
-            invariant: SERIALIZABLE,
+        check(&self.transactions, SERIALIZABLE)
+    }
+
+    /// Checks that each backup has a place in the order of the transactions.
+    pub(super) fn check_backups(&self) -> Verdict {
+        match self.backups.is_empty() {
+            true => Ok(()),
+            false => check(&[&self.transactions[..], &self.backups].concat(), BACKUP_WHOLE),
+        }
+    }
+}
+
+fn check(transactions: &[Transaction], invariant: &'static str) -> Verdict {
+    serializable::check(transactions)
+        .map(drop)
+        .map_err(|anomaly| Violation {
+            invariant,
             text: anomaly.to_string(),
         })
-    }
 }
 
 /// Checks the balances of all accounts, as the operation `id` has read them.

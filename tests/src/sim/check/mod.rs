@@ -17,6 +17,7 @@ mod own_log;
 mod own_term;
 mod positions;
 mod ranges;
+mod spans;
 mod state_machine;
 mod transactions;
 mod write_order;
@@ -147,6 +148,7 @@ pub(super) struct Checkers {
     answers: answers::Answers,
     transactions: transactions::Transactions,
     history: history::History,
+    spans: spans::Spans,
     /// The only invariant of transactions whose violations count. With `None`, all count.
     pub(super) only: Option<String>,
     /// The first property that did not hold.
@@ -172,6 +174,7 @@ impl Checkers {
             answers: answers::Answers::default(),
             transactions: transactions::Transactions::default(),
             history: history::History::default(),
+            spans: spans::Spans::default(),
             only: None,
             found: None,
             is_over: false,
@@ -295,6 +298,7 @@ impl Checkers {
             }
             Step::Split(id, ranges) => self.ranges.on_split(*id, ranges),
             Step::Merged(group, id, merging) => self.ranges.on_merge(node, (*group, *id), merging),
+            Step::Observed(seen) => self.spans.on_observed(now, seen),
             Step::Executed(_) | Step::Over(_) | Step::HarmfulOrder(_) | Step::Overtaken => Ok(()),
             Step::Reached(state) => {
                 self.ranges.on_state(node, state, true)?;
@@ -424,9 +428,10 @@ impl Checkers {
         self.keep_selected(history::on_balances(id, balances));
     }
 
-    /// Checks that the recorded transactions are strictly serializable.
+    /// Checks that the recorded transactions are strictly serializable, also together with the backups.
     pub(super) fn check_history(&mut self) {
         self.keep_selected(self.history.check());
+        self.keep(self.history.check_backups());
     }
 
     /// Returns the value of a list or an account, as of the last entries that any replica applied.
@@ -441,7 +446,9 @@ impl Checkers {
 
     /// Returns the counts of the events that only the checkers see.
     pub(super) fn totals(&self) -> Totals {
-        self.transactions.totals
+        let mut totals = self.transactions.totals;
+        totals += self.spans.totals;
+        totals
     }
 
     /// Runs the final checks once every node is up. No request may be unanswered, and every member must have
@@ -477,6 +484,7 @@ impl Checkers {
 }
 
 pub(super) use linearizable::{Call, Kind};
+pub(super) use spans::{Backup, Contents, FEED_WHOLE, FENCE_HOLDS, NO_HISTORY_LEFT, Page};
 pub(super) use transactions::NOTHING_LEFT;
 
 /// Formats the contents of a log position for a message.

@@ -22,7 +22,7 @@ mod suspicions;
 mod workload;
 
 pub(super) use clients::{ClientEvent, TransactionClients};
-pub(super) use workload::Workload;
+pub(super) use workload::{CopyRead, Workload};
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, SECOND};

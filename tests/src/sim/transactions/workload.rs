@@ -1,8 +1,10 @@
 //! The workload of the transaction clients: the options that a seed determines, and the random operations.
 
-use super::operation::{ListStep, NUMBERS_EACH, Operation};
+use super::operation::{ListStep, NUMBERS_EACH, Operation, account_key, balance, list_key, list_read};
+use crate::history::serializable::Access;
 use crate::sim::clock::{MS, Nanos};
 use crate::sim::rng::Rng;
+use bytes::Bytes;
 
 /// The options of the transaction clients.
 #[derive(Clone, Debug)]
@@ -25,6 +27,15 @@ pub(in crate::sim) struct Workload {
     pub(super) think: Nanos,
     /// The timeout of a request.
     pub(super) timeout: Nanos,
+}
+
+/// The lists and accounts in a copy of some keys.
+#[derive(Debug)]
+pub(in crate::sim) struct CopyRead {
+    /// A read of each list that the copy covers.
+    pub(in crate::sim) lists: Vec<Access>,
+    /// The balances of all accounts, or `None` if the copy does not cover all of them.
+    pub(in crate::sim) balances: Option<Vec<i64>>,
 }
 
 impl Workload {
@@ -57,6 +68,23 @@ impl Workload {
             suspicions: 0,
             think: 10 * MS,
             timeout: 700 * MS,
+        }
+    }
+
+    /// Makes most operations plain requests, and spreads them over many clients. Some clients then go on while
+    /// others wait for a lock or for a held answer.
+    pub(in crate::sim) fn avoid_waiting(&mut self) {
+        (self.banking, self.plain, self.marked) = (0, 900, 0);
+        (self.clients, self.think) = (16, 50 * MS);
+    }
+
+    /// Reads the lists and accounts from a copy. `get` returns `None` for a key that the copy does not cover.
+    pub(in crate::sim) fn read_copy<'c>(&self, get: impl Fn(&[u8]) -> Option<Option<&'c Bytes>>) -> CopyRead {
+        let list = |key: &u8| Some(list_read(*key, get(&list_key(*key))?).expect("lists hold whole numbers"));
+        let account = |key: &u8| Some(balance(get(&account_key(*key))?).expect("accounts hold numbers"));
+        CopyRead {
+            lists: self.lists.iter().filter_map(list).collect(),
+            balances: self.accounts.iter().map(account).collect(),
         }
     }
 
