@@ -10,7 +10,7 @@ const SUCCESS: &str = "flotilla_backup_success_timestamp_seconds";
 fn succeed(cluster: &Cluster, words: &[&str]) -> String {
     let output = ask(cluster.dir.path(), &cluster.nodes[0], words);
     assert!(output.status.success(), "{words:?}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    String::from_utf8(output.stdout).expect("UTF-8")
 }
 
 /// Returns the output of `status` once it exits with 0 and the meta group has responded in time.
@@ -18,14 +18,14 @@ fn status(cluster: &Cluster, format: &str) -> String {
     let mut text = String::new();
     wait_until("status reports a healthy cluster", || {
         let output = ask(cluster.dir.path(), &cluster.nodes[0], &["status", "-o", format]);
-        text = String::from_utf8(output.stdout).unwrap();
+        text = String::from_utf8(output.stdout).expect("UTF-8");
         output.status.success() && !text.contains("backup    unknown") && !text.contains("\"backups\":null")
     });
     text
 }
 
 fn backups(cluster: &Cluster) -> Value {
-    serde_json::from_str::<Value>(&status(cluster, "json")).unwrap()["items"][0]["backups"].take()
+    serde_json::from_str::<Value>(&status(cluster, "json")).expect("JSON")["items"][0]["backups"].take()
 }
 
 #[test]

@@ -59,10 +59,11 @@ impl Scene {
 
     /// Runs a command that must succeed, and returns the `member` of each item of its result.
     fn items(&self, line: &str, member: &str) -> Vec<Value> {
-        let result: Value = serde_json::from_str(&succeed(self.command(&format!("{line} -o json")))).unwrap();
+        let result: Value =
+            serde_json::from_str(&succeed(self.command(&format!("{line} -o json")))).expect("JSON");
         result["items"]
             .as_array()
-            .unwrap()
+            .expect("a list")
             .iter()
             .map(|item| item[member].clone())
             .collect()
@@ -70,7 +71,9 @@ impl Scene {
 
     fn ids(&self) -> Vec<String> {
         let ids = self.items("backup ls REPO", "id");
-        ids.iter().map(|id| id.as_str().unwrap().to_owned()).collect()
+        ids.iter()
+            .map(|id| id.as_str().expect("an ID").to_owned())
+            .collect()
     }
 
     fn parts(&self) -> Vec<String> {
@@ -87,7 +90,7 @@ impl Scene {
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped())
                 .spawn()
-                .unwrap(),
+                .expect("the command starts"),
         ));
         wait_until("the backup stores a part", || self.parts().len() > before);
         running
@@ -96,19 +99,19 @@ impl Scene {
 
 #[track_caller]
 fn succeed(mut command: Command) -> String {
-    let output = command.output().unwrap();
+    let output = command.output().expect("the command runs");
     assert!(
         output.status.success(),
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    String::from_utf8(output.stdout).unwrap()
+    String::from_utf8(output.stdout).expect("UTF-8")
 }
 
 /// Asserts that a command has ended with `code` and printed each of `phrases` on stderr, but not the secret key.
 #[track_caller]
 fn assert_failed(output: std::io::Result<Output>, code: i32, phrases: &[&str]) {
-    let output = output.unwrap();
+    let output = output.expect("the command runs");
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{text}");
     assert!(
@@ -141,7 +144,7 @@ fn a_backup_restores_the_same_keys(scene: &Scene) {
     let small = (0..200).map(|n| json!({ "database": n % 2, "key": format!("{n:x}"), "value": "small" }));
     let lines = small.chain([json!({ "key": "large", "value": large, "deadline": 4_102_444_800_000u64 })]);
     let text: String = lines.map(|line| format!("{line}\n")).collect();
-    std::fs::write(scene.cluster.dir.path().join("keys.jsonl"), text).unwrap();
+    std::fs::write(scene.cluster.dir.path().join("keys.jsonl"), text).expect("the file is written");
     succeed(scene.command("import keys.jsonl"));
 
     succeed(scene.command("backup create REPO"));
@@ -194,7 +197,7 @@ fn wrong_settings_are_explained(scene: &Scene) {
 }
 
 fn damaged_objects_are_named(scene: &Scene) {
-    let [older, newer] = <[String; 2]>::try_from(scene.ids()).unwrap();
+    let [older, newer] = <[String; 2]>::try_from(scene.ids()).expect("two backups");
     let keys = scene.server.keys("prod");
     let assert_named = |key: &str, how: &str| {
         assert_failed(scene.command("export --from REPO").output(), 71, &[key, how]);
@@ -208,7 +211,7 @@ fn damaged_objects_are_named(scene: &Scene) {
         let key = keys
             .iter()
             .find(|key| key.contains(&newer) && key.ends_with(suffix))
-            .unwrap();
+            .expect("the backup has the file");
         let intact = scene.server.get(key);
         let mut flipped = intact.clone();
         flipped[intact.len() / 2] ^= 1;
@@ -267,10 +270,12 @@ fn a_killed_server_ends_the_command(scene: &mut Scene) {
     let before = scene.ids();
     let mut running = scene.start_half_a_backup();
     scene.server.kill();
-    let child = running.0.as_mut().unwrap();
-    wait_until("the command ends", || child.try_wait().unwrap().is_some());
+    let child = running.0.as_mut().expect("a running command");
+    wait_until("the command ends", || {
+        child.try_wait().expect("a status").is_some()
+    });
     assert_failed(
-        running.0.take().unwrap().wait_with_output(),
+        running.0.take().expect("a running command").wait_with_output(),
         6,
         &[REPOSITORY, "check that the server runs"],
     );

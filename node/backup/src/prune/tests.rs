@@ -160,7 +160,7 @@ async fn the_full_backup_that_follow_writes_beside_its_chain_is_no_leftover() {
     let fixture = Fixture::new();
     let root = fixture.add(1, None).await;
     fixture.write(2, None, &[string(0, "key", "value")]).await;
-    tokio::time::sleep(std::time::Duration::from_millis(20)).await; // pace: The next manifest needs a later time.
+    tokio::time::sleep(Duration::from_millis(20)).await; // pace: The next manifest needs a later time.
     fixture.add(3, Some(&root)).await;
     let _following = lock(&fixture, Kind::Follow).await;
     assert_eq!(times(&plan(&fixture, 99).await.leftovers), Vec::<u64>::new());

@@ -40,15 +40,18 @@ impl Seaweed {
             );
             return None;
         }
-        let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(3).into_flattened());
+        let (dir, ports) = (
+            tempfile::tempdir().expect("a temporary directory"),
+            free_ports(3).into_flattened(),
+        );
         let identity = serde_json::json!({ "identities": [{
             "name": "tests",
             "credentials": [{ "accessKey": KEY_ID, "secretKey": SECRET }],
             "actions": ["Admin", "Read", "List", "Write"],
         }]});
-        std::fs::write(dir.path().join("s3.json"), identity.to_string()).unwrap();
+        std::fs::write(dir.path().join("s3.json"), identity.to_string()).expect("the file is written");
         for (from, to) in [("node-1.crt", "s3.crt"), ("node-1.key", "s3.key")] {
-            std::fs::copy(certificates.join(from), dir.path().join(to)).unwrap();
+            std::fs::copy(certificates.join(from), dir.path().join(to)).expect("the file is copied");
         }
         let mut server = Seaweed {
             dir,
@@ -72,7 +75,7 @@ impl Seaweed {
     }
 
     fn spawn(&mut self) {
-        let log = File::create(self.file("log")).unwrap();
+        let log = File::create(self.file("log")).expect("the log is created");
         let mut command = Command::new("weed");
         command.args(FLAGS.split_whitespace());
         command.args(
@@ -85,7 +88,13 @@ impl Seaweed {
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("HOME", self.dir.path()).current_dir(self.dir.path());
-        self.child = Some(command.stdout(Stdio::null()).stderr(log).spawn().unwrap());
+        self.child = Some(
+            command
+                .stdout(Stdio::null())
+                .stderr(log)
+                .spawn()
+                .expect("weed starts"),
+        );
     }
 
     /// Kills the server with SIGKILL.
@@ -114,11 +123,11 @@ impl Seaweed {
         let listing = self
             .request(&format!("?list-type=2&prefix={prefix}"), &[])
             .expect("a listing");
-        let listing = String::from_utf8(listing).unwrap();
+        let listing = String::from_utf8(listing).expect("UTF-8");
         listing
             .split("<Key>")
             .skip(1)
-            .map(|rest| rest.split('<').next().unwrap().to_owned())
+            .map(|rest| rest.split('<').next().expect("a first piece").to_owned())
             .collect()
     }
 
@@ -136,7 +145,7 @@ impl Seaweed {
     }
 
     fn try_put(&self, key: &str, content: &[u8]) -> bool {
-        std::fs::write(self.file("upload"), content).unwrap();
+        std::fs::write(self.file("upload"), content).expect("the file is written");
         self.request(&format!("/{key}"), &["--upload-file", "upload"])
             .is_some()
     }

@@ -13,10 +13,11 @@ const FOLLOW: &str = "backup follow chain --every 100ms";
 /// Waits for a backup whose cut was taken after this call began, and returns it.
 fn next_backup(follower: &Process) -> BackupId {
     // The nodes run on this machine, so the cluster's time differs from this clock by much less than the margin.
-    let after = (UNIX_EPOCH.elapsed().unwrap() + Duration::from_millis(50)).as_millis() as u64;
+    let after =
+        (UNIX_EPOCH.elapsed().expect("a time after 1970") + Duration::from_millis(50)).as_millis() as u64;
     let next = || follower.backups().into_iter().find(|id| id.time_ms() > after);
     wait_until("the next backup", || next().is_some());
-    next().unwrap()
+    next().expect("a later backup")
 }
 
 fn assert_caught_up(site: &Site, follower: &Process) {
@@ -29,8 +30,8 @@ fn full_backups(follower: &Process) -> usize {
 
 /// Atomically makes the repository a symbolic link to `target`.
 fn point_chain_to(site: &Site, target: &str) {
-    std::os::unix::fs::symlink(target, site.path("link")).unwrap();
-    std::fs::rename(site.path("link"), site.path("chain")).unwrap();
+    std::os::unix::fs::symlink(target, site.path("link")).expect("the link is created");
+    std::fs::rename(site.path("link"), site.path("chain")).expect("the link is renamed");
 }
 
 #[test]

@@ -41,7 +41,8 @@ impl Site {
     pub(super) fn start(nodes: usize) -> Site {
         let cluster = Cluster::start(nodes, 1, &[]);
         let path = |name: &str| cluster.dir.path().join(name);
-        let tls = Tls::from_files(&path("ca.crt"), &path("client.crt"), &path("client.key")).unwrap();
+        let tls =
+            Tls::from_files(&path("ca.crt"), &path("client.crt"), &path("client.key")).expect("certificates");
         let endpoints = cluster
             .nodes
             .iter()
@@ -53,18 +54,18 @@ impl Site {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .unwrap();
+            .expect("a runtime");
         for endpoint in &options.endpoints {
             let options = ClientOptions {
                 endpoints: vec![endpoint.clone()],
                 ..options.clone()
             };
-            let client = runtime.block_on(Client::connect(options)).unwrap();
+            let client = runtime.block_on(Client::connect(options)).expect("a connection");
             wait_until("no node is old", || {
                 runtime.block_on(client.segments(&KeySpan::ALL)).is_ok()
             });
         }
-        let client = blocking::Client::connect(options.clone()).unwrap();
+        let client = blocking::Client::connect(options.clone()).expect("a connection");
         Site {
             cluster,
             client,
@@ -75,21 +76,29 @@ impl Site {
 
     /// Returns the absolute path that a command sees for the relative path `name`.
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.cluster.dir.path().canonicalize().unwrap().join(name)
+        self.cluster
+            .dir
+            .path()
+            .canonicalize()
+            .expect("the directory exists")
+            .join(name)
     }
 
     /// Starts the command with the words of `line`, in the cluster's directory.
     pub(super) fn spawn(&self, line: &str) -> Process {
-        let (stdout, stderr) = (NamedTempFile::new().unwrap(), NamedTempFile::new().unwrap());
+        let (stdout, stderr) = (
+            NamedTempFile::new().expect("a temporary file"),
+            NamedTempFile::new().expect("a temporary file"),
+        );
         let child = Command::new(flotilla())
             .args(line.split_whitespace())
             .args("--timeout 60s --ca ca.crt --cert client.crt --key client.key".split(' '))
             .args(["--endpoints", &self.options.endpoints[0]])
             .current_dir(self.cluster.dir.path())
-            .stdout(stdout.reopen().unwrap())
-            .stderr(stderr.reopen().unwrap())
+            .stdout(stdout.reopen().expect("the file opens"))
+            .stderr(stderr.reopen().expect("the file opens"))
             .spawn()
-            .unwrap();
+            .expect("the command starts");
         Process {
             child,
             stdout,
@@ -114,17 +123,26 @@ impl Site {
     /// Sends a request for all keys.
     pub(super) fn call(&self, request: impl Fn(KeySpan) -> SpanRequest) {
         self.runtime.block_on(async {
-            let client = Client::connect(self.options.clone()).await.unwrap();
-            client.span_call_all(&KeySpan::ALL, request).await.unwrap();
+            let client = Client::connect(self.options.clone()).await.expect("a connection");
+            client
+                .span_call_all(&KeySpan::ALL, request)
+                .await
+                .expect("all ranges respond");
         });
     }
 
     fn repository(&self, name: &str) -> Repository {
-        Repository::open(self.path(name).to_str().unwrap(), &S3Options::default()).unwrap()
+        Repository::open(
+            self.path(name).to_str().expect("a valid location"),
+            &S3Options::default(),
+        )
+        .expect("a valid location")
     }
 
     pub(super) fn ids(&self, repository: &str) -> Vec<BackupId> {
-        self.runtime.block_on(self.repository(repository).ids()).unwrap()
+        self.runtime
+            .block_on(self.repository(repository).ids())
+            .expect("a listing")
     }
 
     /// Returns the paths of all files in a repository, which need not exist.
@@ -142,17 +160,21 @@ impl Site {
     /// Returns the state that the chain up to backup `id` describes.
     pub(super) fn read(&self, repository: &str, id: &BackupId, identity: Option<&str>) -> Contents {
         let (repository, mut contents) = (self.repository(repository), Contents::new());
-        let identity = identity.map(|file| self.runtime.block_on(Identity::new(&self.path(file))).unwrap());
+        let identity = identity.map(|file| {
+            self.runtime
+                .block_on(Identity::new(&self.path(file)))
+                .expect("an identity")
+        });
         self.runtime.block_on(async {
-            for manifest in repository.chain(id).await.unwrap() {
+            for manifest in repository.chain(id).await.expect("a whole chain") {
                 for part in repository
                     .read_index(&manifest, identity.as_ref())
                     .await
-                    .unwrap()
+                    .expect("a sound index")
                     .parts
                 {
                     let mut reader = PartReader::open(&repository, &manifest.id, &part, identity.as_ref());
-                    while let Some(record) = reader.next().await.unwrap() {
+                    while let Some(record) = reader.next().await.expect("a sound part") {
                         let key = (record.database, text(&record.key));
                         match record.state {
                             State::String { value, deadline } => {
@@ -175,7 +197,10 @@ impl Site {
         for database in 0..8 {
             let client = self.client.with_database(database);
             for (key, value) in client.scan_prefix(b"").map(Result::unwrap) {
-                let expires = matches!(client.ttl(&key).unwrap(), flotilla_client::Ttl::Left(_));
+                let expires = matches!(
+                    client.ttl(&key).expect("a time to live"),
+                    flotilla_client::Ttl::Left(_)
+                );
                 current.push(((database, text(&key)), text(&value), expires));
             }
         }
@@ -194,14 +219,16 @@ impl Process {
 
     /// Sends `signal`, and waits for the exit.
     pub(super) fn end(self, signal: Signal) -> Ended {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
         self.wait()
     }
 
     pub(super) fn wait(mut self) -> Ended {
-        wait_until("the command exits", || self.child.try_wait().unwrap().is_some());
+        wait_until("the command exits", || {
+            self.child.try_wait().expect("a status").is_some()
+        });
         Ended {
-            code: self.child.wait().unwrap().code(),
+            code: self.child.wait().expect("a status").code(),
             stdout: content(&self.stdout),
             stderr: content(&self.stderr),
         }
@@ -252,7 +279,7 @@ fn backups(stdout: &str) -> Vec<BackupId> {
 }
 
 fn content(file: &NamedTempFile) -> String {
-    std::fs::read_to_string(file).unwrap()
+    std::fs::read_to_string(file).expect("the output is read")
 }
 
 fn text(bytes: &[u8]) -> String {
