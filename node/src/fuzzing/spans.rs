@@ -105,6 +105,33 @@ fn writes() -> [Write<'static>; 6] {
     ]
 }
 
+fn captured() -> Captured {
+    let attempt = Attempt {
+        node: 1,
+        incarnation: 2,
+        number: 3,
+    };
+    Captured {
+        period: Period {
+            group: 2,
+            term: 3,
+            reshaped: 4,
+        },
+        bounds: between("a", "m"),
+        version: 5,
+        bytes: Some(6),
+        time_ms: 1000,
+        fence: None,
+        intents: vec![OpenIntent {
+            attempt,
+            number: 5,
+            first_key: b"b".into(),
+            home: b"a".into(),
+        }],
+        records: Vec::new(),
+    }
+}
+
 /// Returns an encoding of each request, and of each kind of answer that has fields.
 pub fn span_seeds() -> Vec<Vec<u8>> {
     let span = || between("a", "m");
@@ -135,30 +162,7 @@ pub fn span_seeds() -> Vec<Vec<u8>> {
             events,
         },
     ];
-    let attempt = Attempt {
-        node: 1,
-        incarnation: 2,
-        number: 3,
-    };
-    let captured = Captured {
-        period: Period {
-            group: 2,
-            term: 3,
-            reshaped: 4,
-        },
-        bounds: span(),
-        version: 5,
-        bytes: Some(6),
-        time_ms: 1000,
-        fence: None,
-        intents: vec![OpenIntent {
-            attempt,
-            number: 5,
-            first_key: b"b".into(),
-            home: b"a".into(),
-        }],
-        records: Vec::new(),
-    };
+    let captured = captured();
     let calls = [
         PeerCall::Wait {
             group: 2,
