@@ -439,9 +439,7 @@ impl World {
                 None => (since, self.disagreement(since)),
             },
         };
-        // With automatic placement, snapshot transfers count as progress, because the meta group's journal of
-        // operations makes its snapshot take seconds in the simulator.
-        let carried = if self.is_placed { self.streams.moved } else { 0 };
+        let carried = self.snapshot_progress();
         match missing {
             Some((moved, text)) if now - moved.max(carried) > self.options.recovery_max() => {
                 self.fail_liveness(name, text);
@@ -454,6 +452,19 @@ impl World {
             None => self.advance_phase(),
         }
         self.schedule.push(now + JUDGE_EVERY, Happening::Judge);
+    }
+
+    /// Returns the last time at which a snapshot's transfer counted as progress.
+    ///
+    /// Transfers count only in runs with automatic placement or with a feed, because the meta group's journal of
+    /// operations and a range's history make a snapshot take seconds in the simulator.
+    fn snapshot_progress(&self) -> Nanos {
+        let has_large_snapshots = self.is_placed || self.options.feeds.is_some();
+        if has_large_snapshots {
+            self.streams.moved
+        } else {
+            0
+        }
     }
 
     /// Describes the locks, the history or the client of a feed that should be gone in a quiet cluster, and returns
