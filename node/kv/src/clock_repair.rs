@@ -167,7 +167,7 @@ impl Repairs {
             .unfinished
             .as_ref()
             .map_or(span.start, |unfinished| &unfinished.next_key);
-        crate::prefetch::heads(state, Span { start: from, ..span }, STEP_KEYS_MAX + 1, |_, _| {});
+        crate::keyspace::rows::heads(state, Span { start: from, ..span }, STEP_KEYS_MAX + 1, |_, _| {});
     }
 
     /// Shifts the deadlines of the next keys, and finishes the repair after the last key.

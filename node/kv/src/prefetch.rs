@@ -11,21 +11,18 @@ use crate::command::{Command, Decoded};
 use crate::encoding::Slice;
 use crate::info::{Keys, NamedKeys};
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
+use crate::keyspace::rows::{count_down, heads};
+use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
-use crate::keyspace::split::rows_of;
-use crate::keyspace::state::{
-    Counters, State, USER, deadline_row, deadline_rows, read_deadline_row, user_key,
-};
+use crate::keyspace::state::{Counters, State, USER, deadline_row, deadline_rows, read_deadline_row};
 use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVERY, SWEPT_MAX};
 use crate::operands::{Mark, Step, Watched};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
 use crate::spans::protocol::{Action, Write};
-use crate::spans::segments::Spans;
 use crate::txn::locks::{floor_row, record_row};
 use crate::txn::once::SWEPT;
 use crate::txn::protocol::{Commit, Message};
-use bytes::Bytes;
 use multiraft::Stamp;
 use std::ops::{Bound, ControlFlow};
 
@@ -273,47 +270,6 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         let mut left = sweeps * SWEPT_MAX + 1;
         let (start, end) = (Bound::Included(from), Bound::Excluded(BEHIND));
         self.state.scan(start, end, &mut |_, _| count_down(&mut left));
-    }
-}
-
-/// Visits up to `most` user keys from the start of `span`, each with the start of its row (see
-/// `State::head`). `most` must be at least 1.
-pub(crate) fn heads<S: State + ?Sized>(
-    state: &S,
-    span: Span<'_>,
-    most: usize,
-    mut visit: impl FnMut(&[u8], &Bytes),
-) {
-    heads_with_lengths(state, span, most, |key, head, _| visit(key, head));
-}
-
-/// Visits keys as [`heads`] does, and also passes the full length of each row.
-pub(crate) fn heads_with_lengths<S: State + ?Sized>(
-    state: &S,
-    span: Span<'_>,
-    most: usize,
-    mut visit: impl FnMut(&[u8], &Bytes, usize),
-) {
-    let ([(start, end), _], mut left) = (rows_of(span), most);
-    state.scan_heads(
-        Bound::Included(&start),
-        Bound::Excluded(&end),
-        &mut |row, head, length| {
-            visit(
-                user_key(row).expect("only user rows lie between the bounds"),
-                head,
-                length,
-            );
-            count_down(&mut left)
-        },
-    );
-}
-
-fn count_down(left: &mut usize) -> ControlFlow<()> {
-    *left -= 1;
-    match left {
-        0 => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
     }
 }
 

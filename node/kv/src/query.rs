@@ -11,6 +11,7 @@ use crate::answer::{self, Failure, Page};
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
 use crate::feature_level::{BASE_LEVEL, TRANSACTION_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
+use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, user_key, user_row, user_rows};
 use crate::keyspace::{glob, split};
@@ -20,7 +21,6 @@ use crate::limits::{
 };
 use crate::operands::Expect;
 use crate::record::Record;
-use crate::spans::segments::Spans;
 use bytes::Bytes;
 use expiring::Expiring;
 use multi_get::MultiGet;
@@ -249,11 +249,21 @@ fn unfenced<'a>(spans: &'a Spans, query: &[u8], bounds: Span<'a>) -> Option<Span
         }
         // Ranges must split while they are loaded, and `Weigh` finds their split keys.
         (Ok(Query::Weigh { .. }), _) => false,
-        (Ok(query), _) => spans.blocks(query.info().keys),
-        (_, Ok(read)) => spans.blocks(Keys::list(&read.keys, Access::Read)),
+        (Ok(query), _) => is_fenced(spans, query.info().keys),
+        (_, Ok(read)) => is_fenced(spans, Keys::list(&read.keys, Access::Read)),
         _ => false,
     };
     (!is_blocked).then_some(bounds)
+}
+
+/// Returns `true` if a restore has fenced one of the `keys` of a query.
+fn is_fenced(spans: &Spans, keys: Keys<'_, '_>) -> bool {
+    spans.fences().any(|fence| match keys {
+        Keys::Named(keys) => keys.iter().any(|(key, _)| fence.contains(key.0)),
+        Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => fence.overlap(span).is_some(),
+        // Only commands have steps or a mark.
+        Keys::All | Keys::Steps(..) | Keys::Once(..) => true,
+    })
 }
 
 /// Evaluates a query at the group clock, as a step of a transaction does. The clock never has to advance

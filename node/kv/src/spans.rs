@@ -2,8 +2,8 @@
 //!
 //! A *feed* makes a range keep the changes of some keys for a while, so that clients can follow them. A *fence*
 //! keeps clients away from keys while a restore loads them. Each range stores the part of these settings that
-//! lies within its bounds, as a list of *segments* (`segments.rs`). A split divides the list and a merge joins
-//! two lists, so neither the meta group nor a client takes part.
+//! lies within its bounds, as a list of *segments* (`keyspace/segments.rs`). A split divides the list and a merge
+//! joins two lists, so neither the meta group nor a client takes part.
 //!
 //! **Positions.** A key's versions only grow, because the child of a split inherits the version counter and a
 //! merge takes the larger one. A reader's position is therefore a span with a version, and names no range. After
@@ -11,22 +11,20 @@
 //! oldest position that it can serve, and two keys may have changes with the same version.
 //!
 //! **History.** The Raft log cannot serve as a feed, because it is truncated within seconds and holds commands
-//! instead of their results. Each change is stored as a row instead (`history.rs`).
+//! instead of their results. Each change is stored as a row instead (`keyspace/history.rs`).
 //!
 //! **Cost.** A range without segments does none of this. The row of its counters, which every request reads
 //! anyway, says so.
 //!
-//! [`protocol`] defines the requests, `write.rs` applies them, and `read.rs` evaluates them. `inheritance.rs`
+//! [`protocol`] defines the requests, `write.rs` applies them, and `read.rs` evaluates them. [`inheritance`]
 //! passes the settings on in a split or a merge.
 
-pub(crate) mod history;
-pub mod inheritance;
 pub mod protocol;
 mod read;
-pub(crate) mod segments;
 #[cfg(test)]
 mod tests;
 mod write;
 
+pub use crate::keyspace::inheritance;
+pub use crate::keyspace::segments::{Feed, Fence, FenceState, KeySpan, SPANS, Segment};
 pub use read::{can_be_merged, evaluate, fence_within};
-pub use segments::{Feed, Fence, FenceState, KeySpan, SPANS, Segment};

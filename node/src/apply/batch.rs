@@ -53,6 +53,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
                     steps: 0,
                     last_change: 0,
                     largest_change: 0,
+                    is_fenced: false,
                 }
             }
         }

@@ -8,12 +8,10 @@ use super::state::{
     Counters, RangeStats, State, deadline_row, deadline_rows, read_deadline_row, user_key, user_row,
 };
 use crate::answer::Failure;
-use crate::info::Keys;
+use crate::keyspace::segments::Spans;
 use crate::limits::{DEADLINE_MAX, PURGE_KEYS_MAX, VALUE_BYTES_MAX};
 use crate::operands::Lifetime;
 use crate::record::Record;
-use crate::spans::history::Recorded;
-use crate::spans::segments::Spans;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -33,6 +31,15 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) recorded: Vec<Recorded>,
     /// The size of the largest change that this batch has added to the history.
     pub(crate) largest_change: u64,
+}
+
+/// A change that the current entry has made. It is stored when the entry ends, so that it does not count against
+/// the size limit of a transaction, which must not depend on feeds.
+pub(crate) struct Recorded {
+    pub(super) key: Bytes,
+    pub(super) version: u64,
+    /// The value of the history row.
+    pub(super) row: Bytes,
 }
 
 impl<'s, S: State + ?Sized> Applier<'s, S> {
@@ -107,11 +114,6 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             }
         }
         self.counters.next_expiry = next;
-    }
-
-    /// Returns `true` if a restore has fenced one of `keys`.
-    pub(crate) fn is_fenced(&self, keys: Keys<'_, '_>) -> bool {
-        self.spans.as_ref().is_some_and(|spans| spans.blocks(keys))
     }
 
     /// Returns the version of `key`, or `None` if the key does not exist.

@@ -11,14 +11,14 @@
 //! Meanwhile, each key's own deadline still decides whether it exists. Expired keys are purged slightly
 //! later, and a request for the number of keys takes longer, because it must count the remaining keys.
 
-use crate::keyspace::answer_rows::answer_rows;
 use crate::keyspace::applier::Applier;
+use crate::keyspace::inheritance;
+pub use crate::keyspace::rows::rows_of;
+use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, deadline_row, user_key, user_row, user_rows};
 use crate::limits::COUNTED_KEYS_MAX;
 use crate::record::Record;
-use crate::spans::inheritance;
-use crate::spans::segments::Spans;
 use bytes::Bytes;
 use multiraft::Stamp;
 use serde::{Deserialize, Serialize};
@@ -62,19 +62,6 @@ impl Inherited {
         }
         counters.save(child);
     }
-}
-
-/// Returns the two intervals of rows that belong to the keys in `span`: the keys' own rows, and their stored
-/// answers. Each interval has an inclusive start and an exclusive end. A split or a merge must use
-/// [`inheritance::moved_rows`], which adds the history.
-pub fn rows_of(span: Span<'_>) -> [(Bytes, Bytes); 2] {
-    let (_, end) = user_rows();
-    let end = match (span.end, end) {
-        (Some(end), _) => user_row(end),
-        (None, Bound::Excluded(end)) => Bytes::copy_from_slice(end),
-        (None, _) => unreachable!("user rows have an end"),
-    };
-    [(user_row(span.start), end), answer_rows(span)]
 }
 
 /// Counts the keys that `counters` does not include yet. Returns `None` if there are more than `most`.

@@ -131,6 +131,8 @@ pub struct RangeStats {
     pub last_change: u64,
     /// The size in bytes of the largest change that the batch has added to the history.
     pub largest_change: u64,
+    /// Whether a restore has fenced some of the range's keys.
+    pub is_fenced: bool,
 }
 
 /// Returns the range's statistics as of the last finished batch.
@@ -219,7 +221,7 @@ pub struct Counters {
     /// The time by which all stored answers have expired (`txn/once.rs`), or 0 if none is stored.
     pub(crate) answers_until: u64,
     /// The summary of the range's feeds and fences. It is `None` until the range or one of its predecessors has
-    /// had one (`spans/inheritance.rs`).
+    /// had one (`inheritance.rs`).
     pub(crate) spans: Option<SpanSummary>,
 }
 
@@ -259,6 +261,7 @@ impl Counters {
             steps: 0,
             last_change: self.last_change(),
             largest_change: 0,
+            is_fenced: self.spans.is_some_and(|summary| summary.has_fence),
         }
     }
 

@@ -7,6 +7,7 @@ use crate::{
     Applier, BitOperation, Condition, Expect, ExpireCondition, Inherited, KeyCommand, Lifetime, Operation,
     Scan, StringCommand,
 };
+use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

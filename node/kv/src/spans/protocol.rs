@@ -3,8 +3,9 @@
 //! Each request is routed by the start of its span, and is served only up to the end of that range. The answer
 //! names that end. A request that a range cannot serve gets an ordinary `Answer::Failed`, such as `WrongRange`.
 
-use super::segments::{Feed, KeySpan, Segment};
 use crate::encoding::{Slice, decode, encode_as};
+pub use crate::keyspace::history::{Effect, Event};
+use crate::keyspace::segments::{Feed, KeySpan, Segment};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -141,37 +142,6 @@ pub struct Row<'a> {
     pub version: u64,
     /// The key's deadline.
     pub deadline: Option<u64>,
-}
-
-/// One change of one key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event<'a> {
-    /// The key.
-    #[serde(borrow)]
-    pub key: Slice<'a>,
-    /// The version of the change.
-    pub version: u64,
-    /// The group clock at the change.
-    pub time_ms: u64,
-    /// The effect on the key.
-    pub effect: Effect<'a>,
-}
-
-/// The effect of a change on its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Effect<'a> {
-    /// The key was written.
-    Put {
-        /// The whole new value.
-        #[serde(borrow)]
-        value: Slice<'a>,
-        /// The new deadline.
-        deadline: Option<u64>,
-    },
-    /// A command deleted the key.
-    Deleted,
-    /// The key reached its deadline.
-    Expired,
 }
 
 /// Returns `true` if the payload of a log entry or of a read is meant to be a [`Write`] or a [`Read`].

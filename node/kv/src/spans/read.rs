@@ -3,13 +3,13 @@
 //! These reads ignore the locks of transactions. A change that is not installed yet has no version, and follows
 //! every position that a reader can get now.
 
-use super::history::{Indexed, event, history_row, scan_index};
 use super::protocol::{Body, Read, Refusal, Row};
-use super::segments::{KeySpan, Spans};
 use crate::answer::{Failure, failed};
 use crate::encoding::Slice;
+use crate::keyspace::history::{Indexed, event, history_row, scan_index};
+use crate::keyspace::rows::rows_of;
+use crate::keyspace::segments::{KeySpan, Spans};
 use crate::keyspace::span::Span;
-use crate::keyspace::split::rows_of;
 use crate::keyspace::state::{Counters, State, user_key};
 use crate::limits::{
     EXAMINED_CHANGES_MAX, MERGED_HISTORY_BYTES_MAX, PAGE_CHANGES_MAX, POSITIONS_MAX, SCAN_BYTES_MAX,

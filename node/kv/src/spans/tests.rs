@@ -408,7 +408,9 @@ fn old_changes_are_trimmed_by_age_and_by_size() {
     range.write(span("", ""), feed("all", 10_000)).unwrap();
     range.apply_all(&vec![put("a", &"x".repeat(1000)); 20]);
     range.keep_up();
-    assert!((9000..=10_000).contains(&super::segments::Spans::decode(&range.rows[super::SPANS]).bytes));
+    assert!(
+        (9000..=10_000).contains(&crate::keyspace::segments::Spans::decode(&range.rows[super::SPANS]).bytes)
+    );
     assert_eq!(range.changes_after(trimmed + 1), Err(Refusal::Compacted));
     assert_eq!(
         range

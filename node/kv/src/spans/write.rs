@@ -1,22 +1,32 @@
 //! Applies the log entries that change feeds and fences, and that load keys behind a fence.
 
 use super::protocol::{Action, Body, Refusal, Row, Write};
-use super::segments::{Feed, Fence, FenceState, Segment, Spans};
 use crate::answer::Failure;
 use crate::info::Keys;
 use crate::keyspace::applier::{Applier, Found};
+use crate::keyspace::rows::heads_with_lengths;
+use crate::keyspace::segments::{Feed, Fence, FenceState, Segment, Spans};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{State, user_row};
 use crate::limits::{
     DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SPANS_BYTES_MAX, VALUE_BYTES_MAX,
     VERSION_MIN_MAX,
 };
-use crate::prefetch::heads_with_lengths;
+use crate::txn::footprint::Footprint;
 use crate::txn::locks::Locks;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
 impl<S: State + ?Sized> Applier<'_, S> {
+    /// Returns `true` if a restore has fenced one of `keys`.
+    pub(crate) fn is_fenced(&self, keys: Keys<'_, '_>) -> bool {
+        let mut fences = self.spans.iter().flat_map(|spans| spans.fences()).peekable();
+        fences.peek().is_some() && {
+            let footprint = Footprint::of(keys);
+            fences.any(|fence| footprint.touches(fence))
+        }
+    }
+
     /// Applies an encoded [`Write`] to the part of its span that lies within the range.
     pub(crate) fn write_span(&mut self, locks: &Locks, payload: &[u8]) -> Result<Bytes, Failure> {
         let write = Write::decode(payload)

@@ -7,8 +7,8 @@
 
 use super::history::history_rows;
 use super::segments::{SPANS, Spans, Unindexed};
+use crate::keyspace::rows::rows_of;
 use crate::keyspace::span::Span;
-use crate::keyspace::split::rows_of;
 use crate::keyspace::state::{Counters, State};
 use crate::limits::FLOORS_MAX;
 use bytes::Bytes;

@@ -11,16 +11,16 @@
 //!
 //! Rebuilding and trimming are done by *upkeep entries*, which are the empty batches that also count keys.
 
-use super::protocol::{Effect, Event};
 use super::segments::Spans;
 use crate::encoding::Slice;
-use crate::keyspace::applier::Applier;
+use crate::keyspace::applier::{Applier, Recorded};
 use crate::keyspace::escaped::{self, TERMINATOR};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
 use crate::limits::{HISTORY_STEP_ROWS, INVALIDATION_STEP};
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
+use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 use std::rc::Rc;
 
@@ -36,21 +36,43 @@ const PUT_WITH_DEADLINE: u8 = 2;
 const DELETED: u8 = 3;
 const EXPIRED: u8 = 4;
 
-/// A change that the current entry has made. It is stored when the entry ends, so that it does not count against
-/// the size limit of a transaction, which must not depend on feeds.
-pub(crate) struct Recorded {
-    key: Bytes,
-    version: u64,
-    /// The value of the history row.
-    row: Bytes,
+/// One change of one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event<'a> {
+    /// The key.
+    #[serde(borrow)]
+    pub key: Slice<'a>,
+    /// The version of the change.
+    pub version: u64,
+    /// The group clock at the change.
+    pub time_ms: u64,
+    /// The effect on the key.
+    pub effect: Effect<'a>,
+}
+
+/// The effect of a change on its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect<'a> {
+    /// The key was written.
+    Put {
+        /// The whole new value.
+        #[serde(borrow)]
+        value: Slice<'a>,
+        /// The new deadline.
+        deadline: Option<u64>,
+    },
+    /// A command deleted the key.
+    Deleted,
+    /// The key reached its deadline.
+    Expired,
 }
 
 /// A decoded index row.
-pub(super) struct Indexed {
-    pub(super) version: u64,
-    pub(super) key: Bytes,
+pub(crate) struct Indexed {
+    pub(crate) version: u64,
+    pub(crate) key: Bytes,
     time_ms: u64,
-    pub(super) size: u64,
+    pub(crate) size: u64,
 }
 
 impl Indexed {
@@ -82,7 +104,7 @@ pub(crate) fn history_rows(span: Span<'_>) -> (Bytes, Bytes) {
     escaped::rows(HISTORY, span)
 }
 
-pub(super) fn history_row(key: &[u8], version: u64) -> Bytes {
+pub(crate) fn history_row(key: &[u8], version: u64) -> Bytes {
     let mut row = escaped::prefix(HISTORY, key, TERMINATOR.len() + 8);
     row.put_slice(&TERMINATOR);
     row.put_u64(version);
@@ -90,7 +112,7 @@ pub(super) fn history_row(key: &[u8], version: u64) -> Bytes {
 }
 
 /// Decodes the history row of the change that `indexed` describes.
-pub(super) fn event<'a>(indexed: &'a Indexed, mut row: &'a [u8]) -> Event<'a> {
+pub(crate) fn event<'a>(indexed: &'a Indexed, mut row: &'a [u8]) -> Event<'a> {
     let (kind, time_ms) = (row.get_u8(), row.get_u64());
     let deadline = (kind == PUT_WITH_DEADLINE).then(|| row.get_u64());
     Event {
@@ -110,7 +132,7 @@ pub(super) fn event<'a>(indexed: &'a Indexed, mut row: &'a [u8]) -> Event<'a> {
 }
 
 /// Visits the index rows in order, starting with the first of `version`.
-pub(super) fn scan_index<S: State + ?Sized>(
+pub(crate) fn scan_index<S: State + ?Sized>(
     state: &S,
     version: u64,
     mut visit: impl FnMut(Indexed) -> ControlFlow<()>,
@@ -299,7 +321,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
     }
 
-    pub(super) fn set_spans(&mut self, spans: Spans) {
+    pub(crate) fn set_spans(&mut self, spans: Spans) {
         // Set the mark at once, because the row may be gone again before the batch ends.
         self.counters.spans.get_or_insert_default();
         self.spans = (!spans.is_empty()).then(|| Rc::new(spans));

@@ -1,10 +1,8 @@
 //! The list of the spans in one range that have a feed or a fence, and the row that stores it.
 
-use crate::info::Keys;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, SpanSummary, State};
 use crate::limits::{MERGE_GRACE_MS, TRIM_SLACK_MS_MIN};
-use crate::txn::footprint::Footprint;
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
@@ -89,7 +87,7 @@ pub struct Segment {
 
 impl Segment {
     /// Returns the part of the segment that lies within `span`, if there is one.
-    pub(super) fn within(&self, span: Span<'_>) -> Option<Segment> {
+    pub(crate) fn within(&self, span: Span<'_>) -> Option<Segment> {
         let span: KeySpan = self.span.as_span().overlap(span)?.into();
         let seam = if span.start == self.span.start {
             self.seam
@@ -105,7 +103,7 @@ impl Segment {
 
     /// Returns `true` if one floor can serve this segment and `next` from now on. That holds once both have been
     /// trimmed past the merge that made them neighbours.
-    pub(super) fn shares_versions_with(&self, next: &Segment) -> bool {
+    pub(crate) fn shares_versions_with(&self, next: &Segment) -> bool {
         self.feeds.is_empty() || next.seam <= self.floor.min(next.floor)
     }
 
@@ -119,25 +117,25 @@ impl Segment {
 
 /// The progress of rebuilding the index of the history after a split or a merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Unindexed {
+pub(crate) struct Unindexed {
     /// The first history row that may be missing from the index.
-    pub(super) from: Vec<u8>,
+    pub(crate) from: Vec<u8>,
     /// No change with a higher version is missing.
-    pub(super) version: u64,
+    pub(crate) version: u64,
 }
 
 /// The segments of one range, and the counters of its history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Spans {
     /// The segments in key order. They do not overlap, and each has a feed or a fence.
-    pub(super) segments: Vec<Segment>,
+    pub(crate) segments: Vec<Segment>,
     /// The sum of the sizes in the rows of the history's index.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// The time in the first row of that index, or 0 if the row must be examined soon.
-    pub(super) oldest_ms: u64,
+    pub(crate) oldest_ms: u64,
     /// The time of the last merge that brought changes into the range.
-    pub(super) merged_ms: u64,
-    pub(super) unindexed: Option<Unindexed>,
+    pub(crate) merged_ms: u64,
+    pub(crate) unindexed: Option<Unindexed>,
 }
 
 impl Spans {
@@ -147,7 +145,7 @@ impl Spans {
         state.get(SPANS).map(|row| Spans::decode(&row))
     }
 
-    pub(super) fn decode(row: &[u8]) -> Spans {
+    pub(crate) fn decode(row: &[u8]) -> Spans {
         postcard::from_bytes(row).expect("rows are checked when they are read")
     }
 
@@ -163,7 +161,7 @@ impl Spans {
     }
 
     /// Returns the size of the row in bytes.
-    pub(super) fn row_bytes(&self) -> usize {
+    pub(crate) fn row_bytes(&self) -> usize {
         postcard::serialize_with_flavor(self, Size::default()).expect("plain data always has a byte form")
     }
 
@@ -180,13 +178,13 @@ impl Spans {
     }
 
     /// Returns `true` if the range has neither segments nor history, so that it needs no row.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.segments.is_empty() && self.bytes == 0 && self.unindexed.is_none()
     }
 
     /// Returns the time for which the range keeps a change, and the size limit of its history. The history has
     /// one order, so these are the largest settings of all feeds.
-    pub(super) fn retention(&self, clock: u64) -> (u64, u64) {
+    pub(crate) fn retention(&self, clock: u64) -> (u64, u64) {
         let feeds = self.segments.iter().flat_map(|segment| &segment.feeds);
         let (keep_ms, bytes_max) = feeds.fold((0, 0), |(ms, bytes), feed| {
             (feed.keep_ms.max(ms), feed.bytes_max.max(bytes))
@@ -214,7 +212,7 @@ impl Spans {
     }
 
     /// Returns the position of the segment that holds `key` and has a feed.
-    pub(super) fn feed_position(&self, key: &[u8]) -> Option<usize> {
+    pub(crate) fn feed_position(&self, key: &[u8]) -> Option<usize> {
         let at = self
             .segments
             .partition_point(|segment| segment.span.start[..] <= *key)
@@ -224,13 +222,13 @@ impl Spans {
     }
 
     /// Returns the segments that have a key in `span`.
-    pub(super) fn overlapping(&self, span: Span<'_>) -> impl Iterator<Item = &Segment> {
+    pub(crate) fn overlapping(&self, span: Span<'_>) -> impl Iterator<Item = &Segment> {
         let overlaps = move |segment: &&Segment| segment.span.as_span().overlap(span).is_some();
         self.segments.iter().filter(overlaps)
     }
 
     /// Returns `true` if every key of `span` lies in a segment for which `accept` returns `true`.
-    pub(super) fn covers(&self, span: Span<'_>, accept: impl Fn(&Segment) -> bool) -> bool {
+    pub(crate) fn covers(&self, span: Span<'_>, accept: impl Fn(&Segment) -> bool) -> bool {
         let mut next = Some(span.start);
         for segment in self.overlapping(span) {
             if next.is_some_and(|next| *next < segment.span.start[..]) || !accept(segment) {
@@ -247,21 +245,14 @@ impl Spans {
             .find_map(|segment| Some((&segment.span.start[..], segment.fence.as_ref()?)))
     }
 
-    /// Returns `true` if one of `keys` is fenced.
-    pub(crate) fn blocks(&self, keys: Keys<'_, '_>) -> bool {
-        let mut fenced = self
-            .segments
-            .iter()
-            .filter(|segment| segment.fence.is_some())
-            .peekable();
-        fenced.peek().is_some() && {
-            let footprint = Footprint::of(keys);
-            fenced.any(|segment| footprint.touches(segment.span.as_span()))
-        }
+    /// Returns the spans of the fenced segments.
+    pub(crate) fn fences(&self) -> impl Iterator<Item = Span<'_>> {
+        let fenced = self.segments.iter().filter(|segment| segment.fence.is_some());
+        fenced.map(|segment| segment.span.as_span())
     }
 
     /// Calls `change` for the settings of all keys in `span`, including those that have none yet.
-    pub(super) fn change(&mut self, span: Span<'_>, mut change: impl FnMut(&mut Segment)) {
+    pub(crate) fn change(&mut self, span: Span<'_>, mut change: impl FnMut(&mut Segment)) {
         let mut inside = Vec::new();
         let mut next = Some(span.start.to_vec());
         let gap = |start: Option<Vec<u8>>, end: Option<&[u8]>| {
@@ -293,7 +284,7 @@ impl Spans {
     }
 
     /// Returns the parts of the segments that lie within `span`.
-    pub(super) fn within(&self, span: Span<'_>) -> Vec<Segment> {
+    pub(crate) fn within(&self, span: Span<'_>) -> Vec<Segment> {
         self.segments
             .iter()
             .filter_map(|segment| segment.within(span))
@@ -302,7 +293,7 @@ impl Spans {
 
     /// Drops the segments without settings, and joins neighbours that have the same settings if `may_join`
     /// accepts them. The result has the higher floor.
-    pub(super) fn join(&mut self, may_join: impl Fn(&Segment, &Segment) -> bool) {
+    pub(crate) fn join(&mut self, may_join: impl Fn(&Segment, &Segment) -> bool) {
         self.segments
             .retain(|segment| !segment.feeds.is_empty() || segment.fence.is_some());
         self.segments.dedup_by(|next, last| {
