@@ -638,3 +638,21 @@ tests:
               description: "No backup has succeeded for three expected intervals. Read the output of the job that takes the backups."
               runbook_url: docs/operating/runbooks.md#flotillabackuplate
       - {eval_time: 9m, alertname: FlotillaBackupLate}
+
+  - name: a restore is interrupted and resumed after more than an hour, while one into another cluster finishes in time
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_replicas_fenced{job="flotilla",instance="a"}', values: 2x70 0x9}
+      - {series: 'flotilla_replicas_fenced{job="flotilla",instance="b"}', values: 0x80}
+      - {series: 'flotilla_replicas_fenced{job="flotilla-2",instance="a"}', values: 5x50 0x29}
+    alert_rule_test:
+      - {eval_time: 59m, alertname: FlotillaRestoreUnfinished}
+      - eval_time: 61m
+        alertname: FlotillaRestoreUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla}
+            exp_annotations:
+              summary: "A restore into flotilla has not finished after an hour"
+              description: "Clients get LOADING for its keys until it is resumed or aborted. Run `flotilla status` to see which restore it is."
+              runbook_url: docs/operating/runbooks.md#flotillarestoreunfinished
+      - {eval_time: 72m, alertname: FlotillaRestoreUnfinished}

@@ -326,6 +326,15 @@ groups:
           summary: "The last backup of {{ $labels.job }} to {{ $labels.repository }} is {{ humanizeDuration $value }} old"
           description: "No backup has succeeded for three expected intervals. Read the output of the job that takes the backups."
           runbook_url: docs/operating/runbooks.md#flotillabackuplate
+      - alert: FlotillaRestoreUnfinished
+        expr: max by (job) (flotilla_replicas_fenced) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A restore into {{ $labels.job }} has not finished after an hour"
+          description: "Clients get LOADING for its keys until it is resumed or aborted. Run `flotilla status` to see which restore it is."
+          runbook_url: docs/operating/runbooks.md#flotillarestoreunfinished
 
       # Time
 

@@ -129,6 +129,8 @@ struct Local {
     last_change: u64,
     /// The size of the largest change that a feed has recorded lately. It decays with each batch.
     change_bytes: u64,
+    /// Whether a restore has fenced some of the range's keys.
+    is_fenced: bool,
     /// The term of the last applied entry.
     applied_term: Term,
     /// The index of the last entry that may have changed the range's bounds.
@@ -251,7 +253,7 @@ impl Machine {
             .groups
             .get_mut(&group)
             .expect("groups are opened before they apply");
-        let (generation, last_change) = (local.range.generation, local.last_change);
+        let (generation, before) = (local.range.generation, (local.last_change, local.is_fenced));
         let mut left = entries;
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
@@ -297,14 +299,27 @@ impl Machine {
                 .take_if(|pending| pending.is_obsolete(last.id.index));
         }
         local.heard(entries, self.now);
-        self.notify_waiters(group, last_change);
+        self.publish_changes(group, before);
         self.watch.trace.applied(group, since);
         let applied = &self.watch.metrics.raft.applied_entries;
         applied.inc_by(entries.len() as u64);
     }
 
-    /// Publishes the changes of the group's locks, and its last recorded change if it is not `last_change`.
-    fn notify_waiters(&mut self, group: GroupId, last_change: u64) {
+    /// Publishes the state of a replica that was just opened.
+    fn publish_opened(&self, group: GroupId, local: &Local) {
+        let view = &self.watch.view;
+        view.note(&local.range);
+        view.freeze(group, local.frozen.map(|frozen| GroupId(frozen.into)));
+        view.locks().reset(group, &local.locks);
+        view.set_fenced(group, local.is_fenced);
+        if local.last_change > 0 {
+            view.feeds().publish(group, local.last_change);
+        }
+    }
+
+    /// Publishes the changes of the group's locks. Publishes its last recorded change and whether it is fenced,
+    /// if they differ from the given values.
+    fn publish_changes(&mut self, group: GroupId, (last_change, was_fenced): (u64, bool)) {
         let local = self.groups.get_mut(&group);
         let local = local.expect("groups are opened before they apply");
         let updates = local.locks.take_updates();
@@ -314,6 +329,9 @@ impl Machine {
         }
         if local.last_change != last_change {
             self.watch.view.feeds().publish(group, local.last_change);
+        }
+        if local.is_fenced != was_fenced {
+            self.watch.view.set_fenced(group, local.is_fenced);
         }
     }
 }
@@ -409,8 +427,8 @@ impl StateMachine for Machine {
             return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
         }
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
-        // `is_free` means that nothing expires, neither a key nor the history of a feed. A frozen range never counts as free, because it
-        // publishes no expiry time even if its keys have deadlines.
+        // `is_free` means that nothing expires, neither a key nor the history of a feed. A frozen range never
+        // counts as free, because it publishes no expiry time even if its keys have deadlines.
         let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
         local
             .repairs
@@ -504,6 +522,7 @@ impl StateMachine for Machine {
             locks: Locks::load(&rows),
             last_change: 0,
             change_bytes: 0,
+            is_fenced: false,
             applied_term: applied.term,
             reshaped: applied.index,
         };
@@ -514,14 +533,7 @@ impl StateMachine for Machine {
         local.set_frozen(frozen);
         let is_alone = self.watch.view.settle(group, self.state.worker());
         assert!(is_alone, "{group} lives on two workers");
-        self.watch.view.note(&local.range);
-        self.watch
-            .view
-            .freeze(group, frozen.map(|frozen| GroupId(frozen.into)));
-        self.watch.view.locks().reset(group, &local.locks);
-        if local.last_change > 0 {
-            self.watch.view.feeds().publish(group, local.last_change);
-        }
+        self.publish_opened(group, &local);
         self.installs.on_new_keys(self.now);
         self.groups.insert(group, local);
     }
@@ -657,6 +669,7 @@ impl Local {
         self.expiry.store(next, Ordering::Relaxed);
         self.load.weighs(range_stats.bytes);
         (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
+        self.is_fenced = range_stats.is_fenced;
         self.change_bytes = range_stats.largest_change.max(self.change_bytes * 255 / 256);
     }
 }

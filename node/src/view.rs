@@ -35,7 +35,7 @@ pub use stuck::{FrozenRange, Stuck};
 
 use crate::meta::descriptor::RangeDescriptor;
 use arc_swap::{ArcSwap, Guard};
-use dashmap::DashMap;
+use dashmap::{DashMap, DashSet};
 use multiraft::{GroupId, LeadershipChange, NodeId, Term, Turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,6 +61,8 @@ struct Shared {
     listeners: Mutex<Vec<Listener>>,
     locks: LockBoard,
     feeds: FeedBoard,
+    /// The local replicas in which a restore has fenced keys.
+    fenced: DashSet<GroupId>,
     pins: Pins,
     leader_changes: AtomicU64,
     /// Set when a request was routed to a range that no longer exists.
@@ -151,6 +153,20 @@ impl View {
         &self.shared.locks
     }
 
+    /// Records whether a restore has fenced keys in the local replica of `group`.
+    pub(crate) fn set_fenced(&self, group: GroupId, is_fenced: bool) {
+        if is_fenced {
+            self.shared.fenced.insert(group);
+        } else {
+            self.shared.fenced.remove(&group);
+        }
+    }
+
+    /// Returns the number of local replicas in which a restore has fenced keys.
+    pub(crate) fn fenced(&self) -> u64 {
+        self.shared.fenced.len() as u64
+    }
+
     /// Returns the board on which readers of feeds wait for the changes of local replicas.
     pub fn feeds(&self) -> &FeedBoard {
         &self.shared.feeds
@@ -198,6 +214,7 @@ impl View {
         let _changing = self.listeners();
         self.shared.here.remove(&group);
         self.shared.feeds.remove(group);
+        self.set_fenced(group, false);
     }
 
     /// Assigns the group's replica, with or without state, to `worker`. Returns `false` if another worker

@@ -72,6 +72,7 @@ impl Overview {
             .iter()
             .for_each(|(fault, gauge)| gauge.set((faults & *fault as u8 != 0).into()));
         own.disk_bytes.set(shown(self.history().disk_bytes));
+        own.fenced.set(shown(self.view.fenced()));
         own.memory_limit.set(shown(memory::allowed()));
         self.metrics.audits.barred.set(self.audits.barred().len() as i64);
         self.refresh_led();

@@ -44,6 +44,8 @@ pub(crate) struct Stats {
     /// For each other node, the largest number of entries that it lacks in any range that this node leads.
     pub(crate) behind: BTreeMap<u64, u64>,
     pub(crate) barred: u64,
+    /// The number of the node's replicas in which a restore has fenced keys.
+    pub(crate) fenced: u64,
     /// The number of corruptions that the scrubber has found since the node started.
     pub(crate) scrub_errors: u64,
     pub(crate) ranges_needing_it: u64,
@@ -141,6 +143,7 @@ impl Overview {
                 .collect(),
             behind,
             barred: self.audits.barred().len() as u64,
+            fenced: self.view.fenced(),
             scrub_errors: store.scrub_errors,
             certificate_ends: tls.node_expiry.get().unsigned_abs().saturating_mul(1000),
             ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),

@@ -25,7 +25,15 @@ pub(crate) fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
     {
         warnings.push(format!("the CA's certificate {ends}"));
     }
+    if has_fence(told) {
+        warnings.push("a restore has not finished, so clients get LOADING for its keys".to_owned());
+    }
     warnings
+}
+
+/// Returns `true` if a restore has fenced keys on any node.
+pub(crate) fn has_fence(told: &Responses<Stats>) -> bool {
+    told.values().flatten().any(|stats| stats.fenced > 0)
 }
 
 /// Returns the largest number of entries that `node` lacks in any range, according to the leaders.

@@ -3,20 +3,22 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Format, json_list};
 use super::range_table::listed;
-use super::survey::glance;
+use super::survey::{GLANCE, glance};
 use super::watch::WatchArguments;
 use super::{backup_note, inquire, meta, survey};
 use crate::admin::backups;
 use crate::admin::inquiry::Question;
-use crate::admin::warnings::warnings;
+use crate::admin::warnings::{has_fence, warnings};
 use crate::exit::{Code, Failure};
 use crate::meta::LastBackup;
 use crate::placement::health::Verdict;
 use crate::placement::redundancy::outlook;
 use crate::placement::words::counted;
 use clap::Args;
+use flotilla_client::protocol::spans::KeySpan;
 use flotilla_client::{Client, ClockRow, ClockVerdict, Status};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Args)]
 pub(super) struct StatusArguments {
@@ -37,6 +39,8 @@ struct ClusterStatus {
     clocks: Vec<ClockRow>,
     /// The last backup of each repository, or `None` if the meta group did not respond.
     backups: Option<Vec<LastBackup>>,
+    /// The names of the restores that have not finished.
+    restores: BTreeSet<String>,
     /// The time at which the data was read, in milliseconds since 1970.
     now: u64,
 }
@@ -67,10 +71,17 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     let asked = client.status().await.map_err(failure)?;
     let (verdict, now) = (verdict?, meta::now());
     // Default to empty lists, because an older node reports neither statistics nor clocks.
-    let mut warnings = warnings(&stats.unwrap_or_default(), now);
+    let stats = stats.unwrap_or_default();
+    let mut warnings = warnings(&stats, now);
     warnings.extend(backups::warnings(backups.as_deref().unwrap_or_default(), now));
+    // Only the ranges have the names, and a request wakes them. So they are asked only if there is a fence.
+    let restores = match has_fence(&stats) {
+        true => unfinished_restores(client).await,
+        false => BTreeSet::new(),
+    };
     Ok(ClusterStatus {
         warnings,
+        restores,
         clocks: clocks.unwrap_or_default(),
         outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state.ok()?, &verdict)),
         verdict,
@@ -78,6 +89,13 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         backups,
         now,
     })
+}
+
+/// Returns the names of the restores whose fences stand, or none if a range does not respond promptly.
+async fn unfinished_restores(client: &Client) -> BTreeSet<String> {
+    let segments = tokio::time::timeout(GLANCE, client.segments(&KeySpan::ALL)).await;
+    let segments = segments.into_iter().flatten().flatten();
+    segments.filter_map(|segment| Some(segment.fence?.0)).collect()
 }
 
 /// Returns a line that names the nodes whose clocks are wrong or disagree, if there are any.
@@ -161,6 +179,7 @@ fn render_json(status: &ClusterStatus) -> String {
         "replicas": verdict.replicas_json(),
         "zones": verdict.zones_json(),
         "backups": status.backups.as_deref().map(|all| backups_json(all, status.now)),
+        "restores": status.restores,
     });
     json_list("ClusterStatusList", vec![item])
 }
@@ -204,6 +223,12 @@ fn render_text(status: &ClusterStatus) -> String {
         backups_text(status)
             .iter()
             .map(|backup| format!("backup    {backup}")),
+    );
+    lines.extend(
+        status
+            .restores
+            .iter()
+            .map(|name| format!("restore   unfinished: {name}")),
     );
     lines.extend(verdict.notes.iter().map(|note| format!("note      {note}")));
     lines.push(format!(
@@ -262,6 +287,7 @@ mod tests {
             asked: sample_status(),
             clocks,
             backups: Some(Vec::new()),
+            restores: BTreeSet::new(),
             now: 100 * HOUR_MS,
         };
         let backup = |repository: &str, hour: u64, expect_every_ms| LastBackup {
@@ -279,6 +305,7 @@ mod tests {
                     backup("/backups", 4, None),
                     backup("s3://bucket/prod", 97, Some(24 * HOUR_MS)),
                 ]),
+                restores: ["backup 20261226T140200.000Z-full-5f3a9c01 into database 1".to_owned()].into(),
                 ..status(&drained, clocks([Right, Wrong, Right]))
             },
             ClusterStatus {

@@ -49,6 +49,7 @@ pub(crate) struct Own {
     pub(crate) state: [(NodeState, Gauge); STATES.len()],
     pub(crate) unfit: [(Fault, Gauge); FAULTS.len()],
     pub(crate) led_bytes: Gauge,
+    pub(crate) fenced: Gauge,
     /// The ID and the requests per second of the busiest ranges that this node leads.
     pub(crate) hot_ranges: [(Gauge, FloatGauge); RANKS.len()],
     /// The requests per second of the busiest key, hash tag and client.
@@ -153,6 +154,10 @@ impl Maker<'_> {
             led_bytes: self.gauge(
                 "flotilla_ranges_led_bytes",
                 "Bytes of keys and values in the ranges that this node leads.",
+            ),
+            fenced: self.gauge(
+                "flotilla_replicas_fenced",
+                "Number of replicas on this node in which an unfinished restore keeps clients from using keys.",
             ),
             hot_ranges: self.hot_ranges(),
             hottest: ["key", "tag", "client"].map(|what| hottest.with_label_values(&[what])),
