@@ -63,6 +63,7 @@ pub(super) fn run(arguments: &WatchArguments, format: Format) -> Result<(), Fail
             signals: Signals::listen()?,
             written: watch.cursor().clone(),
             watch,
+            is_cursor_lost: false,
             checked: Instant::now(),
             was_obstructed: false,
             is_waiting: false,
@@ -181,6 +182,8 @@ struct Follower<'a> {
     watch: Watch,
     /// The cursor that follows the last line that was written completely.
     written: Cursor,
+    /// Whether the cluster no longer has the changes after `written`.
+    is_cursor_lost: bool,
     /// The time of the last check for an unavailable range.
     checked: Instant,
     /// Whether the watch was retrying an error at that check.
@@ -195,14 +198,18 @@ impl Follower<'_> {
         if self.format != Format::Json && std::io::stderr().is_terminal() && self.arguments.count != Some(0) {
             output::remark("watching; press Ctrl-C to stop");
         }
-        let stop = self.follow().await?;
-        if stop != Stop::OutputClosed && self.arguments.cursor_file.is_none() {
+        let stop = self.follow().await;
+        // The cursor is printed after an error too, because a later watch can continue from it.
+        if !matches!(stop, Ok(Stop::OutputClosed))
+            && self.arguments.cursor_file.is_none()
+            && !self.is_cursor_lost
+        {
             output::remark(&match self.format {
                 Format::Table | Format::Wide => format!("continue with --cursor {}", self.written),
                 Format::Json => json!({ "cursor": self.written.to_string() }).to_string(),
             });
         }
-        match stop {
+        match stop? {
             Stop::Interrupted => Err(Failure::new(Code::Interrupted, "the watch was interrupted")),
             Stop::Finished | Stop::OutputClosed => Ok(()),
         }
@@ -216,6 +223,7 @@ impl Follower<'_> {
                 stop = self.signals.next() => return Ok(stop),
                 batch = timeout(CHECK_INTERVAL, self.watch.next_batch(left)) => batch.unwrap_or(Ok(Vec::new())),
             };
+            self.is_cursor_lost = matches!(events, Err(WatchError::Compacted | WatchError::NoFeed));
             let events = events.map_err(|error| self.arguments.failure(error))?;
             left -= events.len();
             let (is_written, stop) = self.write(&events).await;
