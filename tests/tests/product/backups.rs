@@ -50,7 +50,7 @@ fn during_transfers(site: &Site, work: impl FnOnce(&AtomicU64)) {
 fn number(contents: &Contents, key: &str) -> i64 {
     contents
         .get(&(0, key.into()))
-        .map_or(0, |(value, _)| value.parse().unwrap())
+        .map_or(0, |(value, _)| value.parse().expect("a number"))
 }
 
 fn assert_balanced(contents: &Contents) {
@@ -66,9 +66,15 @@ fn site_with_many_ranges() -> Site {
     let borders: Vec<String> = keys.iter().map(|key| format!(r"\db3:{key}")).collect();
     site.split(&borders.join(","));
     let pairs: Vec<_> = keys.iter().map(|key| (key, key.repeat(5000))).collect();
-    site.client.with_database(3).put_many(&pairs).unwrap();
+    site.client
+        .with_database(3)
+        .put_many(&pairs)
+        .expect("the keys are written");
     for database in [1, 2] {
-        site.client.with_database(database).put(b"small", b"1").unwrap();
+        site.client
+            .with_database(database)
+            .put(b"small", b"1")
+            .expect("the key is written");
     }
     site
 }
@@ -136,6 +142,9 @@ fn shares_make_one_encrypted_backup_or_none() {
         "{files:?}"
     );
 
+    if recipient.is_some() {
+        assert_fails(&site.run("backup create shared"), 4, "are encrypted");
+    }
     assert_fails(
         &share("2/2 --share-wait 100ms").wait(),
         1,
@@ -177,8 +186,8 @@ fn recipient(site: &Site) -> Option<String> {
         println!("NOT RUN: the encryption of shares, because `age` is not installed");
         return None;
     };
-    std::fs::write(site.path("identity"), &output.stdout).unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
+    std::fs::write(site.path("identity"), &output.stdout).expect("the file is written");
+    let text = String::from_utf8(output.stdout).expect("UTF-8");
     text.split_whitespace()
         .find(|word| word.starts_with("age1"))
         .map(str::to_owned)

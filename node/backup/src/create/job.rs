@@ -78,6 +78,7 @@ impl Job {
             match self.repository.manifest(id).await {
                 Ok(newest) => {
                     self.check_source(&cluster, &source(&newest.cluster, &newest.scope))?;
+                    self.check_encryption(&newest)?;
                     break;
                 }
                 Err(error) if error.is_unreadable() || error.kind() == ErrorKind::NotFound => {}
@@ -129,6 +130,17 @@ impl Job {
         let message = format!("{location} is the repository for {found}, but this backup is of {own}");
         Err(Error::new(ErrorKind::Conflict, message)
             .with_hint("use a separate repository for each cluster, database and prefix"))
+    }
+
+    /// Fails if this job would add an unencrypted backup after an encrypted one, which is almost always a mistake.
+    fn check_encryption(&self, newest: &Manifest) -> Result<()> {
+        if newest.recipients.is_empty() || !self.encryption.recipients().is_empty() {
+            return Ok(());
+        }
+        let location = self.repository.location();
+        let message = format!("the backups in {location} are encrypted, but this one would not be");
+        Err(Error::new(ErrorKind::Conflict, message)
+            .with_hint("pass --recipient with your public key, or use another repository"))
     }
 
     /// Takes the repository's lock for `kind`. The job stops if the lock is lost.
