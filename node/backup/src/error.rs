@@ -29,6 +29,8 @@ pub enum ErrorKind {
     Configuration,
     /// Reading or writing a local file failed.
     Io,
+    /// The file system of a directory has no room for a file.
+    NoSpace,
     /// The user interrupted the operation.
     Interrupted,
 }
@@ -95,7 +97,8 @@ impl From<ClientError> for Error {
             ClientError::CannotConnect(_) | ClientError::Disconnected | ClientError::Dropped => {
                 new(ErrorKind::CannotConnect)
             }
-            _ if error.is_loading() => new(ErrorKind::Conflict),
+            _ if error.is_loading() => Error::new(ErrorKind::Conflict, "some of the keys are being restored")
+                .with_hint("run `flotilla status` to see the restore, and try again when it has finished"),
             _ => new(ErrorKind::Failed),
         }
     }

@@ -116,7 +116,7 @@ impl IdentityArguments {
 impl From<flotilla_backup::Error> for Failure {
     fn from(error: flotilla_backup::Error) -> Failure {
         let code = match error.kind() {
-            ErrorKind::Failed | ErrorKind::Io => Code::Failed,
+            ErrorKind::Failed | ErrorKind::Io | ErrorKind::NoSpace => Code::Failed,
             ErrorKind::Usage => Code::Usage,
             ErrorKind::NotFound => Code::NotFound,
             ErrorKind::Conflict => Code::Conflict,

@@ -219,8 +219,14 @@ impl Repository {
 
     /// Returns the error for a repository without a backup.
     pub(crate) fn empty(&self) -> Error {
-        Error::new(ErrorKind::NotFound, format!("{} has no backup", self.location))
-            .with_hint("check the repository's name, or run `flotilla backup create`")
+        let error = Error::new(ErrorKind::NotFound, format!("{} has no backup", self.location));
+        let (parent, name) = self.location.rsplit_once('/').unwrap_or((".", &self.location));
+        match name.parse::<BackupId>() {
+            Ok(id) => error.with_hint(format!(
+                "this is the folder of one backup: pass the repository {parent}, and select the backup with --id {id}"
+            )),
+            Err(_) => error.with_hint("check the repository's name, or run `flotilla backup create`"),
+        }
     }
 
     pub(crate) fn missing_parent(&self, child: &BackupId, parent: &BackupId) -> Error {

@@ -38,6 +38,7 @@ impl Directory {
 
     /// Writes a file. Returns `false` if it exists and is to be kept.
     pub(super) async fn put(&self, path: &str, content: Bytes, existing: Existing) -> Result<bool> {
+        let depth = path.matches('/').count();
         run("write", self.root.join(path), move |file| {
             let temporary = parent(file).join(format!("{TEMPORARY_PREFIX}{}", random_tag()));
             let written = write(&temporary, &content).and_then(|()| match existing {
@@ -46,6 +47,9 @@ impl Directory {
             });
             // After a rename the name is gone. If the removal fails otherwise, `prune` deletes the file later.
             let _ = fs::remove_file(&temporary);
+            if written.is_err() {
+                remove_empty_folders(file, depth);
+            }
             written.and_then(|is_written| sync_folder(parent(file)).map(|()| is_written))
         })
         .await
@@ -90,8 +94,7 @@ impl Directory {
         run("delete", self.root.join(path), move |file| {
             found(fs::remove_file(file))?;
             found(sync_folder(parent(file)))?;
-            // This fails at the first folder that is not empty.
-            let _ = file.ancestors().skip(1).take(depth).try_for_each(fs::remove_dir);
+            remove_empty_folders(file, depth);
             Ok(())
         })
         .await
@@ -119,7 +122,7 @@ fn explain(action: &str, path: &Path, error: &io::Error) -> Error {
             Error::new(ErrorKind::Configuration, message)
                 .with_hint("check that the repository is a directory, and that this user may access it")
         }
-        StorageFull | QuotaExceeded => Error::new(ErrorKind::Io, message)
+        StorageFull | QuotaExceeded => Error::new(ErrorKind::NoSpace, message)
             .with_hint("free some space, for example with `flotilla backup prune`"),
         _ => Error::new(ErrorKind::Io, message),
     }
@@ -137,6 +140,11 @@ fn parent(path: &Path) -> &Path {
     path.parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or(Path::new("."))
+}
+
+/// Removes up to `depth` folders above `file`, and stops at the first one that is not empty.
+fn remove_empty_folders(file: &Path, depth: usize) {
+    let _ = file.ancestors().skip(1).take(depth).try_for_each(fs::remove_dir);
 }
 
 fn sync_folder(folder: &Path) -> io::Result<()> {

@@ -134,16 +134,24 @@ impl Repository {
     ///
     /// Fails if the storage is unreachable or rejects one of these operations.
     pub async fn check_writable(&self) -> Result<()> {
-        self.now_ms().await.map(drop)
+        self.probe().await.map(drop)
     }
 
-    /// Returns the time by the clock of the storage, which is the clock of [`Object::modified_ms`]. It writes,
-    /// lists and deletes a small object for this.
+    /// Returns the time by the clock of the storage, which is the clock of [`Object::modified_ms`]. If a directory
+    /// has no room for a file, returns this machine's time instead, so that a full repository can be pruned.
     ///
     /// # Errors
     ///
-    /// Fails like [`Repository::check_writable`].
+    /// Fails like [`Repository::check_writable`] for any other reason.
     pub async fn now_ms(&self) -> Result<u64> {
+        match self.probe().await {
+            Err(error) if error.kind() == ErrorKind::NoSpace => Ok(crate::target::now_ms()),
+            other => other,
+        }
+    }
+
+    /// Writes, lists and deletes a small object, and returns the time at which it was written.
+    async fn probe(&self) -> Result<u64> {
         let folder = format!("{TEMPORARY_PREFIX}{}", random_tag());
         on_storage!(self, prepare(&folder))?;
         let path = format!("{folder}/probe");
