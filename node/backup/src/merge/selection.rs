@@ -25,11 +25,15 @@ impl Choice {
     /// Returns a message that shows the accepted form.
     pub fn parse_time(text: &str) -> Result<u64, String> {
         let text = text.trim();
-        let without_seconds = |_| {
-            let (minute, zone) = text.split_at_checked("2026-12-26T14:02".len())?;
-            DateTime::parse_from_rfc3339(&format!("{minute}:00{zone}")).ok()
-        };
-        let time = DateTime::parse_from_rfc3339(text).map_or_else(without_seconds, Some);
+        // `date` and many logs write the zone as `UTC`, or as an offset without a colon.
+        let plain = text
+            .strip_suffix("UTC")
+            .map_or(text.to_owned(), |time| format!("{}Z", time.trim_end()));
+        let plain = plain.to_uppercase().replacen(' ', "T", 1);
+        let formats = ["%Y-%m-%dT%H:%M:%S%.f %#z", "%Y-%m-%dT%H:%M %#z"];
+        let time = formats
+            .iter()
+            .find_map(|format| DateTime::parse_from_str(&plain, format).ok());
         time.and_then(|time| u64::try_from(time.timestamp_millis()).ok()).ok_or_else(|| {
             format!("`{text}` is not a time with a zone: write it like 2026-12-26T14:02:00Z or 2026-12-26T15:02+01:00")
         })
@@ -97,6 +101,9 @@ mod tests {
             "2026-12-26T14:02:00Z",
             "2026-12-26 14:02:00.000z",
             "2026-12-26T15:02+01:00",
+            "2026-12-26T15:02:00+0100",
+            "2026-12-26 15:02:00 +0100",
+            "2026-12-26 14:02:00 UTC",
         ] {
             assert_eq!(Choice::parse_time(text), Ok(1_798_293_720_000), "{text}");
         }
