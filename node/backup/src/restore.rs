@@ -174,13 +174,23 @@ impl Restore {
         self.settings.replaces && matches!(self.phase, None | Some(Phase::Fencing))
     }
 
+    /// Returns `true` if the restore is new, and its target has keys that it will delete.
+    pub fn deletes_keys(&self) -> bool {
+        self.phase.is_none() && !self.is_target_empty
+    }
+
     /// Reads what the load needs from the repository, except for the parts of the full backup.
     ///
     /// # Errors
     ///
-    /// Fails like [`Chain::open`].
+    /// Fails like [`Chain::open`], and with `Conflict` if the fence names a backup of another repository.
     pub async fn open(&self, progress: &Progress) -> Result<Chain> {
-        Chain::open(self.selection.clone(), progress).await
+        match Chain::open(self.selection.clone(), progress).await {
+            Err(error) if self.is_resumed() && error.kind() == ErrorKind::NotFound => {
+                Err(other_restore(&self.name()))
+            }
+            other => other,
+        }
     }
 
     /// Returns `true` if [`Restore::verify`] must precede [`Restore::run`], because the load would delete keys, or
@@ -193,9 +203,15 @@ impl Restore {
     ///
     /// # Errors
     ///
-    /// Fails if a part cannot be read, and with `Conflict` if a key exceeds a limit of the cluster.
+    /// Fails if a part cannot be read, and with `Conflict` if a key exceeds a limit of the cluster. Fails with
+    /// `NotFound` if the restore would only delete keys, which suggests a mistyped prefix or the wrong time.
     pub async fn verify(&self, chain: &Chain, progress: &Progress) -> Result<Tally> {
         let (tally, needed) = load::survey(chain, self.deadlines(), progress).await?;
+        if self.deletes_keys() && tally.keys == 0 && tally.expired == 0 {
+            let message = format!("backup {} has none of the selected keys", self.name.backup);
+            return Err(Error::new(ErrorKind::NotFound, message)
+                .with_hint("nothing was changed, because the restore would only delete keys; check --prefix, --database and --at"));
+        }
         self.settings
             .limits
             .shortfall(needed)
@@ -242,8 +258,15 @@ impl Restore {
             self.raise_fence(chain.version_max.saturating_add(VERSION_GAP))
                 .await?;
         }
-        let outcome = self.load_and_unfence(chain, &share, progress).await;
-        outcome.map_err(|error| self.explain_stop(error))
+        let error = match self.load_and_unfence(chain, &share, progress).await {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        // Advice to repeat the command would be harmful if the fence is gone, because clients may have written since.
+        if error.kind() == ErrorKind::Conflict && matches!(self.own_fence().await, Ok(None)) {
+            return Err(fence_removed());
+        }
+        Err(self.explain_stop(error))
     }
 
     async fn raise_fence(&self, version_min: u64) -> Result<()> {

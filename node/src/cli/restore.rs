@@ -141,6 +141,7 @@ fn render(restore: &Restore, outcome: Outcome, is_dry: bool, format: Format) -> 
             "keys": tally.keys,
             "bytes": tally.bytes,
             "expired": tally.expired,
+            "replaced": restore.deletes_keys(),
             "resumed": restore.is_resumed(),
             "complete": outcome.is_complete,
             "dryRun": is_dry,
@@ -156,6 +157,10 @@ fn render(restore: &Restore, outcome: Outcome, is_dry: bool, format: Format) -> 
     if tally.expired > 0 {
         let expired = counted(tally.expired as usize, "expired key");
         lines[0] += &format!(", without {expired} (see --shift-deadlines)");
+    }
+    if restore.deletes_keys() {
+        let verb = if is_dry { "would delete" } else { "deleted" };
+        lines.insert(0, format!("{verb} all keys that the target had"));
     }
     lines.push(match outcome.is_complete {
         _ if is_dry => format!("would restore the state of {time}: {}", restore.name()),

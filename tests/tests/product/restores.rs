@@ -152,7 +152,16 @@ fn clients_get_loading_for_a_prefix_until_a_killed_restore_is_resumed() {
     site.fails("export", 4, "being restored");
     assert_eq!(site.json(&format!("{restore} --share 2/2"))["complete"], false);
     assert_is_loading(&site);
+    let status = site.json("status");
+    let name = status["restores"][0].as_str().unwrap_or_default();
+    assert!(name.contains(r#"into prefix "old:""#), "{status}");
+    assert!(status["warnings"].to_string().contains("LOADING"), "{status}");
+    assert!(fenced_replicas(&site) > 0.0);
     let report = site.json(&format!("{restore} --share 1/2"));
+    wait_until("the replicas have removed their fences", || {
+        fenced_replicas(&site) == 0.0
+    });
+    assert_eq!(site.json("status")["restores"], json!([]));
     assert_eq!(
         json!([report["resumed"], report["complete"]]),
         json!([true, true])
@@ -162,7 +171,16 @@ fn clients_get_loading_for_a_prefix_until_a_killed_restore_is_resumed() {
         (restored.lines().count(), restored.matches("first").count()),
         (600, 600)
     );
+    site.fails(
+        "restore r --prefix crat: --as cart: --replace --yes",
+        3,
+        "none of the selected keys",
+    );
     assert_eq!(site.ok("kv get cart:000"), "live");
+}
+
+fn fenced_replicas(site: &Site) -> f64 {
+    site.cluster.nodes[0].metric("flotilla_replicas_fenced")
 }
 
 /// Checks that no command reaches the keys with the prefix `old:`, loaded or not, and that other keys work.
@@ -196,18 +214,24 @@ fn assert_is_loading(site: &Site) {
         }
     };
     assert_eq!(error.code(), Some("LOADING"));
-    redis::cmd("MULTI").exec(&mut redis).unwrap();
+    redis::cmd("MULTI").exec(&mut redis).expect("MULTI succeeds");
     for key in ["cart:000", "old:000"] {
-        redis::cmd("SET").arg(key).arg("x").exec(&mut redis).unwrap();
+        redis::cmd("SET")
+            .arg(key)
+            .arg("x")
+            .exec(&mut redis)
+            .expect("the command is queued");
     }
-    let error = redis::cmd("EXEC").exec(&mut redis).unwrap_err();
+    let error = redis::cmd("EXEC")
+        .exec(&mut redis)
+        .expect_err("the fence rejects it");
     assert_eq!(error.code(), Some("LOADING"), "{error}");
-    assert_eq!(redis.get::<_, String>("cart:000").unwrap(), "live");
+    assert_eq!(redis.get::<_, String>("cart:000").expect("a value"), "live");
     assert_eq!(redis.set::<_, _, ()>("old", "beside"), Ok(()));
     assert!(
         site.runtime
             .block_on(site.client.get(b"old:000"))
-            .unwrap_err()
+            .expect_err("the fence rejects it")
             .is_loading()
     );
 }
@@ -304,7 +328,7 @@ fn a_damaged_part_is_named_and_never_costs_old_keys() {
     assert_eq!(site.json("restore r --prefix cart:0 --as a:")["keys"], 100);
 
     site.fails("restore r --prefix cart: --as b:", 71, "the keys stay fenced");
-    site.fails("kv get b:000", 1, "being restored");
+    site.fails("kv get b:000", 5, "being restored");
     bytes[40] ^= 1;
     std::fs::write(&path, &bytes).unwrap();
     site.ok("restore r --prefix cart: --as b:");
