@@ -120,7 +120,7 @@ pub(super) enum KvCommand {
 #[derive(Debug, Args)]
 pub(super) struct Shared {
     /// The number of the database, as Redis clients choose it with SELECT.
-    #[arg(long, default_value_t = 0, value_name = "N")]
+    #[arg(long, alias = "database", default_value_t = 0, value_name = "N")]
     db: u16,
     /// The encoding of keys and values in arguments and tables.
     #[arg(long, value_enum, default_value_t)]
