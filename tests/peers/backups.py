@@ -30,6 +30,8 @@ CLIENT_RATE = 2000
 LATENCY_SECONDS = 8
 CUTS = 10
 CUT_RANGES = 10_000
+FOUNDING_RANGES_MAX = 4096
+SPLITS_AT_ONCE = 500
 MILLISECONDS = {"s": 1000.0, "ms": 1.0, "µs": 0.001}
 
 
@@ -115,14 +117,24 @@ def measure_data(directory: Path, megabytes: float) -> None:
     shutil.rmtree(repository)
 
 
+def split_ranges(count: int) -> None:
+    """Adds ranges, at keys that are spread evenly over the founding ranges."""
+    keys = [f"{number * 0x10000 // count:04x}-" for number in range(count)]
+    for first in range(0, count, SPLITS_AT_ONCE):
+        borders = ",".join(keys[first : first + SPLITS_AT_ONCE])
+        subprocess.run(flotilla("range", "split", "--timeout=60s", "--at", borders), check=True, capture_output=True)
+
+
 def measure_pause(directory: Path) -> None:
     repository = directory / "repository"
-    with cluster(directory, CUT_RANGES), subprocess.Popen(bench(3600), stdout=subprocess.DEVNULL) as clients:
-        try:
-            for _ in range(CUTS):
-                subprocess.run(flotilla("backup", "create", repository), check=True, capture_output=True)
-        finally:
-            clients.terminate()
+    with cluster(directory, FOUNDING_RANGES_MAX):
+        split_ranges(CUT_RANGES - FOUNDING_RANGES_MAX)
+        with subprocess.Popen(bench(3600), stdout=subprocess.DEVNULL) as clients:
+            try:
+                for _ in range(CUTS):
+                    subprocess.run(flotilla("backup", "create", repository), check=True, capture_output=True)
+            finally:
+                clients.terminate()
     shutil.rmtree(repository)
     logs = "".join(path.read_text() for path in directory.glob("node-*.log"))
     pauses = [float(number) * MILLISECONDS[unit] for number, unit in re.findall(r"pause=([\d.]+)(\w+)", logs)]

@@ -200,7 +200,10 @@ impl Follower<'_> {
                 self.chain = Some(chain);
             }
             Some(_) => self.start_chain("the recipients have changed".to_owned()),
-            None => self.start_chain("the repository has no chain to continue, or files of its newest chain are missing".to_owned()),
+            None => self.start_chain(
+                "the repository has no chain to continue, or files of its newest chain are missing"
+                    .to_owned(),
+            ),
         }
         Ok(())
     }
