@@ -2,6 +2,9 @@
 
 use bytes::BytesMut;
 use flotilla_client::fuzzing::{call_seeds, response_seeds};
+use flotilla_client::protocol::spans::{
+    Changes, Effect, KeyEvent, KeySpan, Position, SpanRefusal, SpanRequest, SpanResponse,
+};
 use flotilla_client::protocol::{
     Action, Call, Envelope, Expect, HEAD_BYTES, Mark, Reason, Rejection, Request, Response, Row, Slice,
     Transacted, Verdict, Version, Versioned,
@@ -79,7 +82,37 @@ fn the_vectors_are_what_the_encoder_writes() {
         answer(Response::Rejected(Rejection::Refused(Reason::Overloaded))),
         answer(last_page),
     ];
-    assert_eq!(vectors, [&written[..], &extended_vectors()].concat());
+    assert_eq!(
+        vectors,
+        [&written[..], &extended_vectors(), &span_vectors()].concat()
+    );
+}
+
+fn span_vectors() -> [Vec<u8>; 3] {
+    let span = KeySpan {
+        start: "a".into(),
+        end: Some("b".into()),
+    };
+    let after = vec![Position { span, version: 7 }];
+    let (request, mut frame) = (SpanRequest::Changes { after, wait_ms: 1000 }, BytesMut::new());
+    Envelope::new(5000, Action::Span(request)).encode_frame_in(Version::Two, 7, &mut frame);
+    let effect = Effect::Put {
+        value: "a".into(),
+        deadline: None,
+    };
+    let changes = SpanResponse::Changes(Changes {
+        end: Some("b".into()),
+        version: 8,
+        is_current: true,
+        events: vec![KeyEvent {
+            key: "a".into(),
+            version: 8,
+            time_ms: 9,
+            effect,
+        }],
+    });
+    let refusal = SpanResponse::Refused(SpanRefusal::Compacted);
+    [&frame[HEAD_BYTES..], &changes.encode(), &refusal.encode()].map(<[u8]>::to_vec)
 }
 
 fn extended_vectors() -> [Vec<u8>; 3] {
