@@ -47,7 +47,8 @@ pub(super) fn comeback(record: &Record, nodes: &[Node], ranges: usize) -> Comeba
     back.up = Some(clock.spent());
     let clock = Clock::start(record);
     for node in nodes {
-        if !back.wait(&clock, node, || takes_writes(node.resp_port, ranges)) {
+        let mut pending = probe_keys(ranges);
+        if !back.wait(&clock, node, || write_pending(node.resp_port, &mut pending)) {
             return back;
         }
     }
@@ -57,7 +58,12 @@ pub(super) fn comeback(record: &Record, nodes: &[Node], ranges: usize) -> Comeba
 
 impl Comeback {
     /// Repeats `attempt` until it succeeds. Returns `false` on a timeout.
-    fn wait(&mut self, clock: &Clock<'_>, node: &Node, attempt: impl Fn() -> Result<(), String>) -> bool {
+    fn wait(
+        &mut self,
+        clock: &Clock<'_>,
+        node: &Node,
+        mut attempt: impl FnMut() -> Result<(), String>,
+    ) -> bool {
         let mut last = None;
         let worked = loop {
             match attempt() {
@@ -99,12 +105,71 @@ impl Clock<'_> {
 
 /// Checks that every range accepts a write through `port`.
 pub(super) fn takes_writes(port: u16, ranges: usize) -> Result<(), String> {
-    let mut connection = connect(port, ATTEMPT).map_err(|error| format!("connecting: {error}"))?;
-    let mut pipeline = redis::pipe();
-    for range in 0..ranges {
-        let key = format!("{:02x}:probe", range * 256 / ranges);
-        pipeline.cmd("SET").arg(key).arg(range);
+    write_pending(port, &mut probe_keys(ranges))
+}
+
+/// Returns one key of each founding range.
+fn probe_keys(ranges: usize) -> Vec<String> {
+    (0..ranges)
+        .map(|range| format!("{:02x}:probe", range * 256 / ranges))
+        .collect()
+}
+
+/// Writes the `pending` keys through `port`, and removes those that succeed. Fails if any remain.
+///
+/// Each write has its own connection. A pipeline would add up the delays of its writes whenever a split or a
+/// merge makes the node order them, and one slow range would hide the responses of the others.
+fn write_pending(port: u16, pending: &mut Vec<String>) -> Result<(), String> {
+    let write = |key: &String| {
+        redis::cmd("SET")
+            .arg(key)
+            .arg(1)
+            .exec(&mut connect(port, ATTEMPT)?)
+    };
+    let failed: Vec<(String, redis::RedisError)> = std::thread::scope(|scope| {
+        let start = |key| scope.spawn(move || write(key).err().map(|error| (key.clone(), error)));
+        let threads: Vec<_> = pending.iter().map(start).collect();
+        threads
+            .into_iter()
+            .filter_map(|thread| thread.join().expect("no client panics"))
+            .collect()
+    });
+    *pending = failed.iter().map(|(key, _)| key.clone()).collect();
+    failed
+        .first()
+        .map_or(Ok(()), |(_, error)| Err(format!("writing {pending:?}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    /// Acknowledges every command, except that it never responds to a write of `00:probe`.
+    fn serve(stream: &TcpStream) {
+        for line in BufReader::new(stream).lines().map_while(Result::ok) {
+            if line == "CLIENT" || line.ends_with(":probe") && line != "00:probe" {
+                let _ = (&*stream).write_all(b"+OK\r\n");
+            }
+        }
     }
-    let answers = pipeline.query::<Vec<String>>(&mut connection);
-    answers.map(drop).map_err(|error| error.to_string())
+
+    #[test]
+    fn only_a_range_that_does_not_respond_stays_pending() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().map(Result::unwrap) {
+                std::thread::spawn(move || serve(&stream));
+            }
+        });
+        let mut pending = probe_keys(4);
+        assert!(
+            write_pending(port, &mut pending)
+                .unwrap_err()
+                .contains("00:probe")
+        );
+        assert_eq!(pending, ["00:probe"]);
+    }
 }
