@@ -1,5 +1,5 @@
 //! Estimates the memory that a node needs from its options, and compares it with the process's limit.
-//! `tests/peers/storage.py` measures the actual use.
+//! `tests/peers/sustained.py` measures the actual use.
 
 use crate::options::NodeOptions;
 use std::path::Path;
