@@ -1,14 +1,13 @@
 #!/usr/bin/env python3
-"""Measures Flotilla on data that exceeds its memory, beside Kvrocks or an older binary. Prints Markdown tables.
+"""Measures Flotilla on data that exceeds its memory, beside Kvrocks. Prints Markdown tables.
 
-    tests/peers/sustained.py BINARY CASE... [--kvrocks PATH] [--before OLD_BINARY] [--gb N...] [--value BYTES]
+    tests/peers/sustained.py BINARY CASE... [--kvrocks PATH] [--gb N...] [--value BYTES] [--series FILE]
 
     puts      loads new keys in random order
     ycsb      YCSB C, B and A, zipfian and uniform, on the loaded keys
     cold      overwrites loaded keys that are not in the page cache, beside reads of one hot key
     delete    deletes 90 % of the loaded keys, and waits for the disk space to return
     slow      three nodes whose disk reads take 1 ms
-    memtable  data that fits into the memtable, in turns with --before
 
 The first four cases share one load. tests/peers/README.md describes the method. Needs Linux, rustc and cc.
 """
@@ -22,7 +21,6 @@ import shlex
 import shutil
 import signal
 import socket
-import statistics
 import struct
 import subprocess
 import sys
@@ -32,6 +30,7 @@ import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 
 SOURCES = Path(__file__).resolve().parent / "sustained"
@@ -39,12 +38,13 @@ KEY_BYTES = 16
 START_TIMEOUT = 60
 SPACE_AIM = 1.3
 LOADED_CASES = ("puts", "ycsb", "cold", "delete")
+SERIES_HEADER = "system,second,gb,puts_per_second,slowest_ms\n"
 KVROCKS_SETTINGS = {
     "bind": "127.0.0.1",
     "workers": 2,
     "rocksdb.compression": "no",
     "rocksdb.write_options.sync": "yes",
-    "rocksdb.block_cache_size": 64,
+    "rocksdb.block_cache_size": 256,
     "rocksdb.write_buffer_size": 128,
     "rocksdb.max_write_buffer_number": 4,
     "rocksdb.wal_ttl_seconds": 0,
@@ -237,9 +237,23 @@ class Report:
                 print(f"| {row} | {' | '.join(cells)} |")
 
 
+def append_series(path: Path, system: System, samples: Sequence[Figures], entry_bytes: int) -> None:
+    """Appends a CSV row for each interval between the client's lines of progress."""
+    samples = [{"second": 0, "done": 0, "longest": 0}, *samples]
+    # The last interval ends with the load. If it is too short to give a meaningful rate, it joins the one before.
+    if len(samples) > 2 and samples[-1]["second"] - samples[-2]["second"] < 0.5:
+        samples[-2:] = [{**samples[-1], "longest": max(sample["longest"] for sample in samples[-2:])}]
+    with path.open("a") as file:
+        for start, end in pairwise(samples):
+            rate = (end["done"] - start["done"]) / (end["second"] - start["second"])
+            gb = end["done"] * entry_bytes / 1e9
+            file.write(f"{system.name},{end['second']:.2f},{gb:.4f},{rate:.0f},{end['longest']:.2f}\n")
+
+
 class Benchmark:
     def __init__(self, options: argparse.Namespace, directory: Path) -> None:
         self.options, self.directory, self.report = options, directory, Report()
+        self.samples: list[Figures] = []  # The lines of progress of the client that ended last.
         self.client = directory / "client"
         subprocess.run(["rustc", "-O", "--edition=2024", "-o", self.client, SOURCES / "client.rs"], check=True)
 
@@ -281,13 +295,16 @@ class Benchmark:
         """Returns the result of a client, and prints its progress if `verbose` is set. The client enforces its own time limit."""
         figures: Figures = {}
         last = {"second": 0.0, "done": 0.0}
+        self.samples = []
         for line in client.stdout or ():
             figures = json.loads(line)
+            if "second" in figures:
+                self.samples.append(figures)
             if verbose and figures.get("second", 0) >= last["second"] + 5:
                 rate = (figures["done"] - last["done"]) / (figures["second"] - last["second"])
                 disk, memory = servers.disk_bytes() / 1e9, servers.proc_field("status", "VmRSS") >> 10
                 progress(
-                    f"  {figures['second']:4} s: {figures['done']:11,} keys, {rate:8,.0f}/s, {disk:.2f} GB on disk, {memory} MiB resident"
+                    f"  {figures['second']:4.0f} s: {figures['done']:11,} keys, {rate:8,.0f}/s, {disk:.2f} GB on disk, {memory} MiB resident"
                 )
                 last = figures
         if client.wait() != 0:
@@ -347,6 +364,8 @@ class Benchmark:
         found = self.load(servers, wanted, value, system.is_kvrocks)
         keys = int(found["done"])
         data = keys * (KEY_BYTES + value)
+        if self.options.series:
+            append_series(self.options.series, system, self.samples, KEY_BYTES + value)
         if keys < wanted:
             progress(f"  the time limit ended the load after {keys:,} of {wanted:,} keys")
         self.report.add(title, system, {
@@ -458,43 +477,12 @@ class Benchmark:
                     "elections": servers.elections() - elections,
                     "delayed preads": struct.unpack("QQ", control)[1] - delayed,
                 }
-                self.report.add(f"three nodes, preads of 1 ms, {name} in flight", system, figures)
+                title = f"three nodes, {keys * (KEY_BYTES + 1000) / 1e6:.0f} MB, preads of 1 ms, {name} in flight"
+                self.report.add(title, system, figures)
             if struct.unpack("QQ", control)[1] == 0:
                 raise CaseError(
                     "no pread was delayed, so the figures are invalid: the data is cached, or reads bypass the C library"
                 )
-
-    def memtable(self, systems: Sequence[System]) -> None:
-        """Runs the binaries in short turns, because the speed of a shared machine changes within seconds."""
-        keys, value = self.options.keys, 256
-        with ExitStack() as stack:
-            running = [(system, self.start(stack, system)) for system in systems]
-            for _, servers in running:
-                self.load(servers, keys, value)
-                servers.settle(self.options.settle_seconds)
-            for name, reads, depth in (("GET", 100, 1), ("GET", 100, 16), ("SET", 0, 1), ("SET", 0, 16)):
-                rounds: dict[str, list[Figures]] = {system.name: [] for system in systems}
-                for number in range(self.options.rounds):
-                    for system, servers in running[:: -1 if number % 2 else 1]:
-                        seconds = min(self.options.seconds, 1)
-                        rounds[system.name].append(
-                            self.run(
-                                servers,
-                                keys=keys,
-                                value=value,
-                                reads=reads,
-                                connections=50,
-                                depth=depth,
-                                seconds=seconds,
-                            )
-                        )
-                for system in systems:
-                    found, row = rounds[system.name], f"{name}, pipelines of {depth}"
-                    self.report.add(f"{keys:,} keys in the memtable, medians", system, {
-                        f"{row}, requests/s": statistics.median(figures["rate"] for figures in found),
-                        f"{row}, CPU us": statistics.median(figures["cpu"] for figures in found),
-                        f"{row}, errors": sum(figures["errors"] for figures in found),
-                    })  # fmt: skip
 
 
 def executable(text: str) -> str:
@@ -506,9 +494,9 @@ def executable(text: str) -> str:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary", type=executable)
-    parser.add_argument("cases", nargs="+", choices=[*LOADED_CASES, "slow", "memtable"], metavar="CASE")
+    parser.add_argument("cases", nargs="+", choices=[*LOADED_CASES, "slow"], metavar="CASE")
     parser.add_argument("--kvrocks", type=executable, help="also run the first four cases on this Kvrocks binary")
-    parser.add_argument("--before", type=executable, help="also run every case on this Flotilla binary")
+    parser.add_argument("--series", type=Path, metavar="FILE", help="save each second of the load as a row of CSV")
     parser.add_argument(
         "--gb",
         type=float,
@@ -529,8 +517,7 @@ def parse_options() -> argparse.Namespace:
     )
     for name, kind, default, text in (
         ("value", int, 1000, "bytes of a value in the first four cases"),
-        ("keys", int, 100_000, "number of keys in slow and memtable"),
-        ("rounds", int, 7, "rounds of memtable"),
+        ("keys", int, 100_000, "number of keys in slow"),
         ("seconds", float, 5, "duration of each workload in ycsb, cold and slow"),
         ("load-seconds", float, 300, "time limit of a load, and of the deletes"),
         ("settle-seconds", float, 30, "time limit of the background work after a load"),
@@ -538,28 +525,28 @@ def parse_options() -> argparse.Namespace:
     ):
         parser.add_argument(f"--{name}", type=kind, default=default, metavar="N", help=f"{text} (default: {default})")
     options = parser.parse_args()
-    if options.value < 16 or min(*options.gb, options.keys, options.rounds, options.seconds, options.load_seconds) <= 0:
-        parser.error(
-            "--value must be at least 16, and --gb, --keys, --rounds, --seconds and --load-seconds must be positive"
-        )
+    if options.value < 16 or min(*options.gb, options.keys, options.seconds, options.load_seconds) <= 0:
+        parser.error("--value must be at least 16, and --gb, --keys, --seconds and --load-seconds must be positive")
+    if options.series and (len(options.gb) > 1 or not set(options.cases) & set(LOADED_CASES)):
+        parser.error("--series needs exactly one load: give the case puts, and one number for --gb")
     return options
 
 
 def main() -> int:
     options = parse_options()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # Unwind, so that processes and files are removed.
-    builds = [System("flotilla", options.binary), *([System("before", options.before)] if options.before else [])]
+    ours = System("flotilla", options.binary)
     peers = [System("kvrocks", options.kvrocks, is_kvrocks=True)] if options.kvrocks else []
+    if options.series:
+        options.series.write_text(SERIES_HEADER)
     failed = False
     with tempfile.TemporaryDirectory(prefix="sustained-", dir=options.dir) as directory:
         benchmark = Benchmark(options, Path(directory).resolve())
         steps: list[tuple[Callable[..., None], tuple[object, ...]]] = []
         if set(options.cases) & set(LOADED_CASES):
-            steps += [(benchmark.loaded_cases, (system, gb)) for gb in options.gb for system in builds + peers]
+            steps += [(benchmark.loaded_cases, (system, gb)) for gb in options.gb for system in [ours, *peers]]
         if "slow" in options.cases:
-            steps += [(benchmark.slow, (system,)) for system in builds]
-        if "memtable" in options.cases:
-            steps.append((benchmark.memtable, (builds,)))
+            steps.append((benchmark.slow, (ours,)))
         try:
             for step, arguments in steps:
                 try:

@@ -192,6 +192,8 @@ struct Workload {
     /// The number of replies for each latency in microseconds, up to one second.
     histogram: Vec<u32>,
     longest: Duration,
+    /// The longest latency since the last line of progress.
+    longest_in_interval: Duration,
 }
 
 impl Workload {
@@ -209,6 +211,7 @@ impl Workload {
             verified: 0,
             histogram: vec![0; 1_000_001],
             longest: Duration::ZERO,
+            longest_in_interval: Duration::ZERO,
         }
     }
 
@@ -261,6 +264,7 @@ impl Workload {
 
     fn record(&mut self, request: Request, reply: &Reply<'_>, latency: Duration) -> Result<()> {
         self.longest = self.longest.max(latency);
+        self.longest_in_interval = self.longest_in_interval.max(latency);
         match *reply {
             Reply::Error(text) => {
                 if self.errors == 0 {
@@ -307,6 +311,13 @@ impl Workload {
             self.verified += 1;
         }
         Ok(())
+    }
+
+    /// Prints a line of progress, and starts the next interval.
+    fn print_progress(&mut self, elapsed: Duration) {
+        let (second, done) = (elapsed.as_secs_f64(), self.done);
+        let longest = std::mem::take(&mut self.longest_in_interval).as_secs_f64() * 1e3;
+        println!(r#"{{"second":{second},"done":{done},"longest":{longest}}}"#);
     }
 
     fn percentile_ms(&self, percent: u64) -> f64 {
@@ -430,7 +441,7 @@ fn drive(workload: &mut Workload) -> Result<Vec<(f64, u64)>> {
         if elapsed.as_millis() / 10 >= series.len() as u128 {
             series.push((elapsed.as_secs_f64(), workload.done));
             if series[series.len() - 2].0 < elapsed.as_secs() as f64 {
-                println!(r#"{{"second":{},"done":{}}}"#, elapsed.as_secs(), workload.done);
+                workload.print_progress(elapsed);
             }
         }
         fds.clear();
@@ -443,6 +454,7 @@ fn drive(workload: &mut Workload) -> Result<Vec<(f64, u64)>> {
             .count();
         if idle == connections.len() && !workload.has_requests(elapsed >= limit) {
             series.push((elapsed.as_secs_f64(), workload.done));
+            workload.print_progress(elapsed);
             return Ok(series);
         }
         // SAFETY: `fds` holds `fds.len()` initialized entries. If the call fails, no entry is marked as ready.
