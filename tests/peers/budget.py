@@ -9,6 +9,9 @@ Ports 7600 to 7629 of 127.0.0.1."""
 import argparse, json, os, re, shutil, subprocess, sys, tempfile, time, urllib.request
 
 CALLS = ["sendmsg", "recvmmsg", "epoll_wait", "futex", "pwritev2"]
+# A cluster keeps the ranges that a script gives it. Automatic merges begin only after ten minutes.
+NO_SPLITS = ["--split-bytes", "0", "--split-requests", "0"]
+DATA = "100,000 keys with values of 256 bytes (27 MB)"
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
@@ -55,7 +58,7 @@ class Cluster:
         self.run("cert", "node", "--dir", d, "--id", str(i + 1), "--host", "127.0.0.1")
         port = self.port + 10 * i
         self.nodes.append(subprocess.Popen(
-            [self.binary, "start", "--node-id", str(i + 1), "--data-dir", f"{d}/data-{i}", *options,
+            [self.binary, "start", "--node-id", str(i + 1), "--data-dir", f"{d}/data-{i}", *NO_SPLITS, *options,
              "--listen-quic", f"127.0.0.1:{port}", "--listen-http", f"127.0.0.1:{port + 1}",
              "--listen-resp", f"127.0.0.1:{port + 2}",
              "--certs-ca", f"{d}/ca.crt", "--certs-cert", f"{d}/node-{i + 1}.crt", "--certs-key", f"{d}/node-{i + 1}.key"],
@@ -73,14 +76,21 @@ class Cluster:
                 time.sleep(0.1)
         sys.exit(f"node {node + 1} does not become ready: see {self.directory}/node-{node + 1}.log")
 
-    def bench(self, op, clients, seconds, warmup):
+    def bench(self, op, clients, seconds, warmup, *options):
         d = self.directory
         endpoints = ",".join(f"127.0.0.1:{self.port + 10 * i}" for i in range(3))
         return subprocess.Popen(
             [self.binary, "bench", "--endpoints", endpoints, "--ca", f"{d}/ca.crt", "--cert", f"{d}/client.crt",
              "--key", f"{d}/client.key", "--op", op, "--clients", str(clients), "--connections", "8", "--keys", "100000",
-             "--value-size", "256", "--duration", f"{seconds}s", "--warmup", f"{warmup}s", "-o", "json"],
+             "--value-size", "256", "--duration", f"{seconds}s", "--warmup", f"{warmup}s", "-o", "json", *options],
             stdout=subprocess.PIPE)
+
+    def fill(self):
+        """Writes every key that `bench` uses."""
+        bench = self.bench("put", 256, 1, 0, "--prefill")
+        bench.communicate()
+        if bench.returncode != 0:
+            sys.exit("cannot write the keys of the benchmark")
 
     def stop(self):
         for node in self.nodes:
@@ -135,11 +145,13 @@ def main():
     parser.add_argument("--op", default="put")
     parser.add_argument("--ranges", default="16")
     arguments = parser.parse_args()
+    print(f"{DATA} in {arguments.ranges} ranges\n")
     print("| clients | per second | p50 ms | p99 ms | user us | system us | generator us | fsyncs | log bytes | datagrams "
           "| thread switches | futex | epoll | sends | forwarded |\n|" + "--:|" * 15)
     with tempfile.TemporaryDirectory() as directory:
         cluster = Cluster(os.path.abspath(arguments.binary), directory, arguments.ranges)
         try:
+            cluster.fill()
             for clients in map(int, arguments.clients.split(",")):
                 row = measure(cluster, arguments.op, clients, arguments.seconds)
                 print("| " + " | ".join(map(str, row)) + " |", flush=True)

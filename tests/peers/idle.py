@@ -69,6 +69,7 @@ def main():
     parser.add_argument("--seconds", type=float, default=8)
     parser.add_argument("--settle", type=float, default=6)
     arguments = parser.parse_args()
+    print("The ranges hold no data.\n")
     print("| ranges | `raft.rest` | resting replicas | idle, cores | datagrams/s | led by the killed | s until all are led "
           "| idle then, cores | datagrams/s |\n|" + "--:|" * 9)
     for ranges in arguments.ranges.split(","):

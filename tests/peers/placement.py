@@ -132,7 +132,7 @@ def main():
     if "grow" in arguments.what:
         on_cluster(measure_grow, arguments.ranges, arguments)
     if "reports" in arguments.what:
-        print("\nThree nodes without work\n\n| ranges | bytes/s between nodes | cores |\n|" + "--:|" * 3)
+        print("\nThree nodes without work or data\n\n| ranges | bytes/s between nodes | cores |\n|" + "--:|" * 3)
         for ranges in (16, 16 + arguments.ranges):
             rate, cores = on_cluster(measure_reports, ranges, arguments)
             print(f"| {ranges} | {rate:.0f} | {cores:.3f} |", flush=True)

@@ -27,7 +27,7 @@ def main(binary, ranges="10000"):
                 cluster.run("range", "split", *keys[first : first + AT_ONCE], *reach)
             time.sleep(10)  # until they rest
             lines = [line for line in fetch("/metrics")[1].splitlines() if not line.startswith("#")]
-            print(f"{len(lines)} series; {next(line for line in lines if line.startswith('flotilla_ranges '))}\n")
+            print(f"{len(lines)} series; {next(line for line in lines if line.startswith('flotilla_ranges '))}, which hold no data\n")
             print("| path | median ms | longest | KB |\n|---|--:|--:|--:|")
             for path in ["/metrics", "/ui/cluster.json", "/ui/ranges.json", "/ui/heat.json"]:
                 times, texts = zip(*(fetch(path) for _ in range(ROUNDS)))

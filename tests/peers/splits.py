@@ -6,11 +6,11 @@ and `flotilla range split`. Prints Markdown tables.
         latency   p99 of puts while 100 ranges are split one after the other, beside the second before, in pairs
         gap       how long a key's range does not answer when it is split so that the key moves to the new one
         ranges    throughput, CPU and memory while one range becomes 2,000 under load
-    --rounds 5   --clients 64   --steps 1,16,128,512,1000,2000   --seconds 4
+    --rounds 5   --clients 64   --steps 1,16,128,2000   --seconds 4
 
 Ports 7600 to 7629 of 127.0.0.1."""
 import argparse, json, os, re, socket, statistics, subprocess, sys, tempfile, threading, time, urllib.request
-from budget import Cluster, cpu
+from budget import DATA, Cluster, cpu
 
 SPLITS = 100
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -34,8 +34,8 @@ def split(cluster, keys):
 
 
 def borders(count):
-    """Keys that cut the two-hex-digit prefixes, and what follows them, into so many even parts."""
-    return [f"{at * 65536 // count:04x}"[:2] + ":" + f"{at * 65536 // count % 256 * 10 ** 5 // 256:010}" for at in range(1, count)]
+    """Keys that cut the four-digit hexadecimal prefixes of `flotilla bench` into so many even parts."""
+    return [f"{at * 65536 // count:04x}" for at in range(1, count)]
 
 
 def report(bench):
@@ -56,7 +56,7 @@ def measure_latency(binary, directory, arguments):
     for _ in range(arguments.rounds):
         cluster = Cluster(binary, tempfile.mkdtemp(dir=directory), "128")
         try:
-            report(cluster.bench("put", 256, 3, 0))  # 100,000 keys
+            cluster.fill()
             keys = [f"{2 * at + 1:02x}" for at in range(SPLITS)]
             quiet = report(cluster.bench("put", arguments.clients, 2, 3))
             bench = cluster.bench("put", arguments.clients, 2, 1)
@@ -69,7 +69,7 @@ def measure_latency(binary, directory, arguments):
             rows.append((p99(quiet), p99(busy), p99(after), took, sum(busy["errors"].values())))
         finally:
             cluster.stop()
-    print(f"\n{SPLITS} ranges split one after the other, {arguments.clients} clients, {len(rows)} rounds: median (least to most)\n")
+    print(f"\n{SPLITS} ranges split one after the other, {DATA}, {arguments.clients} clients, {len(rows)} rounds: median (least to most)\n")
     print("| p99 before, ms | p99 meanwhile, ms | ratio | p99 after, ms | 100 splits took, s | errors |\n|" + "--:|" * 6)
     before, during, after, took, errors = zip(*rows)
     ratio = [b / a for a, b in zip(before, during)]
@@ -104,7 +104,7 @@ def measure_gap(binary, directory, arguments):
     cluster = Cluster(binary, tempfile.mkdtemp(dir=directory), "128")
     quiet, gaps = [], []
     try:
-        report(cluster.bench("put", 256, 3, 0))
+        cluster.fill()
         prober = Prober("00")
         prober.start()
         for at in range(SPLITS):
@@ -119,7 +119,7 @@ def measure_gap(binary, directory, arguments):
         prober.join()
     finally:
         cluster.stop()
-    print(f"\nThe longest answer to one client that writes a key over and over, {SPLITS} times\n")
+    print(f"\nThe longest answer to one client that writes a key over and over, {SPLITS} times, {DATA}\n")
     print("| | p50 ms | p99 ms | longest ms |\n|---|--:|--:|--:|")
     for name, values in [("in 100 ms without a split", quiet), ("while the key moves to a new range", gaps)]:
         values.sort()
@@ -141,14 +141,17 @@ def turns():
 def measure_ranges(binary, directory, arguments):
     cluster = Cluster(binary, tempfile.mkdtemp(dir=directory), "1")
     pids = [node.pid for node in cluster.nodes]
-    print(f"\nOne range becomes many under load, {arguments.clients} clients\n")
+    print(f"\nOne range becomes many under load, {DATA}, {arguments.clients} clients\n")
     print("| ranges | puts per second | p50 ms | p99 ms | CPU us per put, three nodes | turn, us | turns per put | memory MB, three nodes | splitting took, s |\n|" + "--:|" * 9)
     try:
-        report(cluster.bench("put", 256, 3, 0))
-        for count in map(int, arguments.steps.split(",")):
+        cluster.fill()
+        steps = [int(step) for step in arguments.steps.split(",")]
+        # Every step takes its borders from those of the last one, so that earlier steps leave no additional ranges.
+        finest = borders(max(steps))
+        for step in steps:
             load = cluster.bench("put", arguments.clients, 600, 0)
             begin = time.time()
-            split(cluster, borders(count))
+            split(cluster, [finest[at * max(steps) // step - 1] for at in range(1, step)])
             took = time.time() - begin
             load.kill()
             load.communicate()
@@ -158,7 +161,7 @@ def measure_ranges(binary, directory, arguments):
             time.sleep(arguments.seconds - 0.5)
             count_of_turns, in_turns = (after - before for after, before in zip(turns(), began))
             used, window = sum(sum(cpu(pid)) for pid in pids) - before, time.time() - started
-            found = report(bench)
+            found, count = report(bench), len(ask(cluster, "range", "ls"))
             rate, latency = found["operationsPerSecond"], next(iter(found["latencyMicros"].values()))
             print(f"| {count:,} | {rate:,.0f} | {latency['p50'] / 1e3:.2f} | {latency['p99'] / 1e3:.1f} | {used * 1e6 / TICKS / rate / window:.1f} "
                   f"| {in_turns * 1e6 / count_of_turns:.0f} | {count_of_turns / rate / window:.1f} | {sum(map(resident, pids)):,.0f} | {took:.1f} |", flush=True)
@@ -172,7 +175,7 @@ def main():
     parser.add_argument("parts", nargs="*", choices=[[], "latency", "gap", "ranges"], default=[])
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--clients", type=int, default=64)
-    parser.add_argument("--steps", default="1,16,128,512,1000,2000")
+    parser.add_argument("--steps", default="1,16,128,2000")
     parser.add_argument("--seconds", type=int, default=4)
     arguments = parser.parse_args()
     parts = {"latency": measure_latency, "gap": measure_gap, "ranges": measure_ranges}
