@@ -2,7 +2,7 @@
 """Runs a load driver and writes its figures as one JSON line; makes tables of medians out of such lines.
 
   report.py run --bench B --case C --system S --round N --format F -- COMMAND...
-      F: peers (etcd-load, path-probe), flotilla (flotilla bench -o json), redis (redis-benchmark --csv)
+      F: peers (etcd-load, path-probe), flotilla (flotilla bench -o json)
       Prints one line per measurement: bench, case, system, round, ops_per_second, p50_us, p99_us, cpu_us_per_op, errors.
   report.py table BASE=OURS... < LINES
       A Markdown table per bench: for each case the medians of both systems, and the median of the ratios of each round
@@ -13,53 +13,34 @@
   report.py leader KEY < RANGES
       The node that leads the range of KEY, out of `flotilla range ls -o json`.
 """
-import argparse, collections, csv, io, json, resource, statistics, subprocess, sys
+import argparse, collections, json, statistics, subprocess, sys
 
 
 def from_peers(text):
-    return {"": json.loads(text)}
+    return json.loads(text)
 
 
 def from_flotilla(text):
     item = json.loads(text)["items"][0]
     latency = list(item["latencyMicros"].values())[0]
-    return {"": {
+    return {
         "ops_per_second": item["operationsPerSecond"],
         "p50_us": latency["p50"], "p90_us": latency["p90"], "p99_us": latency["p99"], "max_us": latency["max"],
         "cpu_us_per_op": item["cpuMicrosPerOperation"], "errors": sum(item["errors"].values()),
-    }}
+    }
 
 
-def from_redis(text):
-    # "SET","14000.00","3.4","1.1","3.2","5.4","7.7","20.0": rate, then milliseconds avg, min, p50, p95, p99, max
-    rows = [row for row in csv.reader(io.StringIO(text)) if len(row) == 8 and row[0] != "test"]
-    return {row[0].split()[0]: {
-        "ops_per_second": float(row[1]), "p50_us": float(row[4]) * 1000, "p99_us": float(row[6]) * 1000,
-        "max_us": float(row[7]) * 1000, "errors": 0,
-    } for row in rows}
-
-
-FORMATS = {"peers": from_peers, "flotilla": from_flotilla, "redis": from_redis}
+FORMATS = {"peers": from_peers, "flotilla": from_flotilla}
 
 
 def run(arguments):
     command = arguments.command[1:] if arguments.command[:1] == ["--"] else arguments.command
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
     if done.returncode != 0:
         sys.exit(f"{command[0]} failed with {done.returncode}: {done.stdout}")
-    measured = FORMATS[arguments.format](done.stdout)
-    if not measured:
-        sys.exit(f"{command[0]} said nothing that can be read: {done.stdout}")
-    for name, figures in measured.items():
-        case = " ".join(part for part in (name, arguments.case) if part)
-        line = {"bench": arguments.bench, "case": case, "system": arguments.system, "round": arguments.round, "errors": 0}
-        line.update(figures)
-        if "cpu_us_per_op" not in line and arguments.requests:
-            cpu = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-            line["cpu_us_per_op"] = cpu * 1e6 / arguments.requests
-        print(json.dumps(line), flush=True)
+    line = {"bench": arguments.bench, "case": arguments.case, "system": arguments.system, "round": arguments.round, "errors": 0}
+    line.update(FORMATS[arguments.format](done.stdout))
+    print(json.dumps(line), flush=True)
 
 
 def spread(ratios):
@@ -162,7 +143,6 @@ def main():
         one.add_argument(f"--{name}", required=True)
     one.add_argument("--round", type=int, required=True)
     one.add_argument("--format", choices=FORMATS, required=True)
-    one.add_argument("--requests", type=int, help="requests of the whole run: CPU is then this process's child's")
     one.add_argument("command", nargs=argparse.REMAINDER)
     one.set_defaults(do=run)
     many = verbs.add_parser("table")

@@ -3,7 +3,7 @@
 //! results can be compared.
 
 use clap::Parser;
-use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, Identity, TlsOptions};
+use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, Identity, TlsOptions, Txn, TxnOp};
 use flotilla_peers::{cpu_time, figures};
 use hdrhistogram::Histogram;
 use std::error::Error;
@@ -39,6 +39,9 @@ struct Arguments {
     /// Seconds to warm up before measuring.
     #[arg(long, default_value_t = 2)]
     warmup: u64,
+    /// Write every key once before the warm-up.
+    #[arg(long)]
+    prefill: bool,
 }
 
 /// Returns the key for `number`: two hexadecimal digits from its hash, followed by the number.
@@ -53,6 +56,16 @@ fn draw(state: &mut u64) -> u64 {
     let z = (*state ^ (*state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     z ^ (z >> 31)
+}
+
+/// Writes every key once, in transactions of 100 puts. etcd accepts at most 128 by default.
+async fn prefill(mut client: Client, arguments: &Arguments) -> Result<(), etcd_client::Error> {
+    let put = |number| TxnOp::put(key(number), vec![b'x'; arguments.value_size], None);
+    for first in (0..arguments.keys).step_by(100) {
+        let puts: Vec<_> = (first..arguments.keys.min(first + 100)).map(put).collect();
+        client.txn(Txn::new().and_then(puts)).await?;
+    }
+    Ok(())
 }
 
 async fn one_client(mut client: Client, arguments: Arguments, seed: u64, begin: Instant) -> (Histogram<u64>, u64) {
@@ -97,6 +110,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for number in 0..arguments.connections {
         let endpoint = &arguments.endpoints[number % arguments.endpoints.len()];
         connections.push(Client::connect([endpoint], options(&arguments)?).await?);
+    }
+    if arguments.prefill {
+        prefill(connections[0].clone(), &arguments).await?;
     }
     let begin = Instant::now();
     let tasks: Vec<_> = (0..arguments.clients)
