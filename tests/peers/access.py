@@ -15,8 +15,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-ROUNDS = 7
-WORKLOADS = [("get", 1, 100_000), ("set", 1, 50_000), ("get", 16, 800_000), ("set", 16, 200_000)]
+ROUNDS = 5
+WORKLOADS = [("get", 1, 30_000), ("set", 1, 15_000), ("get", 16, 120_000), ("set", 16, 60_000)]
 LIMITED_RULES = "~key:* +@all -@dangerous"
 CLUSTER = ["bash", str(Path(__file__).with_name("flotilla.sh"))]
 
@@ -56,6 +56,7 @@ def measure(directory: Path) -> None:
         "limited user": [*plain, "--user", "limited", "-a", password],
     }
     benchmark(pid, variants["plain"], WORKLOADS[-1])
+    print(f"10,000 keys with values of 256 bytes (2.7 MB) in one range, {ROUNDS} rounds")
     for workload in WORKLOADS:
         rounds = [{name: benchmark(pid, words, workload) for name, words in variants.items()} for _ in range(ROUNDS)]
         print(f"{workload[0]}, pipeline {workload[1]}: {statistics.median(one['plain'][0] for one in rounds):.0f}/s")
@@ -71,7 +72,9 @@ def main() -> None:
     directory = Path(sys.argv[1]).resolve()
     subprocess.run([*CLUSTER, "certs", directory], check=True)
     try:
-        subprocess.run([*CLUSTER, "start", directory, "1"], check=True, env={**os.environ, "RESP_TLS": "1"})
+        # The keys must stay in one range, so that the clients stay with its leader.
+        variables = {**os.environ, "RESP_TLS": "1", "FLOTILLA_SPLIT_REQUESTS": "0"}
+        subprocess.run([*CLUSTER, "start", directory, "1"], check=True, env=variables)
         measure(directory)
     finally:
         subprocess.run([*CLUSTER, "stop", directory], check=True)

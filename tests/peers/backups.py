@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Measures backups, restores and the pause of a cut on three nodes.
 
-Usage: FLOTILLA=target/release/flotilla tests/peers/backups.py DIRECTORY [GIGABYTES]
+Usage: FLOTILLA=target/release/flotilla tests/peers/backups.py DIRECTORY data GIGABYTES
+       FLOTILLA=target/release/flotilla tests/peers/backups.py DIRECTORY pause
 
-The first part loads random keys with incompressible values (3 GB by default), backs up a third and then all of
-them, measures the clients' latency with and without a backup, and restores the backup into a new cluster. The
-second part takes cuts of 10,000 ranges under load. The directory needs five times the data's size.
+`data` loads random keys with incompressible values, backs up a third and then all of them, measures the clients'
+latency with and without a backup, and restores the backup into a new cluster. The directory needs five times the
+data's size. `pause` takes cuts of 10,000 ranges under load.
 """
 
 import contextlib
@@ -27,7 +28,7 @@ VALUE_BYTES = 1000
 LOADERS = 6
 PIPELINE = 128
 CLIENT_RATE = 2000
-LATENCY_SECONDS = 8
+LATENCY_SECONDS = 5
 CUTS = 10
 CUT_RANGES = 10_000
 FOUNDING_RANGES_MAX = 4096
@@ -138,19 +139,21 @@ def measure_pause(directory: Path) -> None:
     shutil.rmtree(repository)
     logs = "".join(path.read_text() for path in directory.glob("node-*.log"))
     pauses = [float(number) * MILLISECONDS[unit] for number, unit in re.findall(r"pause=([\d.]+)(\w+)", logs)]
-    print(f"{len(pauses)} pauses of nodes in {CUTS} backups of {CUT_RANGES} ranges:", end=" ")
+    print(f"{len(pauses)} pauses of nodes in {CUTS} backups of {CUT_RANGES} ranges with 1,000 keys of 256 bytes:", end=" ")
     print(f"median {statistics.median(pauses):.0f} ms, longest {max(pauses):.0f} ms")
 
 
 def main() -> None:
-    if len(sys.argv) not in (2, 3) or "FLOTILLA" not in os.environ:
+    if (sys.argv[2:3], len(sys.argv)) not in ((["data"], 4), (["pause"], 3)) or "FLOTILLA" not in os.environ:
         sys.exit(__doc__)
     directory = Path(sys.argv[1]).resolve()
     os.environ["FLOTILLA_ENDPOINTS"] = "127.0.0.1:7500,127.0.0.1:7510,127.0.0.1:7520"
     for name, file in (("CA", "ca.crt"), ("CERT", "client.crt"), ("KEY", "client.key")):
         os.environ[f"FLOTILLA_{name}"] = str(directory / file)
-    measure_data(directory, 1000 * float(sys.argv[2] if len(sys.argv) == 3 else 3))
-    measure_pause(directory)
+    if sys.argv[2] == "data":
+        measure_data(directory, 1000 * float(sys.argv[3]))
+    else:
+        measure_pause(directory)
 
 
 if __name__ == "__main__":

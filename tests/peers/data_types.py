@@ -6,12 +6,10 @@ Usage: FLOTILLA=target/release/flotilla tests/peers/data_types.py DIRECTORY CASE
   types    redis-benchmark with 50 clients, for a write and a read of each type
   limiter  a rate-limiter script on one key, with 1, 8 and 64 clients
   bullmq   jobs per second, without Kvrocks; needs the packages that tests/run installs into target/clients
-  queue    ten million pushes and pops on one list, on Flotilla only
   large    the latency of GET while another client reads and deletes a hash of a million fields, on Flotilla only
-  plain    GET and SET beside the binary that BEFORE names
 
 valkey-server, kvrocks and redis-benchmark must be on the PATH. The servers use ports from 7500 to 7541 on 127.0.0.1.
-Clients connect to the node that leads the only range at the start. Each figure is the median of the rounds.
+Clients connect to the node that leads the only range. Each figure is the median of the rounds.
 """
 
 import contextlib
@@ -28,6 +26,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 CLUSTER = ["bash", str(HERE / "flotilla.sh")]
 ROUNDS = 3
+REQUESTS = 10_000
 RANDOM, VALUE = "__rand_int__", "x" * 100
 WORKLOADS = [
     f"HSET hash {RANDOM} {VALUE}",
@@ -42,6 +41,7 @@ WORKLOADS = [
     f"XADD stream * field {VALUE}",
     "XRANGE stream - + COUNT 10",
 ]
+SIZES = ["HLEN hash", "SCARD set", "LLEN list", "ZCARD zset", "XLEN stream"]
 LIMITER = "local n = redis.call('incr', KEYS[1]) if n == 1 then redis.call('expire', KEYS[1], 60) end return n"
 
 Ports = dict[str, int]
@@ -61,7 +61,8 @@ def cli(port: int, *command: str) -> str:
 @contextlib.contextmanager
 def flotilla(directory: Path, binary: str) -> Iterator[int]:
     """Runs three nodes, and yields the Redis port of the leader."""
-    variables = {**os.environ, "FLOTILLA": binary}
+    # The keys must stay in one range, so that the clients stay with its leader.
+    variables = {**os.environ, "FLOTILLA": binary, "FLOTILLA_SPLIT_REQUESTS": "0"}
     subprocess.run([*CLUSTER, "certs", directory], check=True, env=variables)
     try:
         subprocess.run([*CLUSTER, "start", directory, "1"], check=True, env=variables, stdout=sys.stderr)
@@ -110,15 +111,6 @@ def bullmq(port: int) -> float:
     return float(subprocess.run(command, check=True, env=variables, stdout=subprocess.PIPE, timeout=300).stdout)
 
 
-def queue(port: int) -> None:
-    """Pushes and pops in turns on a list that never becomes empty, and prints the rates of each million."""
-    benchmark(port, 1024, 1, ["LPUSH", "queue", VALUE], 64)
-    for million in range(1, 11):
-        turns = [[benchmark(port, 102_400, 8, words, 64) for words in (["LPUSH", "queue", VALUE], ["RPOP", "queue"])] for _ in range(10)]
-        pushes, pops = (statistics.median(rates) for rates in zip(*turns, strict=True))
-        print(f"million {million}: {pushes:,.0f} pushes/s, {pops:,.0f} pops/s, length {cli(port, 'llen', 'queue')}", flush=True)
-
-
 def beside(port: int, command: list[str]) -> str:
     """Runs a program, and describes its duration and the latency of the GETs that were sent meanwhile."""
     latencies: list[float] = []
@@ -145,6 +137,7 @@ def large(port: int) -> None:
     """Fills a hash, and then reads and deletes it beside a client that reads another key of the same range."""
     for first in range(0, 1_000_000, 5000):
         cli(port, "hset", "large", *(word for at in range(first, first + 5000) for word in (f"f{at}", f"{at:032}")))
+    print("\nThe hash has 1,000,000 fields with values of 32 bytes (39 MB).\n")
     print("| command | reply | duration | GET p50 / p99 / longest |\n|---|--:|--:|--:|")
     print(f"| none | {beside(port, ['sleep', '3'])} |")
     for name in ["HLEN", *["HGETALL"] * ROUNDS, "DEL"]:
@@ -152,22 +145,9 @@ def large(port: int) -> None:
     print(f"| none, during the sweep | {beside(port, ['sleep', '3'])} |")
 
 
-def plain(directory: Path) -> None:
-    """Starts the two builds in turns, and prints the ratios of their rates."""
-    loads = [("set", 1, 50_000), ("get", 1, 100_000), ("set", 16, 200_000), ("get", 16, 600_000)]
-
-    def rates(binary: str) -> list[float]:
-        with flotilla(directory, binary) as port:
-            return [benchmark(port, requests, 50, ["-t", name, "-d", "256"], depth) for name, depth, requests in loads]
-
-    rounds = [(rates(os.environ["FLOTILLA"]), rates(os.environ["BEFORE"])) for _ in range(7)]
-    for at, (name, depth, _) in enumerate(loads):
-        print(f"{name}, pipeline {depth}: {spread([now[at] / before[at] for now, before in rounds])}")
-
-
 def main() -> None:
     cases = set(sys.argv[2:])
-    if not cases or "FLOTILLA" not in os.environ or cases - {"types", "limiter", "bullmq", "queue", "large", "plain"}:
+    if not cases or "FLOTILLA" not in os.environ or cases - {"types", "limiter", "bullmq", "large"}:
         sys.exit(__doc__)
     directory, binary = Path(sys.argv[1]).resolve(), os.environ["FLOTILLA"]
     if cases & {"types", "limiter", "bullmq"}:
@@ -179,20 +159,18 @@ def main() -> None:
             ports = {"Flotilla": ours, "Valkey": valkey, "Kvrocks": kvrocks}
             print("| load | Flotilla/s | Valkey/s | Kvrocks/s | ratio to Valkey |\n|---|--:|--:|--:|--:|")
             for line in WORKLOADS if "types" in cases else []:
-                compare(f"`{line.split()[0]}`", ports, load(20_000, 50, line.split()))
+                compare(f"`{line.split()[0]}`", ports, load(REQUESTS, 50, line.split()))
             for clients in [1, 8, 64] if "limiter" in cases else []:
                 evalsha = ["EVALSHA", *{cli(port, "script", "load", LIMITER) for port in ports.values()}, "1", "hot"]
-                compare(f"rate limiter, {clients} clients", ports, load(min(2000 * clients, 20_000), clients, evalsha))
+                compare(f"rate limiter, {clients} clients", ports, load(min(1000 * clients, REQUESTS), clients, evalsha))
             if "bullmq" in cases:
                 compare("BullMQ jobs", {"Flotilla": ours, "Valkey": valkey}, bullmq)
-    if "queue" in cases:
-        with flotilla(directory, binary) as ours:
-            queue(ours)
+            if "types" in cases:
+                sizes = ", ".join(f"{command} is {cli(ours, *command.split())}" for command in SIZES)
+                print(f"\nValues have {len(VALUE)} bytes, and the list had {ROUNDS * REQUESTS:,} before RPOP. At the end, {sizes}.")
     if "large" in cases:
         with flotilla(directory, binary) as ours:
             large(ours)
-    if "plain" in cases:
-        plain(directory)
 
 
 if __name__ == "__main__":

@@ -63,6 +63,7 @@ async def compare_latency() -> None:
         rounds.append((statistics.median(puts), statistics.median(both)))
     ratios = [both / put for put, both in rounds]
     put_ms, both_ms = (statistics.median(column) for column in zip(*rounds, strict=True))
+    print(f"at most {len(ACCOUNTS) * REQUESTS_PER_ROUND:,} keys with values of 5 bytes in {len(ACCOUNTS)} ranges")
     print(f"p50 of SET {put_ms:.2f} ms, of MSET over two ranges {both_ms:.2f} ms")
     print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
 
@@ -84,6 +85,7 @@ async def contend() -> None:
     total = sum([int((await client.call(f"INCRBY {account} 0"))[1:]) for account in ACCOUNTS])
     if total != 0:
         raise RuntimeError(f"the accounts sum to {total} instead of 0")
+    print(f"{CLIENTS} clients and {len(ACCOUNTS)} accounts for {TRANSFER_SECONDS} s")
     print(f"{sum(counts) / TRANSFER_SECONDS:.0f} transfers a second, {min(counts)} to {max(counts)} for each client")
     p50, p99 = (latencies[len(latencies) * percent // 100] for percent in (50, 99))
     print(f"p50 {p50:.0f} ms, p99 {p99:.0f} ms, longest {latencies[-1]:.0f} ms")
