@@ -167,6 +167,10 @@ pub(crate) const RESERVE_SHARE: u64 = 8;
 /// records that arrive during a checkpoint.
 pub(crate) const CUT_SHARE: u64 = 4;
 
+/// A checkpoint reads the entries that start within this many bytes of the ring together, when it copies them
+/// to the `cold` table.
+pub(crate) const SPILL_READ_BYTES: u64 = 1 << 20;
+
 /// The maximum number of incoming snapshots that are staged at the same time.
 pub(crate) const STAGINGS_MAX: usize = 16;
 

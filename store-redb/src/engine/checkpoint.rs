@@ -5,8 +5,8 @@
 //! thread flushes the frozen memtables as extents, and publishes them together with the group rows in one
 //! durable commit. It then advances the tail of the log ring.
 //!
-//! The tail stays one checkpoint behind. Live entries that the tail passes must be copied to the cold table,
-//! and the delay gives the groups a whole checkpoint interval to truncate them first.
+//! The tail moves to the cut of the previous checkpoint. Live entries that the tail passes must be copied to
+//! the cold table, and the delay gives the groups a whole checkpoint interval to truncate them first.
 //!
 //! A clean shutdown writes a final checkpoint, which does not move the tail.
 //!
@@ -97,6 +97,9 @@ impl Engine {
         if let Some(group) = self.unkept(worker, &rows) {
             warn_of_unkept(group);
         }
+        if lock(&self.log.index).note_cut() {
+            self.checkpoints.log_bytes_since_cut.store(0, Ordering::Relaxed);
+        }
         let mut cuts = lock(&self.checkpoints.cuts);
         assert_eq!(
             cuts.id, cut,
@@ -162,7 +165,6 @@ impl Engine {
             self.space.holds_tail.store(holds_tail, Ordering::Relaxed);
             index.plan(holds_tail.then_some(tail))
         };
-        self.checkpoints.log_bytes_since_cut.store(0, Ordering::Relaxed);
         if !self.store(&plan, &extents) {
             return false;
         }
@@ -273,11 +275,18 @@ impl Engine {
                     .note_freed(old.map_or(0, |old| old.value().len() as u64));
             }
         }
-        for (group, index, placed) in &plan.spill {
-            let bytes = self.read_ring_bytes(*placed)?;
-            crate::format::codec::read_entry(*group, *index, &bytes)?;
-            let key = cold_key(*group, *index);
-            cold.insert(&key, seal(&key, &bytes).as_slice())?;
+        for (span, entries) in plan.spill_reads() {
+            let mut read = vec![0; (span.end - span.start) as usize];
+            self.log
+                .file
+                .read_ring(span.start, &mut read)
+                .map_err(redb::Error::Io)?;
+            for (group, index, placed) in entries {
+                let bytes = &read[(placed.ring_offset() - span.start) as usize..][..placed.length()];
+                crate::format::codec::read_entry(*group, *index, bytes)?;
+                let key = cold_key(*group, *index);
+                cold.insert(&key, seal(&key, bytes).as_slice())?;
+            }
         }
         self.counters
             .spilled

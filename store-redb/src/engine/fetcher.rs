@@ -150,7 +150,7 @@ impl Engine {
     }
 
     /// Reads the encoded bytes of an entry from the ring, without verifying them.
-    pub(crate) fn read_ring_bytes(&self, placed: EntryLocation) -> Result<Vec<u8>, StorageFailure> {
+    fn read_ring_bytes(&self, placed: EntryLocation) -> Result<Vec<u8>, StorageFailure> {
         let mut bytes = vec![0; placed.length()];
         self.log
             .file

@@ -564,6 +564,7 @@ impl<'a> Scan<'a> {
             groups: BTreeMap::new(),
             durable: self.at,
             captured: self.tail,
+            cut: None,
             releases: 0,
             lifecycle: self.lifecycle,
         };

@@ -13,7 +13,7 @@ pub(crate) struct Checkpoints {
     pub(crate) cuts: Mutex<Cuts>,
     /// Notified when all workers have frozen their memtables, or when the store stops.
     pub(crate) cut_ready: Condvar,
-    /// The number of bytes written to the log since the last checkpoint read the log index.
+    /// The number of bytes written to the log since a worker first froze its memtable for the last cut.
     pub(crate) log_bytes_since_cut: AtomicU64,
 }
 

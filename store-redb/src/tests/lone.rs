@@ -113,9 +113,8 @@ impl Lone {
         assert_eq!(acknowledged, self.batches, "{what}: {:?}", self.store.stats());
     }
 
-    /// Freezes the memtable if a checkpoint is due, and tries to write the checkpoint. Returns `true` if one
-    /// was written.
-    pub(super) fn try_checkpoint(&mut self) -> bool {
+    /// Freezes the memtable if a checkpoint is due.
+    pub(super) fn freeze(&mut self) {
         if let Some(cut) = self.storage.cut_wanted() {
             self.state.freeze(cut);
             let row = GroupRow {
@@ -131,6 +130,12 @@ impl Lone {
             };
             self.storage.freeze(cut, vec![row]);
         }
+    }
+
+    /// Freezes the memtable if a checkpoint is due, and tries to write the checkpoint. Returns `true` if one
+    /// was written.
+    pub(super) fn try_checkpoint(&mut self) -> bool {
+        self.freeze();
         let is_done = self.store.checkpoint_once();
         if is_done {
             self.storage.truncate(GROUP, Index(self.applied));

@@ -2,6 +2,7 @@
 
 mod amend;
 mod backward;
+mod cold;
 mod conformance;
 mod crash;
 mod directory;

@@ -58,6 +58,11 @@ impl EntryLocation {
         self.sequence == 0
     }
 
+    /// Returns a key that sorts the locations in the ring in the order in which they were written.
+    pub(crate) fn order(self) -> (u64, u64) {
+        (self.sequence, self.ring_offset())
+    }
+
     pub(crate) fn ring_offset(self) -> u64 {
         self.packed >> 24
     }
@@ -75,9 +80,11 @@ pub(crate) struct LogIndex {
     /// The earliest offset for the next record, and that record's number. All earlier records are durable and
     /// indexed.
     pub(crate) durable: Position,
-    /// The value of `durable` at the last checkpoint. The next checkpoint moves the ring's tail to this
-    /// position.
+    /// The value of `durable` at the cut of the last checkpoint. The next checkpoint moves the ring's tail to
+    /// this position.
     pub(crate) captured: Position,
+    /// The value of `durable` when the first worker froze its memtable for the pending checkpoint.
+    pub(crate) cut: Option<Position>,
     /// The number of times that ring space was released. If it is unchanged after a read from the ring, the
     /// data was not overwritten during the read.
     pub(crate) releases: u64,

@@ -4,8 +4,12 @@
 use super::{EntryLocation, LogIndex};
 use crate::format::header::Position;
 use crate::format::span::Piece;
+use crate::limits::SPILL_READ_BYTES;
 use multiraft::{GroupId, Index, ReplicaId};
 use std::ops::Range;
+
+/// An entry that a checkpoint copies to the `cold` table, with its location in the ring.
+pub(crate) type Spill = (GroupId, Index, EntryLocation);
 
 /// Everything that a checkpoint writes besides the memtables' data, taken from one consistent view of the log
 /// index.
@@ -18,8 +22,8 @@ pub(crate) struct CheckpointPlan {
     /// The key spans, each with its slot, that no group row maps once this plan is durable. Their data can
     /// then be deleted.
     died: Vec<Piece>,
-    /// The entries to copy from the ring to the `cold` table.
-    pub(crate) spill: Vec<(GroupId, Index, EntryLocation)>,
+    /// The entries to copy from the ring to the `cold` table, in the order in which they were written.
+    pub(crate) spill: Vec<Spill>,
     /// The index ranges to delete from the `cold` table, for each group.
     pub(crate) remove: Vec<(GroupId, Range<u64>)>,
     /// The first and the last index that the `cold` table holds afterwards, for each group whose range
@@ -31,7 +35,38 @@ pub(crate) struct CheckpointPlan {
     pub(crate) reflected: u64,
 }
 
+impl CheckpointPlan {
+    /// Divides `spill` into runs of entries that one read can fetch. Returns each run with its bytes in the ring.
+    ///
+    /// The log bypasses the page cache, so a read for each entry would wait for the disk each time. A run never
+    /// spans the ring's end, so it covers only durable records and none that is being written.
+    pub(crate) fn spill_reads(&self) -> impl Iterator<Item = (Range<u64>, &[Spill])> {
+        let mut rest = &self.spill[..];
+        std::iter::from_fn(move || {
+            let start = rest.first()?.2.ring_offset();
+            let window = start..start + SPILL_READ_BYTES;
+            let is_near = |(.., placed): &&Spill| window.contains(&placed.ring_offset());
+            let (run, later) = rest.split_at(rest.iter().take_while(is_near).count());
+            rest = later;
+            let ends = run
+                .iter()
+                .map(|(.., placed)| placed.ring_offset() + placed.length() as u64);
+            Some((start..ends.max()?, run))
+        })
+    }
+}
+
 impl LogIndex {
+    /// Records that a worker has frozen its memtable for the pending checkpoint. Returns `true` for the first worker.
+    ///
+    /// That checkpoint does not reflect the entries that arrive during its flush, so their groups cannot truncate
+    /// them. If the next checkpoint moved the tail past them, it would have to copy them all to the `cold` table.
+    pub(crate) fn note_cut(&mut self) -> bool {
+        let is_first = self.cut.is_none();
+        self.cut.get_or_insert(self.durable);
+        is_first
+    }
+
     /// Returns an upper bound of the disk space for the entries that the next checkpoint would copy to the
     /// cold table. redb may leave half of a page empty.
     pub(crate) fn spill_bound(&self) -> u64 {
@@ -51,7 +86,7 @@ impl LogIndex {
     }
 
     /// Returns what a checkpoint must write so that the records before `bound` are no longer needed. If
-    /// `bound` is `None`, uses the durable end of the log at the previous checkpoint.
+    /// `bound` is `None`, uses the durable end of the log at the cut of the previous checkpoint.
     pub(crate) fn plan(&mut self, bound: Option<Position>) -> CheckpointPlan {
         let bound = bound.unwrap_or(self.captured);
         let ahead = self.children_ahead();
@@ -89,6 +124,7 @@ impl LogIndex {
                 plan.rows.push((*group, log.replica, log.encode_row()));
             }
         }
+        plan.spill.sort_unstable_by_key(|(.., placed)| placed.order());
         plan.gone.extend(
             buried
                 .into_iter()
@@ -97,8 +133,9 @@ impl LogIndex {
         // While the child of a split has no group row, the ring's tail must not pass the record of the
         // child's creation. So the next checkpoint's target for the tail advances only if there is no such
         // child.
+        let cut = self.cut.take().unwrap_or(self.durable);
         if ahead.is_empty() {
-            self.captured = self.durable;
+            self.captured = cut;
         }
         plan
     }

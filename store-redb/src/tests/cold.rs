@@ -1,0 +1,41 @@
+//! Tests which log entries a checkpoint copies to the `cold` table, and that the copies are intact.
+
+use super::lone::{GROUP, Lone};
+use super::world::{IDENTITY, command, options};
+use crate::{SimDisk, Store};
+use std::sync::Arc;
+
+#[test]
+fn entries_that_arrive_during_a_flush_are_not_copied() {
+    let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+    for round in 0..4 {
+        lone.store.want_checkpoint();
+        lone.freeze();
+        (0..3).for_each(|key| lone.write(3 * round + key, 100));
+        assert!(lone.try_checkpoint());
+    }
+    assert_eq!(lone.store.stats().spilled, 0);
+}
+
+#[test]
+fn entries_on_both_sides_of_the_ring_end_are_copied_intact() {
+    let disk = Arc::new(SimDisk::new());
+    let mut lone = Lone::open(disk.clone()).unwrap();
+    let mut entries = Vec::new();
+    while lone.store.stats().log_bytes < 3 * options(1).ring_bytes {
+        for _ in 0..3 {
+            // The entries are never applied, so they are never truncated.
+            let batch = [1, 2].map(|at| command(1, lone.last + at, lone.last + at, 1_500));
+            entries.extend(batch.clone());
+            lone.submit(None, None, batch.into());
+            lone.commit_all("one batch");
+        }
+        lone.checkpoint();
+    }
+    lone.checkpoint();
+    assert_eq!(lone.store.stats().spilled, entries.len() as u64);
+    drop(lone);
+    let opened = Store::open_on(disk, IDENTITY, options(1)).unwrap();
+    let found = opened.groups.iter().find(|found| found.group == GROUP).unwrap();
+    assert_eq!(found.restored.entries[..], entries[..]);
+}
