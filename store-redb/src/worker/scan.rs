@@ -14,7 +14,7 @@ use crate::state::memtable::gaps::RemovedKeys;
 use crate::state::memtable::{Key, WorkerMemtables};
 use bytes::Bytes;
 use std::collections::btree_map;
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 
 /// The read-ahead factor of a scan. After a cache miss, the load reads this many times the bytes that the
 /// scan had passed, so a long scan needs few retries.
@@ -104,18 +104,12 @@ impl Scan<'_, '_> {
 
     /// Returns the writes of the active and of the frozen memtable, in that order.
     fn writes<'m>(&self, memory: &'m WorkerMemtables, piece: &Piece) -> Vec<Writes<'m>> {
-        let end = piece
-            .span
-            .end
-            .as_deref()
-            .map_or(Bound::Unbounded, Bound::Excluded);
-        let bounds = (Bound::Included(&piece.span.start[..]), end);
         let tables =
             std::iter::once(&memory.active).chain(memory.frozen.as_ref().map(|frozen| &frozen.table));
         let writes = tables
             .filter_map(|table| table.slots.get(&piece.slot))
             .map(|pairs| {
-                let mut rest = pairs.range::<[u8], _>(bounds);
+                let mut rest = pairs.range::<[u8], _>(piece.span.bounds());
                 Writes {
                     next: self.direction.next(&mut rest),
                     rest,

@@ -6,7 +6,6 @@ use crate::seeded::{self, RunBug};
 use bytes::Bytes;
 use multiraft::GroupId;
 use std::fmt;
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// The rows that a group has written since its last checkpoint, on their way to another worker. See
@@ -43,14 +42,8 @@ impl WorkerMemtables {
         let places = Arc::clone(self.places(group));
         let (mut writes, mut size) = (Vec::new(), Size::default());
         for piece in places.pieces() {
-            let end = piece
-                .span
-                .end
-                .as_deref()
-                .map_or(Bound::Unbounded, Bound::Excluded);
-            let bounds = (Bound::Included(&piece.span.start[..]), end);
             let pairs = self.active.slots.get(&piece.slot).into_iter();
-            for (key, value) in pairs.flat_map(|pairs| pairs.range::<[u8], _>(bounds)) {
+            for (key, value) in pairs.flat_map(|pairs| pairs.range::<[u8], _>(piece.span.bounds())) {
                 size += Size {
                     entries: 1,
                     bytes: cost(key, value.as_ref()),
