@@ -440,15 +440,25 @@ impl AutoSplit {
     /// that has received the fewest parts so far, including this one. Other ranges do not count, because they
     /// may be idle.
     async fn share_out(&self, parts: &[GroupId], counts: &mut BTreeMap<NodeId, usize>) {
+        if parts.is_empty() {
+            return;
+        }
+        let mut leads = self.leads();
         for &part in parts {
-            let leader = self.pass_on(part, counts).await.unwrap_or(self.node);
+            let leader = self.pass_on(part, counts, &leads).await.unwrap_or(self.node);
             *counts.entry(leader).or_default() += 1;
+            *leads.entry(leader).or_default() += 1;
         }
     }
 
     /// Transfers the leadership of `part` to a node that has received fewer parts than this one, and returns
     /// that node. Returns `None` if this node remains the leader.
-    async fn pass_on(&self, part: GroupId, counts: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
+    async fn pass_on(
+        &self,
+        part: GroupId,
+        counts: &BTreeMap<NodeId, usize>,
+        leads: &BTreeMap<NodeId, usize>,
+    ) -> Option<NodeId> {
         let until = Instant::now() + STATUS_TIMEOUT * 2;
         let count = |node| counts.get(&node).copied().unwrap_or_default();
         while Instant::now() < until {
@@ -456,7 +466,7 @@ impl AutoSplit {
             if status.membership.voters.len() < 2 {
                 return None;
             }
-            match successor(&status, counts, &self.leads()) {
+            match successor(&status, counts, leads) {
                 Some((_, home)) if count(home) >= count(self.node) => return None,
                 Some((successor, home))
                     if self.rafts.of(part).transfer_leadership(successor).await.is_ok() =>
