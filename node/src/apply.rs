@@ -37,6 +37,7 @@ use multiraft::{
     Clock, CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
     ReplicaId, RestoredGroup, SplitChild, Stamp, StateMachine, Term, Unapplied,
 };
+use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -73,7 +74,7 @@ pub use loads::{Load, Loads};
 pub struct Machine {
     node: NodeId,
     state: WorkerState,
-    groups: BTreeMap<GroupId, Local>,
+    groups: FxHashMap<GroupId, Box<Local>>,
     /// The child replicas that splits created during the last `apply`.
     born: Vec<SplitChild>,
     watch: Watch,
@@ -236,7 +237,7 @@ impl Machine {
         Machine {
             node,
             state,
-            groups: BTreeMap::new(),
+            groups: FxHashMap::default(),
             born: Vec::new(),
             watch,
             installs: Installs::default(),
@@ -374,7 +375,7 @@ impl StateMachine for Machine {
     }
 
     fn adopt(&mut self, group: GroupId, state: ReleasedState) {
-        let state = state.downcast::<(Local, ReleasedRows)>();
+        let state = state.downcast::<(Box<Local>, ReleasedRows)>();
         let (local, rows) = *state.expect("all workers run this state machine");
         self.state.adopt(rows);
         self.watch.view.relocate(group, self.state.worker());
@@ -555,7 +556,7 @@ impl StateMachine for Machine {
         assert!(is_alone, "{group} lives on two workers");
         self.publish_opened(group, &local);
         self.installs.on_new_keys(self.now);
-        self.groups.insert(group, local);
+        self.groups.insert(group, Box::new(local));
     }
 
     fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {

@@ -23,8 +23,9 @@ type Row<'a> = (Slot, &'a [u8], Option<&'a [u8]>);
 impl Engine {
     /// Writes the frozen memtables of all workers.
     pub(crate) fn flush(&self, frozen: &[Arc<Frozen>]) -> Result<Vec<NewExtent>, WriteError> {
-        let slots = frozen.iter().flat_map(|frozen| &frozen.table.slots);
-        let rows = slots.flat_map(|(slot, pairs)| {
+        let mut slots = Vec::from_iter(frozen.iter().flat_map(|frozen| &frozen.table.slots));
+        slots.sort_by_key(|(slot, _)| **slot);
+        let rows = slots.into_iter().flat_map(|(slot, pairs)| {
             pairs
                 .iter()
                 .map(|(key, value)| (*slot, &key[..], value.as_deref()))

@@ -10,7 +10,7 @@ pub(crate) const SLOT_BYTES: usize = 12;
 const SHORT: Malformed = Malformed("a stored key is shorter than its slot prefix");
 
 /// The ID of a key space. It is the prefix of all stored keys in that space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Slot {
     /// The incarnation of the node when it allocated the slot.
     pub(crate) incarnation: u64,

@@ -20,6 +20,7 @@ use crate::runs::Version;
 use bytes::Bytes;
 use gaps::Gaps;
 use multiraft::{CutId, EntryId, GroupId};
+use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
@@ -68,10 +69,12 @@ pub(crate) struct Progress {
 /// The applied writes of all groups of one worker.
 ///
 /// Writes are keyed by slot instead of by group, so the child of a split sees the earlier writes to its keys.
+/// Every write looks up its slot and its group. With thousands of groups, a tree would cost several cache misses
+/// for each lookup, so these are hash maps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Memtable {
-    pub(crate) slots: BTreeMap<Slot, Pairs>,
-    pub(crate) groups: BTreeMap<GroupId, Progress>,
+    pub(crate) slots: FxHashMap<Slot, Pairs>,
+    pub(crate) groups: FxHashMap<GroupId, Progress>,
     /// The new key-to-slot mappings of the groups whose mapping has changed since the last freeze.
     pub(crate) moved: BTreeMap<GroupId, Arc<Places>>,
     /// The groups that were removed or replaced. Their progress and mappings in older memtables are obsolete.
@@ -91,7 +94,7 @@ pub(crate) struct Frozen {
 #[derive(Default)]
 pub(crate) struct WorkerMemtables {
     /// The key-to-slot mapping of each group.
-    pub(crate) places: BTreeMap<GroupId, Arc<Places>>,
+    pub(crate) places: FxHashMap<GroupId, Arc<Places>>,
     pub(crate) active: Memtable,
     /// The memtable that a checkpoint is storing. It is cleared under the same lock that replaces `version`.
     pub(crate) frozen: Option<Arc<Frozen>>,
