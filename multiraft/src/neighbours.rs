@@ -16,6 +16,9 @@
 //!   group would reveal that.
 //! * A node is monitored from its first beat, or from the first time that a group wants to quiesce with it,
 //!   until the process exits. Beats are still sent to a node that is down, so that its return is noticed.
+//! * A node with quiescence turned off sends beats only to the nodes that monitor it. Without these beats, it
+//!   would always count as down. A leader that quiesced during its absence would then miss its return, and
+//!   would not create a replica that was added on it in the meantime.
 //!
 //! [`Liveness`] holds the logic. [`Neighbours`] shares it between the workers and the threads that deliver
 //! frames.

@@ -398,7 +398,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             until = now + ahead;
             let own = group.id;
             let replica = touch(&mut self.busy, id, group);
-            self.liveness.report_lost_peers(now, own, replica);
+            if self.options.replica.rests {
+                self.liveness.report_lost_peers(now, own, replica);
+            }
             replica.tick_ahead(now, ahead);
             group.give_up(now, &mut self.requests.answers);
             self.campaign_again(id);

@@ -27,8 +27,7 @@ pub struct Intake {
     slots: Arc<[Slot]>,
     homes: Arc<Homes>,
     clock: HostClock,
-    /// The failure detector that receives node heartbeats. It is set when the workers start, if quiescence is
-    /// enabled.
+    /// The failure detector that receives node heartbeats. It is set when the workers start.
     neighbours: Arc<OnceLock<Arc<Neighbours>>>,
 }
 

@@ -173,14 +173,10 @@ impl Host {
     ) -> (Host, Vec<Running<S, Arc<N>, M>>) {
         assert_eq!(parts.len(), intake.workers(), "one set of parts per worker");
         let watches = Arc::new(Watches::new(Arc::clone(intake.homes())));
-        let neighbours = options.replica.rests.then(|| {
-            let incarnation = RandomState::new().build_hasher().finish();
-            let neighbours = Neighbours::new(incarnation, parts.len(), &options.replica);
-            Arc::new(neighbours)
-        });
-        if let Some(neighbours) = &neighbours {
-            intake.watch(Arc::clone(neighbours));
-        }
+        // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
+        let incarnation = RandomState::new().build_hasher().finish();
+        let neighbours = Arc::new(Neighbours::new(incarnation, parts.len(), &options.replica));
+        intake.watch(Arc::clone(&neighbours));
         let (ends, ended) = mpsc::channel();
         let start = |(number, parts): (usize, WorkerParts<S, M>)| {
             for group in &parts.restored {
@@ -195,9 +191,7 @@ impl Host {
             let mut worker = Worker::new(storage, network, machine, restored, options.clone(), clock.now());
             worker.connect(intake.way_into(number));
             worker.spread(number, intake.workers());
-            if let Some(neighbours) = &neighbours {
-                worker.watch(Arc::clone(neighbours), number);
-            }
+            worker.watch(Arc::clone(&neighbours), number);
             Running {
                 number,
                 worker,

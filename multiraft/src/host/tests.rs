@@ -13,6 +13,7 @@ mod flow;
 mod members;
 mod parts;
 mod relocation;
+mod rest;
 
 const NODES: u64 = 3;
 
@@ -188,7 +189,7 @@ fn a_stopped_host_refuses_and_tells_its_watchers() {
 }
 
 #[test]
-fn a_host_without_groups_sleeps_for_good_and_still_stops() {
+fn a_host_without_groups_refuses_requests_and_stops() {
     let network = MemNetwork::new();
     let host = start(&network, 1, 2, 0);
     let raft = host.raft(GroupId(1));

@@ -112,6 +112,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     ///
     /// `number` is the index of this worker among those that share `neighbours`. The code that receives
     /// frames must pass the beats in them to [`Neighbours::on_beat`].
+    ///
+    /// Call this even if quiescence is turned off here, as long as another node may have it on. Otherwise
+    /// that node's quiescent leaders do not notice when this node returns.
     pub fn watch(&mut self, neighbours: Arc<Neighbours>, number: usize) {
         self.liveness.detector = Some(Detector {
             neighbours,

@@ -44,7 +44,9 @@ pub(super) struct Node {
     pub(super) router: Option<Router>,
     /// The entry point for incoming snapshots, while the node is up.
     pub(super) snapshots: Option<Snapshots>,
-    /// The failure detector, while the node is up and its groups may quiesce.
+    /// Whether quiescence is turned on in the node's current incarnation.
+    pub(super) may_rest: bool,
+    /// The failure detector, while the node is up.
     pub(super) neighbours: Option<Arc<Neighbours>>,
     /// The number of replica IDs that this node was given for each group, not counting the initial one.
     pub(super) ids: BTreeMap<GroupId, u64>,
@@ -105,6 +107,7 @@ impl Node {
             is_full: Arc::default(),
             router: None,
             snapshots: None,
+            may_rest: false,
             neighbours: None,
             ids: BTreeMap::new(),
             port: Port::default(),
@@ -184,9 +187,9 @@ impl Node {
         self.paused_until = 0;
         self.is_revised = options.is_revised;
         let workers = usize::try_from(options.workers).expect("a few workers");
-        let may_rest = self.id.0 + options.restless <= options.nodes;
+        self.may_rest = self.id.0 + options.restless <= options.nodes;
         let neighbours = Neighbours::new(self.life, workers, &options.raft);
-        self.neighbours = may_rest.then(|| Arc::new(neighbours));
+        self.neighbours = Some(Arc::new(neighbours));
         let Found {
             parts,
             staging,
@@ -235,14 +238,12 @@ impl Node {
             self.port.clone(),
             machine.clone(),
             part.restored,
-            worker_options(options, seed, self.neighbours.is_some()),
+            worker_options(options, seed, self.may_rest),
             self.clock.read(now),
         );
         worker.connect(sender.clone());
         worker.spread(number, usize::try_from(options.workers).expect("a few workers"));
-        if let Some(neighbours) = &self.neighbours {
-            worker.watch(Arc::clone(neighbours), number);
-        }
+        worker.watch(self.neighbours.clone().expect("the process is up"), number);
         Seat {
             worker,
             machine,

@@ -488,7 +488,7 @@ impl World {
     fn may_rest(&self) -> bool {
         let first = self.nodes[0].is_revised;
         let mut nodes = self.nodes.iter();
-        nodes.all(|node| node.neighbours.is_some() && node.is_revised == first)
+        nodes.all(|node| node.is_up() && node.may_rest && node.is_revised == first)
     }
 
     /// Reports that replicas have recently sent messages, although there have been no requests since `since`.

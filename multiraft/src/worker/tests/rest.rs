@@ -139,6 +139,19 @@ fn nobody_rests_with_a_node_that_does_not() {
     );
 }
 
+#[test]
+fn nodes_that_all_have_quiescence_turned_off_exchange_no_beats() {
+    let mut trio = Trio::new(1);
+    for node in &mut trio.nodes {
+        node.worker.watch(Arc::clone(&node.neighbours), 0);
+    }
+    trio.lead(0, 1);
+    trio.pass(SECOND);
+    for node in &trio.nodes {
+        assert_eq!(node.neighbours.look(0, Instant(0)).nodes, []);
+    }
+}
+
 /// A returning voter would campaign and thereby wake the quiescent leader. A learner has no vote, so it can
 /// only send `Ask`.
 #[test]
