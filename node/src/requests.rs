@@ -639,6 +639,10 @@ impl Shared {
     /// Handles a `WrongRange` response, which means that the range lacks at least one key and did nothing.
     /// The routes already include the descriptors that the responder knew.
     fn moved(&self, mut open: Open, answer: Bytes) {
+        if is_lock(&open.request.payload) {
+            // The coordinator plans again from the routes, which only the map can correct after a merge.
+            self.view.miss(open.group);
+        }
         let (key, is_atomic) = match &open.request.target {
             // A `Lock` names the range's keys and generation, so its coordinator must plan again.
             Target::Key(key) if !is_lock(&open.request.payload) => (key, false),
@@ -654,6 +658,10 @@ impl Shared {
         open.moves += 1;
         if is_news && open.moves <= MOVES_AT_ONCE_MAX {
             return self.dispatch_again(open);
+        }
+        if !is_news {
+            // The replicas of a range that was merged away do not name its successor, so the map must be read.
+            self.view.miss(open.group);
         }
         // If no time is left for another attempt, the client gets `WrongRange`, because the range does have a leader. The
         // answer does not show the cause: the range may be frozen or repairing its clock, or the routes may be outdated.

@@ -329,6 +329,28 @@ fn who_hears_nothing_new_waits_and_gives_up_in_time_without_a_guess() {
 }
 
 #[test]
+fn the_map_is_read_if_a_range_rejects_a_key_and_names_no_other_range() {
+    for tells in [true, false] {
+        let cluster = Cluster::new(tells);
+        let node = cluster.node();
+        cluster.split(b"m");
+        let (key, value) = (Slice(b"x"), Slice(b"v"));
+        let payload = StringCommand::Put { key, value }.encode();
+        ask(
+            &node,
+            by_key(b"x"),
+            Kind::Write,
+            payload,
+            Duration::from_millis(100),
+        );
+        // A split and a merge can leave the number of ranges unchanged, so that number does not reveal them.
+        let view = &node.shared.view;
+        let ranges = view.routes().descriptors().count() as u64;
+        assert_eq!(view.is_outdated(ranges), !tells);
+    }
+}
+
+#[test]
 fn a_node_that_knows_no_range_yet_waits_for_the_first() {
     let cluster = Cluster::new(true);
     let node = cluster.node_that_knows(&[]);
