@@ -32,6 +32,8 @@ const AT_ONCE: usize = 32;
 /// The interval at which ranges with unfinished work are retried, for example if no node could take a
 /// replica.
 pub const LATER: Duration = Duration::from_secs(5);
+/// The pause between two attempts to resolve the merge of a frozen range.
+const THAW_PAUSE: Duration = Duration::from_millis(250);
 /// After this time, learners are promoted even if their nodes cannot reach each other, because a single voter
 /// is worse.
 const LINK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -158,7 +160,7 @@ impl Replicator<Process> {
             {
                 if tended.insert(group) {
                     let replicator = self.clone();
-                    at_work.spawn(async move { (group, replicator.tend(group).await) });
+                    at_work.spawn(async move { (group, replicator.tend_until_thawed(group).await) });
                 } else {
                     // Another task is already processing this range, so check it again later.
                     unsettled.insert(group);
@@ -214,6 +216,19 @@ impl<L: Local> Replicator<L> {
         let mut running = placement.iter().flat_map(|placement| &placement.running);
         let told = running.find(is_running).cloned();
         told.or_else(|| recent.begun.get(&group).cloned())
+    }
+
+    /// Calls [`Replicator::tend`], and repeats it while it fails and leaves the range frozen. A frozen range serves no
+    /// key, so it must not wait for `LATER`. Returns `false` if work remains.
+    async fn tend_until_thawed(&self, group: GroupId) -> bool {
+        loop {
+            let is_settled = self.tend(group).await;
+            if is_settled || self.view.frozen(group).is_none() || self.view.leads(group).is_none() {
+                return is_settled;
+            }
+            // pace: An attempt can fail at once, so wait before the next one.
+            tokio::time::sleep(THAW_PAUSE).await;
+        }
     }
 
     /// Takes every step that is currently possible for `group`. Returns `false` if work remains.
@@ -601,6 +616,146 @@ fn passes(why: Failure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::meta::descriptor::RangeDescriptor;
+    use crate::meta::encoding::Described;
+    use crate::range_ops::merge::{Answer, Merge};
+    use crate::service::{RangeRoute, Request, Service};
+    use bytes::Bytes;
+    use multiraft::{LeadershipChange, Outcome, Term, Ticket, Turn};
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    const FROZEN: GroupId = GroupId(3);
+
+    fn range() -> RangeDescriptor {
+        RangeDescriptor {
+            group: FROZEN,
+            start: Bytes::new(),
+            end: None,
+            generation: 1,
+            replicas: BTreeMap::from([(ReplicaId(1), NodeId(1))]),
+        }
+    }
+
+    /// A mock cluster that loses the response to the first step of a merge, and has no meta group.
+    struct LossyCluster {
+        view: View,
+        steps: AtomicU64,
+    }
+
+    impl Service for LossyCluster {
+        fn submit(&self, request: Request, ticket: Ticket) {
+            let range = Described(range());
+            let answer = match Merge::decode(&request.payload) {
+                Err(_) => None,
+                Ok(_) if self.steps.fetch_add(1, Ordering::Relaxed) == 0 => None,
+                Ok(Merge::Freeze { .. }) => Some(Answer::Frozen {
+                    frozen: 1,
+                    range,
+                    totals: crate::kv::split::Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
+                }),
+                Ok(Merge::Thaw { .. }) => {
+                    self.view.freeze(FROZEN, None);
+                    Some(Answer::Done(range))
+                }
+                Ok(_) => Some(Answer::Done(range)),
+            };
+            ticket.answer(answer.map_or(Outcome::Unknown, |answer| Outcome::Answered(answer.encode())));
+        }
+
+        fn group_of(&self, _key: &[u8]) -> GroupId {
+            FROZEN
+        }
+
+        fn ranges(&self) -> Vec<RangeRoute> {
+            Vec::new()
+        }
+
+        fn layout(&self) -> u64 {
+            0
+        }
+    }
+
+    /// A local node for tests that do not use it.
+    struct Unused;
+
+    impl Local for Unused {
+        fn now(&self) -> Instant {
+            unreachable!()
+        }
+
+        async fn pause(&self) {}
+
+        async fn status(&self, _: GroupId) -> Option<Status> {
+            unreachable!()
+        }
+
+        fn bytes(&self, _: GroupId) -> Option<u64> {
+            unreachable!()
+        }
+
+        async fn change(&self, _: GroupId, _: Vec<MemberChange>) -> Result<(), Failure> {
+            unreachable!()
+        }
+
+        async fn transfer(&self, _: GroupId, _: ReplicaId) -> Result<(), Failure> {
+            unreachable!()
+        }
+
+        fn live(&self) -> BTreeSet<NodeId> {
+            unreachable!()
+        }
+
+        async fn reaches(&self, _: NodeId, _: &BTreeSet<NodeId>) -> bool {
+            unreachable!()
+        }
+    }
+
+    /// Returns the replicator of a node that leads a frozen range in a [`LossyCluster`].
+    fn leader_of_a_frozen_range() -> Replicator<Unused> {
+        let (node, view) = (NodeId(1), View::default());
+        let leadership = LeadershipChange {
+            term: Term(1),
+            leader: Some(ReplicaId(1)),
+            is_self: true,
+        };
+        view.note(&range());
+        view.note_leaders(&Turn {
+            leadership: vec![(FROZEN, leadership)],
+            ..Turn::default()
+        });
+        view.freeze(FROZEN, Some(GroupId(2)));
+        let service: Arc<dyn Service> = Arc::new(LossyCluster {
+            view: view.clone(),
+            steps: AtomicU64::new(0),
+        });
+        let client = MetaClient::new(service.clone(), LATER);
+        Replicator {
+            node,
+            client: client.clone(),
+            view,
+            local: Unused,
+            node_list: watch::channel(NodeList::default()).1,
+            placement: watch::channel(None).1,
+            due: Arc::default(),
+            merger: Merger {
+                node,
+                service,
+                client,
+                timeout: LATER,
+            },
+            recent: Mutex::default(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_frozen_range_is_thawed_although_the_first_attempt_fails() {
+        let once = leader_of_a_frozen_range();
+        once.tend(FROZEN).await;
+        assert_eq!(once.view.frozen(FROZEN), Some(GroupId(2)));
+        let repeated = leader_of_a_frozen_range();
+        repeated.tend_until_thawed(FROZEN).await;
+        assert_eq!(repeated.view.frozen(FROZEN), None);
+    }
 
     #[test]
     fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
