@@ -15,6 +15,7 @@
 
 mod backups;
 mod cutter;
+mod diagnosis;
 mod lives;
 mod mover;
 mod native;
@@ -329,7 +330,7 @@ fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
     let happened = nemesis.heal(&harm) && has_split;
     cuts.avoid(&[]);
     let healed = record.now();
-    let back = probe::comeback(record, &nemesis.cluster.nodes, RANGES);
+    let back = probe::comeback(record, &nemesis.cluster, RANGES);
     Fault {
         kind: harm.kind,
         began,

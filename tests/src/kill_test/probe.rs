@@ -2,9 +2,12 @@
 //! accepts a write through every node. The two are measured separately, because startup time also depends on
 //! the machine and the disk.
 
+use super::diagnosis::{describe_range, describe_writes};
 use super::record::Record;
 use super::redis::connect;
-use crate::cluster::{Node, get};
+use crate::cluster::{Cluster, Node, get};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The timeout of one attempt.
@@ -12,6 +15,8 @@ const ATTEMPT: Duration = Duration::from_millis(1000);
 /// The timeout for all processes to be up after a fault, and separately for all ranges to accept writes. If
 /// it expires, the kill test fails.
 pub(super) const GIVEN_UP: Duration = Duration::from_secs(60);
+/// The time from which a recovery counts as slow, and is diagnosed.
+pub(super) const SLOW: Duration = Duration::from_secs(2);
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -23,61 +28,98 @@ pub(super) struct Comeback {
     /// The time from `up` until every range accepted a write through every node, or `None` if that never
     /// happened.
     pub(super) served: Option<Duration>,
-    /// The delay and the last error of each node that did not serve at once.
+    /// The delay and the last error of each node that did not serve at once, and the diagnosis of a slow recovery.
     pub(super) obstacles: Vec<String>,
 }
 
+/// The result of waiting for one node.
+struct Attempts {
+    /// The time at which an attempt succeeded, or `None` if none did.
+    succeeded: Option<Duration>,
+    /// The description of the last failed attempt.
+    obstacle: Option<String>,
+}
+
 /// Waits until the service is back.
-pub(super) fn comeback(record: &Record, nodes: &[Node], ranges: usize) -> Comeback {
+pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Comeback {
     let mut back = Comeback {
         up: None,
         served: None,
         obstacles: Vec::new(),
     };
     let clock = Clock::start(record);
-    for node in nodes {
-        let alive = || match get(node.http_port, "/livez") {
+    for node in &cluster.nodes {
+        let attempts = repeat(&clock, node, || match get(node.http_port, "/livez") {
             Ok((200, _)) => Ok(()),
             other => Err(format!("/livez: {other:?}")),
-        };
-        if !back.wait(&clock, node, alive) {
+        });
+        back.obstacles.extend(attempts.obstacle);
+        if attempts.succeeded.is_none() {
             return back;
         }
     }
     back.up = Some(clock.spent());
-    let clock = Clock::start(record);
-    for node in nodes {
-        let mut pending = probe_keys(ranges);
-        if !back.wait(&clock, node, || write_pending(node.resp_port, &mut pending)) {
-            return back;
+    // All nodes are probed at once. In turns, the result would be the sum of their unrelated delays.
+    let (clock, diagnosed) = (Clock::start(record), AtomicBool::new(false));
+    let probe = |node| wait_for_writes(&clock, (cluster.dir.path(), node), ranges, &diagnosed);
+    back.served = Some(Duration::ZERO);
+    std::thread::scope(|scope| {
+        let start = |node| scope.spawn(move || probe(node));
+        for thread in cluster.nodes.iter().map(start).collect::<Vec<_>>() {
+            let (attempts, diagnosis) = thread.join().expect("no client panics");
+            back.served = back
+                .served
+                .zip(attempts.succeeded)
+                .map(|(one, other)| one.max(other));
+            back.obstacles
+                .extend(attempts.obstacle.into_iter().chain(diagnosis));
         }
-    }
-    back.served = Some(clock.spent());
+    });
     back
 }
 
-impl Comeback {
-    /// Repeats `attempt` until it succeeds. Returns `false` on a timeout.
-    fn wait(
-        &mut self,
-        clock: &Clock<'_>,
-        node: &Node,
-        mut attempt: impl FnMut() -> Result<(), String>,
-    ) -> bool {
-        let mut last = None;
-        let worked = loop {
-            match attempt() {
-                Ok(()) => break true,
-                Err(why) => last = Some(why),
+/// Waits until every range has accepted a write through `node`. If that takes longer than `SLOW`, also returns a
+/// diagnosis. Only the node that sets `diagnosed` inspects the range, because that adds to the machine's load.
+fn wait_for_writes(
+    clock: &Clock<'_>,
+    (dir, node): (&Path, &Node),
+    ranges: usize,
+    diagnosed: &AtomicBool,
+) -> (Attempts, Vec<String>) {
+    std::thread::scope(|scope| {
+        let (mut pending, mut slow_key, mut inspection) = (probe_keys(ranges), None, None);
+        let attempts = repeat(clock, node, || {
+            let written = write_pending(node.resp_port, &mut pending);
+            if let Some(key) = pending.first().filter(|_| clock.spent() >= SLOW).cloned() {
+                slow_key = Some(key.clone());
+                if !diagnosed.swap(true, Ordering::Relaxed) {
+                    inspection = Some(scope.spawn(move || describe_range(dir, node, &key)));
+                }
             }
-            if clock.spent() > GIVEN_UP || node.has_ended() {
-                break false;
-            }
-            std::thread::sleep(PAUSE); // pace: Retry the attempt until `GIVEN_UP` expires.
-        };
-        let told = last.map(|why| format!("node {} until {:.2?}: {why}", node.id, clock.spent()));
-        self.obstacles.extend(told);
-        worked
+            written
+        });
+        let writes = slow_key.map(|key| describe_writes(node, &key));
+        let range = inspection.map(|thread| thread.join().expect("no client panics"));
+        (attempts, writes.into_iter().chain(range).collect())
+    })
+}
+
+/// Repeats `attempt` until it succeeds, `GIVEN_UP` expires or the node exits.
+fn repeat(clock: &Clock<'_>, node: &Node, mut attempt: impl FnMut() -> Result<(), String>) -> Attempts {
+    let mut last = None;
+    let succeeded = loop {
+        match attempt() {
+            Ok(()) => break Some(clock.spent()),
+            Err(why) => last = Some(why),
+        }
+        if clock.spent() > GIVEN_UP || node.has_ended() {
+            break None;
+        }
+        std::thread::sleep(PAUSE); // pace: Retry the attempt until `GIVEN_UP` expires.
+    };
+    Attempts {
+        succeeded,
+        obstacle: last.map(|why| format!("node {} until {:.2?}: {why}", node.id, clock.spent())),
     }
 }
 
@@ -135,9 +177,13 @@ fn write_pending(port: u16, pending: &mut Vec<String>) -> Result<(), String> {
             .collect()
     });
     *pending = failed.iter().map(|(key, _)| key.clone()).collect();
-    failed
-        .first()
-        .map_or(Ok(()), |(_, error)| Err(format!("writing {pending:?}: {error}")))
+    match failed.first() {
+        None => Ok(()),
+        Some((_, error)) if error.is_timeout() => {
+            Err(format!("writing {pending:?}: no response within {ATTEMPT:?}"))
+        }
+        Some((_, error)) => Err(format!("writing {pending:?}: {error}")),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use super::lives::Lives;
 use super::mover::Moved;
 use super::nemesis::Kind;
-use super::probe::Comeback;
+use super::probe::{Comeback, SLOW};
 use super::store_work::StoreWork;
 use super::transactions::Findings;
 use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, backups, nanos};
@@ -12,6 +12,9 @@ use crate::history::{Ask, Judgement, Operation, Outcome, Verdict};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
+
+/// The maximum number of recoveries that the report describes.
+const SLOW_SHOWN_MAX: usize = 5;
 
 /// The record of one injected fault.
 #[derive(Clone, Debug)]
@@ -306,17 +309,24 @@ impl Report {
         )
     }
 
+    /// Writes the longest recovery, and the next longest ones if they were slow.
     fn show_longest(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(fault) = self.faults.iter().max_by_key(|fault| fault.back.served) else {
-            return Ok(());
-        };
-        let (name, at, back) = (fault.kind.name(), fault.healed as f64 / 1e9, &fault.back);
-        let served = back.served.unwrap_or_default();
-        let obstacles = back.obstacles.join("; ");
-        writeln!(
-            f,
-            "longest time to service after healing: {served:.2?}, after `{name}` at {at:.1} s ({obstacles})"
-        )
+        let mut faults: Vec<&Fault> = self.faults.iter().collect();
+        faults.sort_by_key(|fault| std::cmp::Reverse(fault.back.served));
+        for (rank, fault) in faults.into_iter().take(SLOW_SHOWN_MAX).enumerate() {
+            let (name, at) = (fault.kind.name(), fault.healed as f64 / 1e9);
+            let served = fault.back.served.unwrap_or_default();
+            let title = match rank {
+                0 => "longest time to service after healing",
+                _ if served >= SLOW => "next longest",
+                _ => break,
+            };
+            writeln!(f, "{title}: {served:.2?}, after `{name}` at {at:.1} s")?;
+            for obstacle in &fault.back.obstacles {
+                writeln!(f, "  {obstacle}")?;
+            }
+        }
+        Ok(())
     }
 
     fn show_splits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

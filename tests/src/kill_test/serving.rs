@@ -126,7 +126,7 @@ pub(super) fn describe(dir: &Path, nodes: &[&Node], unserved: &[Unserved]) -> Op
 }
 
 /// Returns the output of `range show`, or its error, as one line.
-fn show_range(dir: &Path, node: &Node, range: u64) -> String {
+pub(super) fn show_range(dir: &Path, node: &Node, range: u64) -> String {
     let output = ask(
         dir,
         node,
