@@ -515,6 +515,9 @@ impl Shared {
 
     /// Passes a request to the worker of its group.
     fn push_request(&self, group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) {
+        if kind == Kind::Write && self.is_rejected_as_frozen(group, &payload) {
+            return ticket.answer(Outcome::Answered(failed(Failure::WrongRange)));
+        }
         if kind == Kind::Read && group != GroupId::META {
             self.view.interests().on_read(&payload);
         }
@@ -522,6 +525,16 @@ impl Shared {
             true => self.push_message(group, payload, ticket),
             false => self.push_unless_reserved(group, kind, payload, ticket),
         }
+    }
+
+    /// Returns `true` if this node leads `group`, the range is frozen, and `payload` is a client's write.
+    ///
+    /// Applying such a write would reject it too. However, the followers may already have deleted their replicas
+    /// of a merged range, so its entry might never commit, and its outcome would be unknown.
+    fn is_rejected_as_frozen(&self, group: GroupId, payload: &Bytes) -> bool {
+        self.view.frozen(group).is_some()
+            && self.view.leads(group).is_some()
+            && (is_lock(payload) || Command::decode(payload).is_ok())
     }
 
     fn dispatch_to(&self, path: Path, mut open: Open) {

@@ -11,7 +11,7 @@ use crate::kv::{
 };
 use crate::meta::descriptor::RangeDescriptor;
 use crate::telemetry::metrics::Identity;
-use multiraft::{Queried, ReplicaId, Stamp};
+use multiraft::{LeadershipChange, Queried, ReplicaId, Stamp, Turn};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -348,6 +348,30 @@ fn the_map_is_read_if_a_range_rejects_a_key_and_names_no_other_range() {
         let ranges = view.routes().descriptors().count() as u64;
         assert_eq!(view.is_outdated(ranges), !tells);
     }
+}
+
+#[test]
+fn the_leader_of_a_frozen_range_rejects_a_write_without_proposing_it() {
+    let mut frozen = range(2, 1, b"", None);
+    frozen.replicas.insert(ReplicaId(1), HERE);
+    // This node panics if a request reaches its worker.
+    let node = Cluster::new(true).node_that_knows(std::slice::from_ref(&frozen));
+    let leadership = LeadershipChange {
+        term: Term(1),
+        leader: Some(ReplicaId(1)),
+        is_self: true,
+    };
+    let view = &node.shared.view;
+    view.note(&frozen);
+    view.note_leaders(&Turn {
+        leadership: vec![(frozen.group, leadership)],
+        ..Turn::default()
+    });
+    view.freeze(frozen.group, Some(GroupId(3)));
+    let (key, value) = (Slice(b"x"), Slice(b"v"));
+    let payload = StringCommand::Put { key, value }.encode();
+    let outcome = ask(&node, Target::Group(frozen.group), Kind::Write, payload, WAIT);
+    assert_eq!(outcome, Outcome::Answered(failed(Failure::WrongRange)));
 }
 
 #[test]
