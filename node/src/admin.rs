@@ -351,7 +351,7 @@ impl Admin for Overview {
 
     fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: Done) {
         let part_bytes = self.auto_split.part_bytes();
-        let order = match order_of(order, &actor.user, part_bytes, Instant::now() + timeout) {
+        let order = match order_of(order, &actor.user, part_bytes, timeout) {
             Ok(order) => order,
             Err(rejection) => return done(Response::Rejected(rejection)),
         };
@@ -394,7 +394,7 @@ impl Admin for Overview {
 }
 
 /// Converts an operator's split request into an `Order`. Rejects it if its arguments do not describe a split.
-fn order_of(order: SplitOrder, user: &str, part_bytes: u64, until: Instant) -> Result<Order, Rejection> {
+fn order_of(order: SplitOrder, user: &str, part_bytes: u64, timeout: Duration) -> Result<Order, Rejection> {
     let SplitOrder {
         range,
         generation,
@@ -424,7 +424,8 @@ fn order_of(order: SplitOrder, user: &str, part_bytes: u64, until: Instant) -> R
         generation,
         at,
         is_dry: dry_run,
-        until,
+        timeout,
+        until: Instant::now() + timeout,
         reason: Reason::by_hand(inputs, user),
     })
 }

@@ -18,6 +18,9 @@ const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
 /// The directory to which `flotilla cert` writes by default.
 const DEFAULT_CERTS: &str = "./certs";
 
+/// The default of `--timeout`.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The flags shared by all commands that connect to a cluster.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Connection")]
@@ -287,6 +290,14 @@ mod tests {
         assert!(!names_dev(None));
         Profile::of_dev(vec![], vec![]).write(directory.path()).unwrap();
         assert!(names_dev(None) && !names_dev(Some("f")));
+    }
+
+    #[test]
+    fn the_default_timeout_is_that_of_the_flag() {
+        let command = ConnectArguments::augment_args(clap::Command::new("flotilla"));
+        let flag = command.get_arguments().find(|flag| flag.get_id() == "timeout");
+        let default = flag.unwrap().get_default_values()[0].to_str().unwrap();
+        assert_eq!(values::duration(default), Ok(DEFAULT_TIMEOUT));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `flotilla range split`: splits ranges at given keys, or splits one range into equal parts or at the keys
 //! that an automatic split would choose.
 
-use super::connect::{ConnectArguments, connect, connect_to, failure, runtime};
+use super::connect::{ConnectArguments, DEFAULT_TIMEOUT, connect, connect_to, failure, runtime};
 use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
 use super::range_table::bound;
 use crate::exit::{Code, Failure};
@@ -9,6 +9,10 @@ use crate::placement::words::size;
 use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_client::{Client, Error, PartRow, Reason, SplitBy, SplitOrder, SplitReport};
 use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The timeout for a split whose range is too large to read within the default timeout.
+const LARGE_RANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("method").required(true).args(["at", "parts", "by"])))]
@@ -68,19 +72,51 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
     };
     let report = runtime()?.block_on(async {
         let client = whom(&arguments.connection, &order).await?;
-        client.split(&order).await.map_err(split_failure)
+        let attempt = async |timeout| client.with_timeout(timeout).split(&order).await;
+        let report = with_enough_time(arguments.connection.timeout, attempt).await;
+        report.map_err(|error| split_failure(error, &order))
     })?;
     output::print(&render(&report, arguments.dry_run, arguments.key_format, output));
     Ok(())
 }
 
-fn split_failure(error: Error) -> Failure {
+/// Attempts the split. If `timeout` equals the default and is too short to read the range, attempts the split
+/// again with a long timeout.
+///
+/// The first attempt is short, so that other obstacles, such as a missing leader, are reported soon.
+async fn with_enough_time(
+    timeout: Duration,
+    mut attempt: impl AsyncFnMut(Duration) -> Result<SplitReport, Error>,
+) -> Result<SplitReport, Error> {
+    match attempt(timeout).await {
+        Err(Error::TimedOut) if timeout == DEFAULT_TIMEOUT => {
+            output::remark(&format!(
+                "the range is large or busy, so the split starts again with a timeout of {} s",
+                LARGE_RANGE_TIMEOUT.as_secs()
+            ));
+            attempt(LARGE_RANGE_TIMEOUT).await
+        }
+        report => report,
+    }
+}
+
+fn split_failure(error: Error, order: &SplitOrder) -> Failure {
+    // Ranges are split one after another, so an error may concern only a later range.
+    let may_be_partial = order.keys.len() > 1 && order.range.is_none() && !order.dry_run;
+    let partial = "some of the keys may already be boundaries, and it is safe to repeat the command";
     match error {
         Error::Refused(Reason::Overloaded) => Failure::new(
             Code::Failed,
             "cannot split the range, because it has open transactions that did not finish in time, or is overloaded",
         )
         .hint("look for an old transaction with `flotilla txn ls`, and run the command again"),
+        Error::TimedOut => {
+            let effect = if may_be_partial { partial } else { "nothing was changed" };
+            Failure::new(Code::TimedOut, "the timeout expired before the size of the range was measured")
+                .hint(format!("{effect}; try a longer timeout, such as --timeout 10m"))
+        }
+        Error::Refused(Reason::NoLeader) => failure(error),
+        Error::Refused(_) if may_be_partial => failure(error).hint(partial),
         error => failure(error),
     }
 }
@@ -169,4 +205,50 @@ fn row_json(row: &PartRow) -> Value {
         "keys": row.keys,
         "bytes": row.bytes,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_default_timeout_is_extended_and_only_for_a_slow_read() {
+        let chosen = Duration::from_secs(2);
+        for (timeout, error, expected) in [
+            (
+                DEFAULT_TIMEOUT,
+                Error::TimedOut,
+                vec![DEFAULT_TIMEOUT, LARGE_RANGE_TIMEOUT],
+            ),
+            (
+                DEFAULT_TIMEOUT,
+                Error::Refused(Reason::NoLeader),
+                vec![DEFAULT_TIMEOUT],
+            ),
+            (DEFAULT_TIMEOUT, Error::Unknown, vec![DEFAULT_TIMEOUT]),
+            (chosen, Error::TimedOut, vec![chosen]),
+        ] {
+            let mut timeouts = Vec::new();
+            let attempt = async |timeout| {
+                timeouts.push(timeout);
+                Err(error.clone())
+            };
+            assert!(with_enough_time(timeout, attempt).await.is_err());
+            assert_eq!(timeouts, expected, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_split_at_several_keys_does_not_claim_that_nothing_changed() {
+        for error in [Error::TimedOut, Error::Refused(Reason::Stopping)] {
+            for (keys, is_unchanged) in [(1, true), (2, false)] {
+                let order = SplitOrder {
+                    keys: (0..keys).map(|key| vec![key]).collect(),
+                    ..SplitOrder::default()
+                };
+                let hint = split_failure(error.clone(), &order).hint.unwrap();
+                assert_eq!(hint.contains("nothing was changed"), is_unchanged, "{hint}");
+            }
+        }
+    }
 }

@@ -55,8 +55,32 @@ pub(crate) struct Order {
     pub(crate) at: At,
     /// Whether this is a dry run, which only reports what would be done.
     pub(crate) is_dry: bool,
+    /// The time that the request had when it was made.
+    pub(crate) timeout: Duration,
     pub(crate) until: Instant,
     pub(crate) reason: Reason,
+}
+
+impl Order {
+    /// Returns the time by which all ranges must be measured. The rest is for the proposal, whose outcome
+    /// would be unknown after a timeout, or for an error to reach the client.
+    fn measuring_deadline(&self) -> Instant {
+        self.until - (self.timeout / 4).min(RETRY_TIME_MIN)
+    }
+
+    /// Returns the reason to report for a size query that was sent at `sent`, and failed with `rejection`.
+    ///
+    /// A read that times out is refused as if its range had no leader. That is misleading for the last of
+    /// many queries, which gets only the rest of the request's time.
+    fn query_failure(&self, rejection: Rejection, sent: Instant) -> Rejection {
+        let was_late = sent + self.timeout / 2 > self.until;
+        match rejection {
+            Rejection::Refused(protocol::Reason::NoLeader) | Rejection::Unknown if was_late => {
+                Rejection::Refused(protocol::Reason::TimedOut)
+            }
+            other => other,
+        }
+    }
 }
 
 /// The way in which the split keys are chosen.
@@ -130,7 +154,7 @@ impl Splitter {
     ) -> Outcomes<bool> {
         // Skip measuring the parts of an automatic split, because its report is not shown.
         let weights = match order.reason.is_by_hand() {
-            true => self.weigh_parts(range, keys, order.until).await?,
+            true => self.weigh_parts(range, keys, order).await?,
             false => vec![Weight::default(); keys.len() + 1],
         };
         if order.is_dry {
@@ -241,7 +265,7 @@ impl Splitter {
         &self,
         range: &RangeDescriptor,
         keys: &[Bytes],
-        until: Instant,
+        order: &Order,
     ) -> Outcomes<Vec<Weight>> {
         let starts = std::iter::once(&range.start).chain(keys);
         let ends = keys.iter().map(Some).chain([range.end.as_ref()]);
@@ -252,7 +276,7 @@ impl Splitter {
             while let Some(from) = next {
                 // The leader already knows the size of the whole range, unless it is still counting.
                 let most = if keys.is_empty() { u32::MAX } else { WEIGHED_KEYS };
-                let found = self.weigh(&from, end, most, until).await?;
+                let found = self.weigh(&from, end, most, order).await?;
                 weight.keys += found.0.keys;
                 weight.bytes += found.0.bytes;
                 next = found.1;
@@ -268,7 +292,7 @@ impl Splitter {
         start: &Bytes,
         end: Option<&Bytes>,
         keys: u32,
-        until: Instant,
+        order: &Order,
     ) -> Outcomes<(Weight, Option<Bytes>)> {
         let (first, end) = (Slice(start), end.map(|end| Slice(end)));
         let query = Query::Weigh {
@@ -282,9 +306,11 @@ impl Splitter {
             true => ignoring_locks(&query),
             false => query,
         };
+        let (sent, until) = (Instant::now(), order.measuring_deadline());
         let answer = self
             .ask(Target::Key(start.clone()), Kind::Read, query, until)
-            .await?;
+            .await
+            .map_err(|rejection| order.query_failure(rejection, sent))?;
         let number = |value: &Option<Bytes>| Some(u64::from_le_bytes(value.as_deref()?.try_into().ok()?));
         match Answer::decode(answer) {
             Some(Answer::Values(values)) if values.len() == 3 => {
@@ -311,7 +337,7 @@ impl Splitter {
             .find(|range| range.group == id)
             .cloned();
         let range = range.ok_or_else(|| unknown(id))?;
-        let whole = self.weigh_parts(&range, &[], order.until).await?[0];
+        let whole = self.weigh_parts(&range, &[], order).await?[0];
         let (parts, least) = match order.at {
             At::Parts(parts) => (parts, parts),
             At::Bytes(bytes) => ((whole.bytes / bytes).clamp(2, split::PARTS_MAX as u64), 2),
@@ -345,7 +371,7 @@ impl Splitter {
             {
                 break;
             }
-            let (weight, after) = self.weigh(&from, range.end.as_ref(), keys, order.until).await?;
+            let (weight, after) = self.weigh(&from, range.end.as_ref(), keys, order).await?;
             (passed, next) = (passed + weight.bytes, after);
         }
         let choose = |even: &Candidate| {
@@ -484,5 +510,35 @@ fn row(range: &RangeDescriptor, weight: Weight) -> PartRow {
         generation: range.generation,
         keys: weight.keys,
         bytes: weight.bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::Reason::{NoLeader, Stopping, TimedOut};
+
+    #[test]
+    fn a_missing_leader_is_reported_only_if_the_query_had_time_to_find_one() {
+        let (start, timeout) = (Instant::now(), Duration::from_secs(1));
+        let order = Order {
+            range: None,
+            generation: None,
+            at: At::Parts(2),
+            is_dry: false,
+            timeout,
+            until: start + timeout,
+            reason: Reason::by_hand("at keys", "admin"),
+        };
+        let late = order.measuring_deadline();
+        assert!(late < order.until);
+        for (reason, sent, expected) in [
+            (NoLeader, start, NoLeader),
+            (NoLeader, late, TimedOut),
+            (Stopping, late, Stopping),
+        ] {
+            let failure = order.query_failure(Rejection::Refused(reason), sent);
+            assert_eq!(failure, Rejection::Refused(expected));
+        }
     }
 }

@@ -307,6 +307,7 @@ impl AutoSplit {
             generation: Some(range.generation),
             at,
             is_dry: false,
+            timeout: SPLIT_TIMEOUT,
             until: Instant::now() + SPLIT_TIMEOUT,
             reason: self.reason(need),
         };
