@@ -1,11 +1,12 @@
 //! Runs the YCSB workloads of `flotilla bench` against a real node through both protocols, and against a
 //! server that cannot scan in order.
 
-use flotilla_tests::cluster::{Cluster, ask, flotilla};
+use flotilla_tests::cluster::{Cluster, ask, flotilla, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 const KEYS: u64 = 300;
 /// The size of a key with the default prefix, and of its value.
@@ -60,6 +61,30 @@ fn keys(cluster: &Cluster, prefix: &str) -> Vec<String> {
     ));
     let key = |row: &Value| row["key"]["utf8"].as_str().expect("a key").to_owned();
     rows.iter().map(key).collect()
+}
+
+#[test]
+fn an_interrupted_load_reports_its_progress() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let endpoint = format!("127.0.0.1:{}", cluster.nodes[0].resp_port);
+    let mut command = Command::new(flotilla());
+    command.args(
+        "bench --workload a --load-only --keys 1000000 --value-size 8 --api resp --endpoints".split(' '),
+    );
+    let load = command.arg(&endpoint).stderr(Stdio::piped()).spawn().unwrap();
+    let redis = redis::Client::open(format!("redis://{endpoint}/")).unwrap();
+    let mut connection = redis.get_connection().unwrap();
+    wait_until("the load has begun", || {
+        redis::cmd("DBSIZE")
+            .query(&mut connection)
+            .is_ok_and(|keys: u64| keys > 1024)
+    });
+    kill_process(Pid::from_child(&load), Signal::INT).unwrap();
+    assert_exit(
+        &load.wait_with_output().unwrap(),
+        130,
+        "of 1000000 keys were written",
+    );
 }
 
 #[test]

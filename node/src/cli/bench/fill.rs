@@ -67,20 +67,25 @@ pub(super) async fn fill(target: Rc<Target>, plan: &Plan) -> Result<LoadReport, 
     };
     let tasks = LocalSet::new();
     (0..writers).for_each(|writer| drop(tasks.spawn_local(fill.clone().write(writer))));
-    tasks.await;
+    let is_interrupted = tokio::select! {
+        () = tasks => false,
+        Ok(()) = tokio::signal::ctrl_c() => true,
+    };
     fill.bar.finish_and_clear();
+    let progress = format!(
+        "at least {} of {} keys were written; it is safe to repeat the command",
+        fill.written.get(),
+        plan.keys
+    );
+    if is_interrupted {
+        return Err(
+            Failure::new(Code::Interrupted, "interrupted before all keys were written").hint(progress),
+        );
+    }
     match fill.failed.take() {
         None => Ok(fill.report()),
         Some(RequestError::Denied(why)) => Err(denied(why)),
-        Some(error) => {
-            let message = format!("cannot {action}: {error}");
-            let hint = format!(
-                "{} of {} keys were written; it is safe to repeat the command",
-                fill.written.get(),
-                plan.keys
-            );
-            Err(Failure::new(Code::Failed, message).hint(hint))
-        }
+        Some(error) => Err(Failure::new(Code::Failed, format!("cannot {action}: {error}")).hint(progress)),
     }
 }
 
