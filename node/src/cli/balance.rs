@@ -56,7 +56,7 @@ pub(super) struct RulesArguments {
     #[arg(long, value_name = "NAME=VALUE,...", num_args = 1.., value_parser = values::labels)]
     require: Option<Vec<BTreeMap<String, String>>>,
     /// Merge small ranges automatically only while the cluster has more than N ranges.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = values::positive::<u32>)]
     ranges: Option<u32>,
     #[command(flatten)]
     order: OrderArguments,

@@ -5,6 +5,7 @@ use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table
 use super::range_table::bound;
 use super::watch::WatchArguments;
 use crate::exit::{Code, Failure};
+use crate::options::values;
 use crate::placement::words;
 use clap::{Args, ValueEnum};
 use flotilla_client::{LoadRow, NodeRow, RangeRow};
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Args)]
 pub(super) struct HotArguments {
     /// Show at most this many ranges.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 10, value_parser = values::positive::<u32>)]
     limit: u32,
     /// Sort the ranges by this measure.
     #[arg(long, value_enum, default_value_t)]

@@ -7,6 +7,7 @@ use super::output::{self, Align, Format, json_list, table};
 use super::watch::WatchArguments;
 use crate::admin::inquiry::Question;
 use crate::exit::Failure;
+use crate::options::values;
 use crate::service::slow::{Slow, milliseconds};
 use clap::Args;
 use serde_json::json;
@@ -15,7 +16,7 @@ use std::cmp::Reverse;
 #[derive(Debug, Args)]
 pub(super) struct SlowArguments {
     /// Show at most this many requests.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 20, value_parser = values::positive::<u32>)]
     limit: u32,
     /// Sort by duration, the slowest first, instead of showing the newest first.
     #[arg(long)]

@@ -288,6 +288,6 @@ fn configuration_errors_have_their_own_exit_code() {
     assert_eq!(failure.code, Code::Configuration);
     assert_eq!(
         failure.message,
-        "configuration: workers (flag --workers): `many` is not a whole number"
+        "configuration: workers (flag --workers): `many` is not a number of threads: use 1 to 64, or auto"
     );
 }

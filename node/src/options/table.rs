@@ -84,10 +84,13 @@ const TIB: u64 = 1 << 40;
 
 /// Parses a number of threads, or `auto`.
 fn threads(text: &str) -> Result<usize, String> {
-    match text.trim() {
-        "auto" => Ok(AUTO),
-        _ => values::count(text, 1, THREADS_MAX as u64).map(|count| count as usize),
+    if text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(AUTO);
     }
+    let count = values::count(text, 1, THREADS_MAX as u64);
+    count
+        .map(|count| count as usize)
+        .map_err(|_| format!("`{text}` is not a number of threads: use 1 to {THREADS_MAX}, or auto"))
 }
 
 /// Parses a size in bytes in the range `least..=most`.
@@ -332,11 +335,12 @@ pub const TABLE: &[OptionSpec] = &[
         key: "workers",
         form: "N",
         default: "auto",
-        doc: "The number of workers, each of which runs a share of the Raft groups. `auto` means about three for \
-             every eight cores that the process may use, as far as its memory and `storage.ring_bytes` have \
-             room for them. Avoid multiples of the number of replicas, with which the ranges that a node leads \
-             gather on few workers. A single worker runs on a network thread, which is faster on machines with \
-             few cores. Two or more workers each get their own thread.",
+        doc: "The number of workers (1 to 64), each of which runs a share of the Raft groups. `auto` means \
+             about three for every eight cores that the process may use, as far as its memory and \
+             `storage.ring_bytes` have room for them. Avoid multiples of the number of replicas, with \
+             which the ranges that a node leads gather on few workers. A single worker runs on a network \
+             thread, which is faster on machines with few cores. Two or more workers each get their own \
+             thread.",
         scope: Scope::Any,
         set: |o, v| threads(v).map(|n| o.workers = n),
     },
@@ -344,8 +348,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "threads.gateway",
         form: "N",
         default: "auto",
-        doc: "The number of threads that serve Redis clients and HTTP. `auto` means one for every three cores. \
-             A connection uses one thread at a time.",
+        doc: "The number of threads (1 to 64) that serve Redis clients and HTTP. `auto` means one for every \
+             three cores. A connection uses one thread at a time.",
         scope: Scope::Any,
         set: |o, v| threads(v).map(|n| o.threads.gateway = n),
     },
@@ -353,8 +357,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "threads.network",
         form: "N",
         default: "auto",
-        doc: "The number of threads that serve the links to other nodes and native clients. `auto` means one \
-             for every eight cores.",
+        doc: "The number of threads (1 to 64) that serve the links to other nodes and native clients. \
+             `auto` means one for every eight cores.",
         scope: Scope::Any,
         set: |o, v| threads(v).map(|n| o.threads.network = n),
     },
@@ -362,8 +366,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "threads.merge",
         form: "N",
         default: "auto",
-        doc: "The number of threads that merge the sorted runs of the state file. `auto` means one for every \
-             eight cores, and at most four.",
+        doc: "The number of threads (1 to 64) that merge the sorted runs of the state file. `auto` means \
+             one for every eight cores, and at most four.",
         scope: Scope::Any,
         set: |o, v| threads(v).map(|n| o.threads.merge = n),
     },

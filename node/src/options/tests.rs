@@ -147,7 +147,7 @@ fn bad_values_name_key_and_origin() {
     .expect_err("refused");
     assert_eq!(
         error.to_string(),
-        "workers (flag --workers): `many` is not a whole number"
+        "workers (flag --workers): `many` is not a number of threads: use 1 to 64, or auto"
     );
     assert_eq!(Failure::from(error).code as u8, 75);
 }

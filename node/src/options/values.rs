@@ -56,6 +56,14 @@ pub fn count(text: &str, least: u64, most: u64) -> Result<u64, String> {
     }
 }
 
+/// Parses a whole number that must be at least 1.
+pub(crate) fn positive<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    match count(text, 0, u64::MAX)? {
+        0 => Err("use 1 or more".to_owned()),
+        number => T::try_from(number).map_err(|_| format!("{number} is too large")),
+    }
+}
+
 /// Parses a size in bytes, such as `64MiB`, `512M`, `1 GB` or `4096`.
 pub fn size(text: &str) -> Result<u64, String> {
     scaled(text, &SIZE_UNITS).ok_or_else(|| format!("`{text}` is not a size: write it like 64MiB or 4096"))

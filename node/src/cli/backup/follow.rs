@@ -30,7 +30,7 @@ pub(in crate::cli) struct FollowArguments {
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = values::size)]
     max_bytes: u64,
     /// Start a new chain with a full backup after this many incremental ones.
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = values::positive::<u64>)]
     full_after: u64,
     /// Start with a full backup even if the repository has a chain to continue.
     ///

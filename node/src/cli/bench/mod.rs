@@ -80,7 +80,7 @@ pub(super) struct BenchArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     rate: Option<u64>,
     /// The number of distinct keys. Without --workload, they are spread over the prefixes 00 to ff.
-    #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = values::positive::<u64>)]
     keys: u64,
     /// The size of each value. With --workload, the default is 1000.
     #[arg(default_value_if("workload", ArgPredicate::IsPresent, "1000"))]
