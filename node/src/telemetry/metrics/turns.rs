@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
+use store_redb::NoSnapshot;
 
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::metrics::turns";
@@ -121,7 +122,11 @@ impl Turns {
     }
 
     fn note_failed_snapshot(&self, group: GroupId, peer: ReplicaId, why: &str) {
-        if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
+        if why.ends_with(&NoSnapshot::NotYet.to_string()) {
+            // This is normal for a new range. The store has requested the checkpoint that a later attempt
+            // needs.
+            tracing::debug!(target: LOG_TARGET, %group, %peer, why, "a snapshot waits for a checkpoint");
+        } else if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
             tracing::warn!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot to a replica; another one will be sent");
         } else if let Some(waiting) = self.space_rejections.record(group, peer, Instant::now()) {
             let range = self.view.of(group);
