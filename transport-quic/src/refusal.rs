@@ -328,7 +328,9 @@ pub(crate) fn describe(error: &ConnectionError) -> String {
         ConnectionError::ApplicationClosed(close) => {
             format!("{CLOSED_BY_PEER}{}", String::from_utf8_lossy(&close.reason))
         }
-        ConnectionError::Reset => "the peer restarted".to_owned(),
+        ConnectionError::Reset => {
+            "the peer restarted, or had closed the connection after a timeout".to_owned()
+        }
         ConnectionError::TimedOut => "no packets from the peer".to_owned(),
         ConnectionError::LocallyClosed => "closed by this node".to_owned(),
         ConnectionError::TransportError(detail) => {
