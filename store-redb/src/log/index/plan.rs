@@ -36,10 +36,11 @@ pub(crate) struct CheckpointPlan {
 }
 
 impl CheckpointPlan {
-    /// Divides `spill` into runs of entries that one read can fetch. Returns each run with its bytes in the ring.
+    /// Divides `spill` into batches of entries that one read can fetch. Returns each batch with its bytes
+    /// in the ring.
     ///
-    /// The log bypasses the page cache, so a read for each entry would wait for the disk each time. A run never
-    /// spans the ring's end, so it covers only durable records and none that is being written.
+    /// The log bypasses the page cache, so a read for each entry would wait for the disk each time. A batch
+    /// never spans the ring's end, so it covers only durable records and none that is being written.
     pub(crate) fn spill_reads(&self) -> impl Iterator<Item = (Range<u64>, &[Spill])> {
         let mut rest = &self.spill[..];
         std::iter::from_fn(move || {
