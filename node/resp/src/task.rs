@@ -18,7 +18,6 @@ pub(crate) enum Class {
     /// The task publishes a message.
     Publish,
     /// The task runs a program.
-    #[allow(dead_code, reason = "no command is a program yet")]
     Program,
 }
 
