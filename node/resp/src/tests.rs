@@ -352,6 +352,23 @@ fn writes_to_the_same_key_do_not_overtake_each_other() {
 }
 
 #[test]
+fn a_write_that_runs_as_a_program_does_not_overtake_a_request_to_its_range() {
+    for (earlier, kind) in [("LLEN a", Kind::Read), ("DEL a", Kind::Write)] {
+        let mut rig = Rig::new(RespOptions::default());
+        rig.service.hold();
+        // The push to the other range delays both commands, so the second push becomes a program.
+        let mut first = rig.send(&format!("RPUSH z x\n{earlier}\nRPUSH a x\n"));
+        while first.is_empty() {
+            first = rig.release(0);
+        }
+        assert_eq!(first, ":1\r\n");
+        assert!(rig.node.runner.is_idle(), "the push did not wait for {earlier}");
+        assert_eq!(rig.service.held(), [(LEFT, kind)]);
+        assert_eq!(rig.finish(), ":0\r\n:1\r\n");
+    }
+}
+
+#[test]
 fn commands_over_several_groups_are_gathered() {
     let mut rig = Rig::new(RespOptions {
         allow_flush: true,

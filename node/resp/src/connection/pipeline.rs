@@ -280,6 +280,10 @@ impl Pipeline {
         if self.orders.is_empty() {
             return Some(held.lane);
         }
+        if matches!(held.start, Start::Task(_)) {
+            // A task bypasses the order of a group, even if it writes only to the group of its lane.
+            return None;
+        }
         let is_routed_alike = held.layout.is_some() && held.layout == self.layout;
         self.lane.shared_with(held.lane).filter(|_| is_routed_alike)
     }
