@@ -369,6 +369,25 @@ fn a_write_that_runs_as_a_program_does_not_overtake_a_request_to_its_range() {
 }
 
 #[test]
+fn a_command_that_finds_its_keys_as_it_runs_does_not_see_a_later_write() {
+    for (reader, expected) in [
+        ("SORT a GET z*\n", "old"),
+        ("MULTI\nSORT a GET z*\nEXEC\n", "old"),
+        ("FLOTILLA.SCAN b zz VALUES\n", "old"),
+        ("SCAN 0 MATCH z*\n", "z1"),
+    ] {
+        let mut rig = Rig::new(RespOptions::default());
+        rig.send("RPUSH a 1\nSET z1 old\n");
+        rig.service.hold();
+        let mut replies = rig.send(&format!("{reader}DEL z1\n"));
+        assert!(!rig.service.held().contains(&(RIGHT, Kind::Write)), "{reader}");
+        replies += &rig.finish();
+        assert!(replies.contains(expected), "{reader}{replies}");
+        assert!(replies.ends_with(":1\r\n"), "{reader}{replies}");
+    }
+}
+
+#[test]
 fn commands_over_several_groups_are_gathered() {
     let mut rig = Rig::new(RespOptions {
         allow_flush: true,

@@ -1,7 +1,9 @@
 //! The commands SORT and SORT_RO.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
+use crate::fanout::part::Keys;
 use crate::protocol::reply::Refused;
+use crate::protocol::shape::Shape;
 use flotilla_access::KeyAccess;
 use flotilla_kv::types::sort::{SortOperation, Weights};
 use flotilla_kv::{Direction, Slice};
@@ -55,7 +57,13 @@ fn sort(call: &mut Call<'_>) -> Outcome {
         }
         at += 1;
     }
-    call.operate(sort)
+    let reads_other_keys = matches!(sort.weights, Weights::Pattern(_))
+        || sort.outputs.iter().any(|pattern| pattern.0.contains(&b'*'));
+    let mut part = call.typed_part(sort)?;
+    if reads_other_keys {
+        part.keys = Keys::Spanning;
+    }
+    Ok(Some(Work::One(part, Shape::Plain)))
 }
 
 /// Returns an error unless the user may read all keys, because the pattern of `option` can name any key.

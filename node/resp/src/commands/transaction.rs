@@ -234,11 +234,11 @@ fn exec_part(call: &Call<'_>, parts: &[&Part], watched: Vec<Watched<'_>>) -> Res
     let routing_keys = parts.iter().map(|part| &part.routing_key()[..]);
     let mut exec = call.atomic(exec, routing_keys.chain(watched_keys))?;
     // The routing key of a step stands for all its keys only if they share a tag.
-    for part in parts.iter().filter(|part| matches!(part.target, Target::Keys(_))) {
+    if parts.iter().any(|part| matches!(part.target, Target::Keys(_))) {
         exec.target = Target::Keys(exec.routing_key().clone());
-        if part.keys == Keys::Spanning {
-            exec.keys = Keys::Spanning;
-        }
+    }
+    if parts.iter().any(|part| part.keys == Keys::Spanning) {
+        exec.keys = Keys::Spanning;
     }
     Ok(exec)
 }

@@ -1,10 +1,12 @@
 //! Decides which commands of one connection may be outstanding together.
 //!
 //! `group_order` orders the requests to one group, and that is enough for most commands. A transaction over
-//! several ranges belongs to no single group, so it runs alone. With `resp.strict`, every command also waits
-//! for the earlier commands in other groups, except that a read never waits for a read. A write of a
-//! collection always waits in that way, and later commands wait for it, because applications store a job and then queue
-//! it without a transaction.
+//! several ranges belongs to no single group, so it runs alone. So does a command that finds its groups only
+//! while it runs, such as a scan.
+//!
+//! With `resp.strict`, every command also waits for the earlier commands in other groups, except that a read
+//! never waits for a read. A write of a collection always waits in that way, and later commands wait for it,
+//! because applications store a job and then queue it without a transaction.
 
 use crate::commands::call::Work;
 use crate::fanout::part::{Keys, Part};
@@ -25,6 +27,7 @@ impl Lane {
     pub(crate) fn of(work: &Work, is_strict: bool) -> Lane {
         let (parts, group) = match work {
             Work::One(part, _) => (std::slice::from_ref(part), Some(part.group)),
+            Work::Many(_, gather) if gather.may_enter_other_ranges() => return Lane::default(),
             Work::Many(parts, _) => (&parts[..], None),
             Work::Task(_) | Work::Publish(_) | Work::Routine(_) => return Lane::default(),
             Work::Exec(_, exec) if exec.has_separate() => return Lane::default(),

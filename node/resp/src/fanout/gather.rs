@@ -135,6 +135,11 @@ impl Gather {
         }
     }
 
+    /// Returns `true` if the command may continue in ranges to which it sent no request at its start.
+    pub(crate) fn may_enter_other_ranges(&self) -> bool {
+        matches!(self.join, Join::Scan(_) | Join::Draw(_) | Join::Walk(_))
+    }
+
     /// Returns the state of the command if it is an MGET or an EXISTS.
     pub(crate) fn reading(&self) -> Option<&Reading> {
         match &self.join {

@@ -56,8 +56,8 @@ pub(crate) enum Keys {
     /// All keys of the group, for a request of FLUSHALL. The request is ordered as a write even if it only
     /// reads.
     Flushed,
-    /// Keys in several groups, for a transaction. Its command waits for all earlier commands of the
-    /// connection, and all later commands wait for it.
+    /// Keys in several groups, for a transaction, or keys that are not known yet, for a SORT with a pattern.
+    /// Its command waits for all earlier commands of the connection, and all later commands wait for it.
     Spanning,
 }
 
