@@ -126,14 +126,14 @@ impl Rounds {
                 .both(&[generator.select(), generator.with_keys("WATCH")]);
         }
         match generator.below(5) {
-            0 => self.main.both(&[generator.step()]),
+            0 => self.main.both(&[generator.watched_step()]),
             1 => self.rival.both(&[generator.mset()]),
             2 => {
-                let (first, second) = (generator.step(), generator.mset());
+                let (first, second) = (generator.watched_step(), generator.mset());
                 self.rival
                     .both(&[words(&["MULTI"]), first, second, words(&["EXEC"])]);
             }
-            _ => self.rival.both(&[generator.step()]),
+            _ => self.rival.both(&[generator.watched_step()]),
         }
         self.main.both(&generator.transaction());
         self.conflicts += usize::from(self.main.last == b"*-1\r\n");
@@ -194,6 +194,17 @@ impl Generator {
             _ => self.select(),
         };
         self.spoil(command)
+    }
+
+    /// Returns a step that may change a watched key. It is never SETBIT, which aborts a transaction in Redis only
+    /// if it changes the bit, and in Flotilla always.
+    fn watched_step(&mut self) -> Words {
+        loop {
+            let step = self.step();
+            if !step[0].eq_ignore_ascii_case(b"SETBIT") {
+                return step;
+            }
+        }
     }
 
     fn with_keys(&mut self, name: &str) -> Words {
