@@ -10,7 +10,7 @@ use crate::meta::{Answer, Command, Failed};
 use crate::meta_client::MetaClient;
 use crate::placement::cluster_state::Rest;
 use crate::placement::planner::{MetaGroup, Planner, PlannerMemory};
-use crate::time::{every, wall_clock};
+use crate::time::every;
 use crate::view::View;
 use gather::Gatherer;
 use multiraft::GroupId;
@@ -71,8 +71,10 @@ impl Scheduler {
                             why => tracing::info!(target: LOG_TARGET, why, "replica moves are on hold"),
                         }
                     }
-                    let now = (Instant::now(), wall_clock());
-                    if let Err(why) = planner.go_on(cluster_state, &mut begun, now).await {
+                    if let Err(why) = planner
+                        .go_on(cluster_state, &mut begun, (Instant::now(), 0))
+                        .await
+                    {
                         tracing::debug!(target: LOG_TARGET, %why, "cannot carry out the placement plan; will retry");
                     }
                 }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 const LOG_TARGET: &str = "flotilla::balance::scheduler";
 
 /// The time without a progress report after which an operation is marked as failed. The leader of its range
-/// normally reports more often.
+/// normally reports more often. Each leader of the meta group measures this time on its own.
 const STUCK: Duration = Duration::from_secs(600);
 /// The time after a rebalancing step for which its range is not rebalanced again, because the step may have
 /// failed for a reason that only the range's leader knows. It is also the longest backoff after failed
@@ -72,6 +72,10 @@ pub struct PlannerMemory {
     blocked: BTreeMap<u64, Instant>,
     /// For each leaving node, the time since which the range map has listed no replica on it.
     emptied: BTreeMap<u64, Instant>,
+    /// For each running operation, the timestamp of its latest progress report and the time at which the
+    /// planner first saw that report. The timestamp comes from the meta group's clock, which can differ from
+    /// this node's wall clock by any amount, so it only identifies the report.
+    reports: BTreeMap<u64, (u64, Instant)>,
     cold: Cold,
     contention: Contention,
 }
@@ -157,6 +161,20 @@ impl PlannerMemory {
         ranges.into_iter().take(BLOCKS_MAX).map(entry).collect()
     }
 
+    /// Returns the running operations that cannot succeed, each with the reason to abort it.
+    fn operations_to_abort(&mut self, cluster_state: &ClusterState, now: Instant) -> Vec<(u64, String)> {
+        let before = std::mem::take(&mut self.reports);
+        let aborted = cluster_state.running.iter().filter_map(|operation| {
+            let since = match before.get(&operation.id) {
+                Some((changed, since)) if *changed == operation.changed => *since,
+                _ => now,
+            };
+            self.reports.insert(operation.id, (operation.changed, since));
+            Some((operation.id, hopeless(cluster_state, operation, now - since)?))
+        });
+        aborted.collect()
+    }
+
     /// Returns the leaving nodes that have no replicas left, each with a reason for the journal. A live node
     /// must also report that it has deleted its replicas, unless `CLEAN_UP` has passed.
     fn gone(&mut self, cluster_state: &ClusterState, now: Instant) -> Vec<(u64, String)> {
@@ -181,8 +199,8 @@ impl PlannerMemory {
 }
 
 impl<M: MetaGroup> Planner<M> {
-    /// Runs one round of the scheduler. `now` is the monotonic time, and `wall` is the time in milliseconds
-    /// since 1970.
+    /// Runs one round of the scheduler. `now` is the monotonic time. The wall-clock time beside it is
+    /// ignored, and remains a parameter for existing callers.
     ///
     /// # Errors
     ///
@@ -191,9 +209,9 @@ impl<M: MetaGroup> Planner<M> {
         &self,
         mut cluster_state: ClusterState,
         begun: &mut PlannerMemory,
-        (now, wall): (Instant, u64),
+        (now, _wall): (Instant, u64),
     ) -> Result<(), Failed> {
-        self.end_what_is_over(&cluster_state, begun, (now, wall)).await?;
+        self.end_what_is_over(&cluster_state, begun, now).await?;
         if let Some(replacement) = succession::replacement(&cluster_state)
             && self.order(&cluster_state, &replacement).await?.is_some()
         {
@@ -245,14 +263,12 @@ impl<M: MetaGroup> Planner<M> {
         &self,
         cluster_state: &ClusterState,
         begun: &mut PlannerMemory,
-        (now, wall): (Instant, u64),
+        now: Instant,
     ) -> Result<(), Failed> {
-        for operation in &cluster_state.running {
-            if let Some(reason) = hopeless(cluster_state, operation, wall) {
-                let (id, ending) = (operation.id, Ending::Failed);
-                self.order(cluster_state, &Command::End { id, ending, reason })
-                    .await?;
-            }
+        for (id, reason) in begun.operations_to_abort(cluster_state, now) {
+            let ending = Ending::Failed;
+            self.order(cluster_state, &Command::End { id, ending, reason })
+                .await?;
         }
         for (id, reason) in begun.gone(cluster_state, now) {
             let (node, state) = (NodeId(id), NodeState::Left);
@@ -312,10 +328,10 @@ fn maintenance_to_check(cluster_state: &ClusterState) -> Vec<NodeId> {
     due.map(|(id, _)| NodeId(*id)).collect()
 }
 
-/// Returns the reason to abort `operation`, or `None` if it can still succeed. A learner that it leaves
-/// behind is later removed as surplus.
-fn hopeless(cluster_state: &ClusterState, operation: &Operation, wall: u64) -> Option<String> {
-    if wall.saturating_sub(operation.changed) > STUCK.as_millis() as u64 {
+/// Returns the reason to abort `operation`, or `None` if it can still succeed. `silence` is the time since
+/// its last progress report. A learner that it leaves behind is later removed as surplus.
+fn hopeless(cluster_state: &ClusterState, operation: &Operation, silence: Duration) -> Option<String> {
+    if silence > STUCK {
         return Some(format!(
             "no progress was reported for {} minutes",
             STUCK.as_secs() / 60

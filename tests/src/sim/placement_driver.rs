@@ -229,7 +229,12 @@ impl PlacementDriver {
             self.begun = self.begun.take().map(|_| PlannerMemory::default());
         } else if let Some(mut begun) = self.begun.take() {
             self.tasks.push(Box::pin(async move {
-                if let Ok(cluster_state) = cluster_state(&replicator, bug).await {
+                if let Ok(mut cluster_state) = cluster_state(&replicator, bug).await {
+                    // The planner's clock runs fast, so it would abort a hung operation before the checker
+                    // sees it. Every operation therefore appears to have just reported progress.
+                    for operation in &mut cluster_state.running {
+                        operation.changed = wall;
+                    }
                     let (client, now) = (replicator.client.clone(), replicator.local.now());
                     let _ = Planner { client }
                         .go_on(cluster_state, &mut begun, (now, wall))

@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::tests::{cluster, running, with_equal};
+use std::cell::RefCell;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 fn four(ranges: usize) -> ClusterState {
     with_equal(cluster(&["a"; 4]), ranges)
@@ -14,11 +17,49 @@ fn a_move_to_a_node_that_is_full_or_leaves_is_given_up() {
     let mut is_given_up = |state, unfit: &str| {
         let node = cluster_state.nodes.get_mut(&4).unwrap();
         (node.state, node.unfit) = (state, unfit.to_owned());
-        hopeless(&cluster_state, &operation, 0).is_some()
+        hopeless(&cluster_state, &operation, Duration::ZERO).is_some()
     };
     assert!(!is_given_up(NodeState::Joined, "its disk is slow"));
     assert!(is_given_up(NodeState::Joined, "its disk is nearly full"));
     assert!(is_given_up(NodeState::Leaving, ""));
+}
+
+/// A meta group that records the IDs of the operations that the planner ends.
+#[derive(Default)]
+struct EndedOperations(RefCell<Vec<u64>>);
+
+impl MetaGroup for EndedOperations {
+    async fn order(&self, command: &Command) -> Result<Answer, Failed> {
+        if let Command::End { id, .. } = command {
+            self.0.borrow_mut().push(*id);
+        }
+        Ok(Answer::Done)
+    }
+
+    fn enforces_conditions(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn an_operation_fails_after_ten_minutes_without_a_report_whatever_the_wall_clock_shows() {
+    let (mut memory, start) = (PlannerMemory::default(), Instant::now());
+    let mut is_ended = |changed: u64, minutes: u64, wall: u64| {
+        let mut cluster_state = four(1);
+        let operation = running(OperationKind::MoveReplica { from: NodeId(3) }, 2, 4);
+        cluster_state.running.push(Operation { changed, ..operation });
+        let client = EndedOperations::default();
+        let (planner, now) = (Planner { client }, start + Duration::from_secs(60 * minutes));
+        let round = pin!(planner.go_on(cluster_state, &mut memory, (now, wall)));
+        let result = round.poll(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(result, Poll::Ready(Ok(()))));
+        !planner.client.0.take().is_empty()
+    };
+    assert!(!is_ended(1, 0, 3_600_000), "the wall clock is an hour ahead");
+    assert!(!is_ended(1, 9, 3_600_000));
+    assert!(!is_ended(2, 11, 0), "a new report has arrived");
+    assert!(!is_ended(2, 20, 0));
+    assert!(is_ended(2, 22, 0), "the wall clock is behind");
 }
 
 #[test]
