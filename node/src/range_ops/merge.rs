@@ -33,7 +33,7 @@ use crate::kv::split::Totals;
 use crate::meta::encoding::Described;
 use crate::range_ops::encoding::{decode, encode};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 pub(crate) mod steps;
 
@@ -122,6 +122,7 @@ pub enum Answer {
     /// A page of the rows of a frozen range.
     Rows {
         /// The row keys and values.
+        #[serde(serialize_with = "serialize_rows")]
         rows: Vec<(Vec<u8>, Vec<u8>)>,
         /// The row key at which the next page starts, or `None` if this is the last page.
         next: Option<Vec<u8>>,
@@ -135,6 +136,12 @@ pub enum Answer {
         /// The range's current descriptor.
         range: Described,
     },
+}
+
+/// Serializes keys and values as byte strings. Serde would treat each byte of a `Vec<u8>` as an element,
+/// which is slower and gives the same encoding.
+fn serialize_rows<S: Serializer>(rows: &[(Vec<u8>, Vec<u8>)], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(rows.iter().map(|(key, value)| (Slice(key), Slice(value))))
 }
 
 /// The reason why a step of a merge was rejected.

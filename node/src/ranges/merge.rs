@@ -16,7 +16,7 @@ use bytes::Bytes;
 use multiraft::host::Intake;
 use multiraft::{Control, GroupId, NodeId, Outcome, Refusal, ReplicaId};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
 /// The timeout for each step of a merge.
@@ -66,6 +66,15 @@ struct Frozen {
     totals: crate::kv::split::Totals,
 }
 
+/// A part of the rows of a frozen range.
+struct Page {
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The row key at which the next page starts, or `None` if this is the last page.
+    next: Option<Vec<u8>>,
+    /// The encoded size of the page.
+    bytes: u64,
+}
+
 impl Merger {
     /// Merges `right` into its left neighbour `into`. Returns `Ok` once the neighbour holds the keys.
     ///
@@ -98,10 +107,19 @@ impl Merger {
             },
             other => return Err(unexpected(other).into()),
         };
+        let began = Instant::now();
         match self.hand_over(right, into, &frozen, attempt).await {
-            Ok(()) => Ok(self.end(right, into).await?),
+            Ok(()) => {
+                tracing::info!(
+                    range = right.0,
+                    into = into.0,
+                    frozen_ms = began.elapsed().as_millis(),
+                    "merged a range into its left neighbour"
+                );
+                Ok(self.end(right, into).await?)
+            }
             Err(Stopped::Superseded) => Err(Stopped::Superseded),
-            Err(why) => match self.give_up(right, into, frozen.at).await? {
+            Err(why) => match self.abort(right, into, frozen.at).await? {
                 true => Ok(()),
                 false => Err(why),
             },
@@ -125,18 +143,29 @@ impl Merger {
     /// Aborts the merge of a range that was frozen at index `frozen`, and thaws the range. If the neighbour
     /// has already absorbed it, completes the merge instead and returns `true`.
     pub async fn give_up(&self, right: GroupId, into: GroupId, frozen: u64) -> Result<bool, String> {
+        self.abort(right, into, frozen)
+            .await
+            .map_err(|stopped| match stopped {
+                Stopped::Superseded => format!("range {}: {}", right.0, Refused::NotFrozen),
+                Stopped::Failed(why) => why,
+            })
+    }
+
+    /// Aborts a merge for [`Merger::give_up`]. Returns [`Stopped::Superseded`] if a later leader has thawed
+    /// the range and frozen it again.
+    async fn abort(&self, right: GroupId, into: GroupId, frozen: u64) -> Result<bool, Stopped> {
         let decline = Merge::Decline {
             right: right.0,
             frozen,
         };
         let (into, answer) = self.ask_left(into, &decline).await?;
         match answer {
-            Answer::Absorbed(_) => self.end(right, into).await.map(|()| true),
+            Answer::Absorbed(_) => Ok(self.end(right, into).await.map(|()| true)?),
             Answer::Done(_) => match self.step(right, &Merge::Thaw { frozen }).await? {
                 Answer::Done(_) => Ok(false),
-                other => Err(unexpected(other)),
+                other => Err(stopped_by(other)),
             },
-            other => Err(unexpected(other)),
+            other => Err(unexpected(other).into()),
         }
     }
 
@@ -159,6 +188,12 @@ impl Merger {
     /// Resolves an interrupted merge as [`Merger::give_up`] does, for a caller that does not know the index
     /// of the freeze.
     pub async fn resume(&self, right: GroupId, into: GroupId) -> Result<(), String> {
+        self.resolve(right, into).await.map(drop)
+    }
+
+    /// Completes an interrupted merge and returns `true` if the neighbour has absorbed the range. Otherwise
+    /// thaws the range and returns `false`.
+    pub(crate) async fn resolve(&self, right: GroupId, into: GroupId) -> Result<bool, String> {
         // Ask the neighbour first, because the range may have been absorbed. The neighbour may then block the
         // replicas that the range would need to commit anything itself.
         let is_over = Merge::Decline {
@@ -166,19 +201,20 @@ impl Merger {
             frozen: 0,
         };
         if let (successor, Answer::Absorbed(_)) = self.ask_left(into, &is_over).await? {
-            return self.end(right, successor).await;
+            return self.end(right, successor).await.map(|()| true);
         }
         let again = Merge::Freeze {
             generation: 0,
             into: into.0,
         };
         match self.step(right, &again).await? {
-            Answer::Frozen { frozen, .. } => self.give_up(right, into, frozen).await.map(drop),
-            Answer::Refused { .. } => Ok(()), // The range has already been thawed.
+            Answer::Frozen { frozen, .. } => self.give_up(right, into, frozen).await,
+            Answer::Refused { .. } => Ok(false), // The range has already been thawed.
             other => Err(unexpected(other)),
         }
     }
 
+    /// Copies the rows of the frozen range into its neighbour, and commits the merge there.
     async fn hand_over(
         &self,
         right: GroupId,
@@ -195,32 +231,46 @@ impl Merger {
         if self.taken(into, &begin).await? {
             return Ok(()); // an earlier leader has completed the merge
         }
-        let (mut parts, mut bytes, mut from) = (0, 0, Some(Vec::new()));
-        while let Some(start) = from {
-            let query = Export { from: Slice(&start) }.encode();
-            let answer = self.ask(right, Kind::Read, query).await?;
-            bytes += answer.len() as u64;
+        let (mut parts, mut bytes) = (0, 0);
+        let mut current = self.read_page(right, Some(&[])).await?;
+        while let Some(page) = current {
+            bytes += page.bytes;
             if bytes > HANDED_BYTES_MAX {
                 let most = MERGED_BYTES_MAX >> 20;
                 return Err(
                     format!("the range holds more than {most} MiB, which is the limit for a merge").into(),
                 );
             }
-            let (rows, next) = match Answer::decode(&answer) {
-                Some(Answer::Rows { rows, next }) => (rows, next),
-                other => return Err(other.map_or_else(not_understood, unexpected).into()),
-            };
-            let rows = rows.iter().map(|(key, value)| (Slice(key), Slice(value)));
+            let rows = page.rows.iter().map(|(key, value)| (Slice(key), Slice(value)));
             let part = Merge::Rows {
                 attempt,
                 number: parts,
                 rows: rows.collect(),
             };
-            self.taken(into, &part).await?;
-            (parts, from) = (parts + 1, next);
+            // Reading a page can take as long as writing one, and the keys are out of service meanwhile. So
+            // the next page is read during this write. The writes stay serial, because they must arrive in
+            // order.
+            let next = self.read_page(right, page.next.as_deref());
+            (_, current) = tokio::try_join!(self.taken(into, &part), next)?;
+            parts += 1;
         }
         let absorb = Merge::Absorb { attempt, parts };
         self.taken(into, &absorb).await.map(drop)
+    }
+
+    /// Reads the page of the frozen range that starts at the row key `from`. Returns `None` if `from` is
+    /// `None`.
+    async fn read_page(&self, right: GroupId, from: Option<&[u8]>) -> Result<Option<Page>, Stopped> {
+        let Some(from) = from else {
+            return Ok(None);
+        };
+        let query = Export { from: Slice(from) }.encode();
+        let answer = self.ask(right, Kind::Read, query).await?;
+        let bytes = answer.len() as u64;
+        match Answer::decode(&answer).ok_or_else(not_understood)? {
+            Answer::Rows { rows, next } => Ok(Some(Page { rows, next, bytes })),
+            other => Err(stopped_by(other)),
+        }
     }
 
     /// Records the merge in the meta group, which allows every node to delete its replica of `right`.
@@ -234,11 +284,7 @@ impl Merger {
         match self.step(left, step).await? {
             Answer::Done(_) => Ok(false),
             Answer::Absorbed(_) => Ok(true),
-            Answer::Refused {
-                why: Refused::Superseded,
-                ..
-            } => Err(Stopped::Superseded),
-            other => Err(unexpected(other).into()),
+            other => Err(stopped_by(other)),
         }
     }
 
@@ -252,13 +298,23 @@ impl Merger {
     }
 
     async fn submit(&self, group: GroupId, kind: Kind, payload: Bytes) -> Option<Outcome> {
+        let (bytes, began) = (payload.len(), Instant::now());
         let request = Request {
             target: Target::Group(group),
             kind,
             payload,
             timeout: self.timeout,
         };
-        ask(&self.service, request).await
+        let outcome = ask(&self.service, request).await;
+        let took_ms = began.elapsed().as_millis();
+        tracing::debug!(
+            range = group.0,
+            ?kind,
+            bytes,
+            took_ms,
+            "a step of a merge has ended"
+        );
+        outcome
     }
 }
 
@@ -267,6 +323,18 @@ fn answer_of(group: GroupId, outcome: Option<Outcome>) -> Result<Bytes, String> 
         Some(Outcome::Answered(answer)) => Ok(answer),
         Some(Outcome::Refused(refusal)) => Err(format!("range {}: {refusal}", group.0)),
         Some(Outcome::Unknown) | None => Err(format!("range {} did not answer", group.0)),
+    }
+}
+
+/// Returns the reason why a copy stops at an unexpected `answer`. If the copy was replaced, declined or
+/// thawed, a later leader of the range has done that.
+fn stopped_by(answer: Answer) -> Stopped {
+    match answer {
+        Answer::Refused {
+            why: Refused::Superseded | Refused::Declined | Refused::NotFrozen,
+            ..
+        } => Stopped::Superseded,
+        other => Stopped::Failed(unexpected(other)),
     }
 }
 
@@ -333,6 +401,7 @@ mod tests {
     use multiraft::Ticket;
     use std::collections::BTreeMap;
     use std::sync::atomic::{AtomicU64, Ordering};
+    use std::task::{Context, Waker};
 
     const RIGHT: GroupId = GroupId(3);
 
@@ -346,12 +415,12 @@ mod tests {
         })
     }
 
-    /// A mock service that responds with the result of a function.
+    /// A mock service that passes each request to a function.
     struct Scripted<F>(F);
 
-    impl<F: Fn(Request) -> Outcome + Send + Sync + 'static> Service for Scripted<F> {
+    impl<F: Fn(Request, Ticket) + Send + Sync + 'static> Service for Scripted<F> {
         fn submit(&self, request: Request, ticket: Ticket) {
-            ticket.answer(self.0(request));
+            self.0(request, ticket);
         }
 
         fn group_of(&self, _key: &[u8]) -> GroupId {
@@ -367,8 +436,21 @@ mod tests {
         }
     }
 
+    fn frozen() -> Frozen {
+        Frozen {
+            at: 1,
+            range: range(),
+            totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
+        }
+    }
+
+    /// Returns a merger whose requests are answered at once.
     fn merger(respond: impl Fn(Request) -> Outcome + Send + Sync + 'static) -> Merger {
-        let service: Arc<dyn Service> = Arc::new(Scripted(respond));
+        merger_with(move |request, ticket| ticket.answer(respond(request)))
+    }
+
+    fn merger_with(submit: impl Fn(Request, Ticket) + Send + Sync + 'static) -> Merger {
+        let service: Arc<dyn Service> = Arc::new(Scripted(submit));
         Merger {
             node: NodeId(1),
             client: MetaClient::new(service.clone(), TIMEOUT),
@@ -401,6 +483,81 @@ mod tests {
         );
     }
 
+    #[test]
+    fn the_next_page_is_read_while_one_is_written() {
+        let (sender, requests) = std::sync::mpsc::channel();
+        let merger = merger_with(move |request, ticket| sender.send((request, ticket)).unwrap());
+        let frozen = frozen();
+        let mut copy = std::pin::pin!(merger.hand_over(RIGHT, GroupId(2), &frozen, 9));
+        let mut rounds = Vec::new();
+        while copy
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_pending()
+        {
+            let mut round = Vec::new();
+            for (request, ticket) in requests.try_iter() {
+                let (step, answer) = serve_three_pages(&request);
+                ticket.answer(Outcome::Answered(answer.encode()));
+                round.push(step);
+            }
+            assert!(!round.is_empty(), "the copy hangs after {rounds:?}");
+            round.sort();
+            rounds.push(round.join(", "));
+        }
+        let expected = [
+            "begin",
+            "read 0",
+            "read 1, write 0 as part 0",
+            "read 2, write 1 as part 1",
+            "write 2 as part 2",
+            "absorb 3 parts",
+        ];
+        assert_eq!(rounds, expected);
+    }
+
+    /// Describes and answers a step of the merge of a range that has three pages. Each row's key is its page
+    /// number.
+    fn serve_three_pages(request: &Request) -> (String, Answer) {
+        if request.kind == Kind::Read {
+            let from = Export::decode(&request.payload).unwrap().from.0;
+            let page = from.first().copied().unwrap_or_default();
+            let (rows, next) = (vec![(vec![page], Vec::new())], (page < 2).then(|| vec![page + 1]));
+            return (format!("read {page}"), Answer::Rows { rows, next });
+        }
+        let step = match Merge::decode(&request.payload).unwrap() {
+            Merge::Begin { .. } => "begin".to_owned(),
+            Merge::Rows { number, rows, .. } => format!("write {} as part {number}", rows[0].0.0[0]),
+            Merge::Absorb { parts, .. } => format!("absorb {parts} parts"),
+            other => panic!("{other:?} is not a step of the copy"),
+        };
+        (step, Answer::Done(range()))
+    }
+
+    #[tokio::test]
+    async fn a_copy_that_a_later_leader_has_aborted_does_not_fail_the_operation() {
+        for (refusing, why) in [(Kind::Read, Refused::NotFrozen), (Kind::Write, Refused::Declined)] {
+            let merger = merger(move |request| {
+                let answer = match request.kind == refusing {
+                    true => Answer::Refused { why, range: range() },
+                    false => Answer::Done(range()),
+                };
+                Outcome::Answered(answer.encode())
+            });
+            let handed = merger.hand_over(RIGHT, GroupId(2), &frozen(), 9).await;
+            assert!(matches!(handed, Err(Stopped::Superseded)), "{handed:?}");
+        }
+    }
+
+    #[test]
+    fn a_page_is_encoded_as_earlier_releases_expect() {
+        let (rows, next) = (vec![(vec![0xff, 1], vec![2])], Some(vec![3]));
+        assert_eq!(
+            Answer::Rows { rows, next }.encode()[..],
+            [0xa3, 2, 1, 2, 0xff, 1, 1, 2, 1, 1, 3]
+        );
+    }
+
     #[tokio::test]
     async fn a_range_that_turns_out_too_large_is_not_handed_over_to_its_end() {
         let mebibytes = AtomicU64::new(70);
@@ -414,12 +571,7 @@ mod tests {
             };
             Outcome::Answered(answer.encode())
         });
-        let frozen = Frozen {
-            at: 1,
-            range: range(),
-            totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
-        };
-        let handed = merger.hand_over(RIGHT, GroupId(2), &frozen, 9).await;
+        let handed = merger.hand_over(RIGHT, GroupId(2), &frozen(), 9).await;
         assert!(
             matches!(&handed, Err(Stopped::Failed(why)) if why.contains("32 MiB")),
             "{handed:?}"

@@ -34,6 +34,9 @@ const AT_ONCE: usize = 32;
 pub const LATER: Duration = Duration::from_secs(5);
 /// The pause between two attempts to resolve the merge of a frozen range.
 const THAW_PAUSE: Duration = Duration::from_millis(250);
+/// The time for which a range serves its keys before an interrupted merge freezes it again. It allows the
+/// waiting requests to finish.
+const REFREEZE_PAUSE: Duration = Duration::from_secs(1);
 /// After this time, learners are promoted even if their nodes cannot reach each other, because a single voter
 /// is worse.
 const LINK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -222,9 +225,18 @@ impl<L: Local> Replicator<L> {
     /// key, so it must not wait for `LATER`. Returns `false` if work remains.
     async fn tend_until_thawed(&self, group: GroupId) -> bool {
         loop {
+            let was_frozen = self.view.frozen(group).is_some();
             let is_settled = self.tend(group).await;
-            if is_settled || self.view.frozen(group).is_none() || self.view.leads(group).is_none() {
+            if is_settled || self.view.leads(group).is_none() {
                 return is_settled;
+            }
+            if self.view.frozen(group).is_none() {
+                if was_frozen {
+                    // pace: No other task works on the range until this one returns, so the range stays in
+                    // service.
+                    tokio::time::sleep(REFREEZE_PAUSE).await;
+                }
+                return false;
             }
             // pace: An attempt can fail at once, so wait before the next one.
             tokio::time::sleep(THAW_PAUSE).await;
@@ -311,43 +323,36 @@ impl<L: Local> Replicator<L> {
         }
     }
 
-    /// Continues the range's merge, or resolves a freeze that a merge left behind. This has priority over
+    /// Carries out the range's merge, or resolves a freeze that a merge left behind. This has priority over
     /// membership changes. Returns whether the work is complete, or `None` if the range is neither merging
     /// nor frozen.
     async fn merge(&self, group: GroupId, operation: Option<&Operation>) -> Option<bool> {
         let (merger, frozen) = (&self.merger, self.view.frozen(group));
         let kind = operation.map(|operation| operation.planned.kind);
         let done = match (operation, kind, frozen) {
-            (Some(operation), Some(OperationKind::MergeRange { into }), _) => {
-                let bytes = self.local.bytes(group);
+            (Some(operation), Some(OperationKind::MergeRange { into }), None) => {
                 let generation = self.view.of(group)?.generation;
-                let done = match bytes {
+                let merged = match self.local.bytes(group) {
                     // The range's size is still being counted, as after a split, so retry later.
-                    None if frozen.is_none() => return Some(false),
-                    Some(bytes) if bytes > MERGED_BYTES_MAX && frozen.is_none() => {
+                    None => return Some(false),
+                    Some(bytes) if bytes > MERGED_BYTES_MAX => {
                         let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
                         let why =
                             format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
                         Err(Stopped::Failed(why))
                     }
-                    _ => merger.merge(group, into, generation).await,
+                    Some(_) => merger.merge(group, into, generation).await,
                 };
-                match done {
-                    Ok(()) => {
-                        let why = "the range was merged into its left neighbour";
-                        self.end(operation, Ending::Done, why).await;
-                        Ok(())
-                    }
-                    Err(Stopped::Failed(why)) => {
-                        self.end(operation, Ending::Failed, &why).await;
-                        // Resolve a freeze that an earlier attempt may have left behind. This must happen
-                        // here, because the operation stays open while the meta group is unavailable.
-                        if let Some(into) = self.view.frozen(group) {
-                            let _ = merger.resume(group, into).await;
-                        }
-                        Err(why)
-                    }
-                    Err(Stopped::Superseded) => Err("another node has taken over the merge".to_owned()),
+                self.end_merge(operation, merged).await
+            }
+            // An earlier attempt was interrupted, for example by a leader change. The copy would have to
+            // start over while requests keep waiting, so thaw the range first. The operation stays open for
+            // another attempt.
+            (Some(operation), Some(OperationKind::MergeRange { .. }), Some(into)) => {
+                match merger.resolve(group, into).await {
+                    Ok(false) => return Some(false),
+                    Ok(true) => self.end_merge(operation, Ok(())).await,
+                    Err(why) => Err(why),
                 }
             }
             (_, _, Some(into)) => merger.resume(group, into).await,
@@ -357,6 +362,31 @@ impl<L: Local> Replicator<L> {
             tracing::debug!(%group, why, "the merge of a range did not complete; will check again");
         }
         Some(done.is_ok())
+    }
+
+    /// Records the result of a merge operation in the meta group, unless another node has taken it over.
+    /// Returns the reason if the range was not merged.
+    async fn end_merge(&self, operation: &Operation, merged: Result<(), Stopped>) -> Result<(), String> {
+        match merged {
+            Ok(()) => {
+                let why = "the range was merged into its left neighbour";
+                self.end(operation, Ending::Done, why).await;
+                Ok(())
+            }
+            Err(Stopped::Failed(why)) => {
+                // The attempt may have left the range frozen. Thawing must not wait for the meta group, which
+                // may be unavailable.
+                let group = operation.planned.group;
+                let thaw = async {
+                    if let (Some(into), Some(_)) = (self.view.frozen(group), self.view.leads(group)) {
+                        let _ = self.merger.resume(group, into).await;
+                    }
+                };
+                tokio::join!(self.end(operation, Ending::Failed, &why), thaw);
+                Err(why)
+            }
+            Err(Stopped::Superseded) => Err("another node has taken over the merge".to_owned()),
+        }
     }
 
     async fn take(
@@ -640,13 +670,17 @@ mod tests {
     struct LossyCluster {
         view: View,
         steps: AtomicU64,
+        meta_requests: AtomicU64,
     }
 
     impl Service for LossyCluster {
         fn submit(&self, request: Request, ticket: Ticket) {
             let range = Described(range());
             let answer = match Merge::decode(&request.payload) {
-                Err(_) => None,
+                Err(_) => {
+                    self.meta_requests.fetch_add(1, Ordering::Relaxed);
+                    None
+                }
                 Ok(_) if self.steps.fetch_add(1, Ordering::Relaxed) == 0 => None,
                 Ok(Merge::Freeze { .. }) => Some(Answer::Frozen {
                     frozen: 1,
@@ -710,8 +744,8 @@ mod tests {
         }
     }
 
-    /// Returns the replicator of a node that leads a frozen range in a [`LossyCluster`].
-    fn leader_of_a_frozen_range() -> Replicator<Unused> {
+    /// Returns the replicator of a node that leads a frozen range in a [`LossyCluster`], and that cluster.
+    fn leader_of_a_frozen_range() -> (Replicator<Unused>, Arc<LossyCluster>) {
         let (node, view) = (NodeId(1), View::default());
         let leadership = LeadershipChange {
             term: Term(1),
@@ -724,12 +758,14 @@ mod tests {
             ..Turn::default()
         });
         view.freeze(FROZEN, Some(GroupId(2)));
-        let service: Arc<dyn Service> = Arc::new(LossyCluster {
+        let cluster = Arc::new(LossyCluster {
             view: view.clone(),
             steps: AtomicU64::new(0),
+            meta_requests: AtomicU64::new(0),
         });
+        let service: Arc<dyn Service> = cluster.clone();
         let client = MetaClient::new(service.clone(), LATER);
-        Replicator {
+        let replicator = Replicator {
             node,
             client: client.clone(),
             view,
@@ -744,17 +780,47 @@ mod tests {
                 timeout: LATER,
             },
             recent: Mutex::default(),
-        }
+        };
+        (replicator, cluster)
     }
 
     #[tokio::test]
     async fn a_frozen_range_is_thawed_although_the_first_attempt_fails() {
-        let once = leader_of_a_frozen_range();
+        let (once, _) = leader_of_a_frozen_range();
         once.tend(FROZEN).await;
         assert_eq!(once.view.frozen(FROZEN), Some(GroupId(2)));
-        let repeated = leader_of_a_frozen_range();
+        let (repeated, _) = leader_of_a_frozen_range();
         repeated.tend_until_thawed(FROZEN).await;
         assert_eq!(repeated.view.frozen(FROZEN), None);
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_merge_thaws_its_range_and_stays_open() {
+        let (replicator, cluster) = leader_of_a_frozen_range();
+        cluster.steps.store(1, Ordering::Relaxed); // No response is lost.
+        let planned = Planned {
+            kind: OperationKind::MergeRange { into: GroupId(2) },
+            group: FROZEN,
+            generation: 1,
+            node: NodeId(1),
+            inputs: String::new(),
+            reason: String::new(),
+        };
+        let operation = Operation {
+            id: 7,
+            planned,
+            state: OperationState::Running,
+            step: String::new(),
+            begun: 0,
+            changed: 0,
+        };
+        assert_eq!(replicator.merge(FROZEN, Some(&operation)).await, Some(false));
+        assert_eq!(replicator.view.frozen(FROZEN), None);
+        assert_eq!(
+            cluster.meta_requests.load(Ordering::Relaxed),
+            0,
+            "the operation was ended"
+        );
     }
 
     #[test]
