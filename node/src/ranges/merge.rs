@@ -109,10 +109,11 @@ impl Merger {
         };
         let began = Instant::now();
         match self.hand_over(right, into, &frozen, attempt).await {
-            Ok(()) => {
+            Ok(bytes) => {
                 tracing::info!(
                     range = right.0,
                     into = into.0,
+                    bytes,
                     frozen_ms = began.elapsed().as_millis(),
                     "merged a range into its left neighbour"
                 );
@@ -214,14 +215,15 @@ impl Merger {
         }
     }
 
-    /// Copies the rows of the frozen range into its neighbour, and commits the merge there.
+    /// Copies the rows of the frozen range into its neighbour, and commits the merge there. Returns the
+    /// number of bytes copied.
     async fn hand_over(
         &self,
         right: GroupId,
         into: GroupId,
         frozen: &Frozen,
         attempt: u64,
-    ) -> Result<(), Stopped> {
+    ) -> Result<u64, Stopped> {
         let begin = Merge::Begin {
             right: frozen.range.clone(),
             frozen: frozen.at,
@@ -229,7 +231,7 @@ impl Merger {
             totals: frozen.totals,
         };
         if self.taken(into, &begin).await? {
-            return Ok(()); // an earlier leader has completed the merge
+            return Ok(0); // An earlier leader has completed the merge.
         }
         let (mut parts, mut bytes) = (0, 0);
         let mut current = self.read_page(right, Some(&[])).await?;
@@ -255,7 +257,7 @@ impl Merger {
             parts += 1;
         }
         let absorb = Merge::Absorb { attempt, parts };
-        self.taken(into, &absorb).await.map(drop)
+        self.taken(into, &absorb).await.map(|_| bytes)
     }
 
     /// Reads the page of the frozen range that starts at the row key `from`. Returns `None` if `from` is
