@@ -17,6 +17,7 @@ mod backups;
 mod cutter;
 mod diagnosis;
 mod lives;
+mod merge_pauses;
 mod mover;
 mod native;
 mod nemesis;
@@ -85,7 +86,8 @@ const READERS_FROM: u32 = 100;
 const PAUSE_US: u64 = 15_000;
 /// The request timeout of an ordinary client.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The service must be back this soon after a fault was healed and all processes run again.
+/// The service must be back this soon after a fault was healed and all processes run again. A merge
+/// can extend this time (see `merge_pauses.rs`).
 const SERVICE_BACK_MAX: Duration = Duration::from_secs(5);
 /// The time within which restarted processes must be up. Their disks hold little data.
 const UP_MAX: Duration = Duration::from_secs(20);

@@ -3,6 +3,7 @@
 //! the machine and the disk.
 
 use super::diagnosis::{describe_range, describe_writes};
+use super::merge_pauses::LogPositions;
 use super::record::Record;
 use super::redis::connect;
 use crate::cluster::{Cluster, Node, get};
@@ -28,6 +29,8 @@ pub(super) struct Comeback {
     /// The time from `up` until every range accepted a write through every node, or `None` if that never
     /// happened.
     pub(super) served: Option<Duration>,
+    /// The time for which a merge that completed during `served` may have kept keys out of service.
+    pub(super) merge_pause: Duration,
     /// The delay and the last error of each node that did not serve at once, and the diagnosis of a slow recovery.
     pub(super) obstacles: Vec<String>,
 }
@@ -45,6 +48,7 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
     let mut back = Comeback {
         up: None,
         served: None,
+        merge_pause: Duration::ZERO,
         obstacles: Vec::new(),
     };
     let clock = Clock::start(record);
@@ -62,6 +66,7 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
     // All nodes are probed at once. In turns, the result would be the sum of their unrelated delays.
     let (clock, diagnosed) = (Clock::start(record), AtomicBool::new(false));
     let probe = |node| wait_for_writes(&clock, (cluster.dir.path(), node), ranges, &diagnosed);
+    let logs = LogPositions::now(&cluster.nodes);
     back.served = Some(Duration::ZERO);
     std::thread::scope(|scope| {
         let start = |node| scope.spawn(move || probe(node));
@@ -75,6 +80,7 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
                 .extend(attempts.obstacle.into_iter().chain(diagnosis));
         }
     });
+    back.merge_pause = logs.merge_pause();
     back
 }
 

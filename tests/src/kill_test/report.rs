@@ -210,8 +210,9 @@ fn late(fault: &Fault) -> Option<String> {
         (None, _) => "a process never came up".to_owned(),
         (Some(up), _) if up > UP_MAX => format!("the last process was up after {up:.2?}"),
         (_, None) => "the service never came back".to_owned(),
-        (_, Some(served)) if served > SERVICE_BACK_MAX => {
-            format!("the service was back after {served:.2?}")
+        (_, Some(served)) if served > SERVICE_BACK_MAX + fault.back.merge_pause => {
+            let pause = fault.back.merge_pause;
+            format!("the service was back after {served:.2?}, of which a merge explains {pause:.2?}")
         }
         _ => return None,
     };
@@ -322,6 +323,9 @@ impl Report {
                 _ => break,
             };
             writeln!(f, "{title}: {served:.2?}, after `{name}` at {at:.1} s")?;
+            if !fault.back.merge_pause.is_zero() {
+                writeln!(f, "  a merge explains {:.2?}", fault.back.merge_pause)?;
+            }
             for obstacle in &fault.back.obstacles {
                 writeln!(f, "  {obstacle}")?;
             }
