@@ -341,7 +341,10 @@ impl<L: Local> Replicator<L> {
                             format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
                         Err(Stopped::Failed(why))
                     }
-                    Some(_) => merger.merge(group, into, generation).await,
+                    Some(_) => {
+                        self.while_running(operation, merger.merge(group, into, generation))
+                            .await
+                    }
                 };
                 self.end_merge(operation, merged).await
             }
@@ -362,6 +365,26 @@ impl<L: Local> Replicator<L> {
             tracing::debug!(%group, why, "the merge of a range did not complete; will check again");
         }
         Some(done.is_ok())
+    }
+
+    /// Runs `merge`, but fails it as soon as the meta group no longer lists its `operation`, as after `ops
+    /// cancel`. A merge may be interrupted at any step, because a leader can also crash at any step.
+    async fn while_running(
+        &self,
+        operation: &Operation,
+        merge: impl Future<Output = Result<(), Stopped>>,
+    ) -> Result<(), Stopped> {
+        let mut placement = self.placement.clone();
+        let has_ended = |placement: &Option<Placement>| {
+            let mut running = placement.iter().flat_map(|placement| &placement.running);
+            running.all(|running| running.id != operation.id)
+        };
+        let ended = async { placement.wait_for(has_ended).await.is_ok() };
+        tokio::select! {
+            biased;
+            merged = merge => merged,
+            true = ended => Err(Stopped::Failed("the operation ended during the merge".to_owned())),
+        }
     }
 
     /// Records the result of a merge operation in the meta group, unless another node has taken it over.
@@ -653,6 +676,7 @@ mod tests {
     use bytes::Bytes;
     use multiraft::{LeadershipChange, Outcome, Term, Ticket, Turn};
     use std::sync::atomic::{AtomicU64, Ordering};
+    use std::task::{Context, Poll, Waker};
 
     const FROZEN: GroupId = GroupId(3);
 
@@ -794,10 +818,7 @@ mod tests {
         assert_eq!(repeated.view.frozen(FROZEN), None);
     }
 
-    #[tokio::test]
-    async fn an_interrupted_merge_thaws_its_range_and_stays_open() {
-        let (replicator, cluster) = leader_of_a_frozen_range();
-        cluster.steps.store(1, Ordering::Relaxed); // No response is lost.
+    fn merge_operation() -> Operation {
         let planned = Planned {
             kind: OperationKind::MergeRange { into: GroupId(2) },
             group: FROZEN,
@@ -806,14 +827,35 @@ mod tests {
             inputs: String::new(),
             reason: String::new(),
         };
-        let operation = Operation {
+        Operation {
             id: 7,
             planned,
             state: OperationState::Running,
             step: String::new(),
             begun: 0,
             changed: 0,
-        };
+        }
+    }
+
+    #[test]
+    fn a_merge_stops_when_its_operation_is_cancelled() {
+        let ((mut replicator, _), operation) = (leader_of_a_frozen_range(), merge_operation());
+        let placement = watch::Sender::new(Some(Placement {
+            running: vec![operation.clone()],
+            ..Placement::default()
+        }));
+        replicator.placement = placement.subscribe();
+        let mut merge = std::pin::pin!(replicator.while_running(&operation, std::future::pending()));
+        let mut poll = || merge.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(poll().is_pending());
+        placement.send_replace(Some(Placement::default()));
+        assert!(matches!(poll(), Poll::Ready(Err(Stopped::Failed(_)))));
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_merge_thaws_its_range_and_stays_open() {
+        let ((replicator, cluster), operation) = (leader_of_a_frozen_range(), merge_operation());
+        cluster.steps.store(1, Ordering::Relaxed); // No response is lost.
         assert_eq!(replicator.merge(FROZEN, Some(&operation)).await, Some(false));
         assert_eq!(replicator.view.frozen(FROZEN), None);
         assert_eq!(

@@ -1,9 +1,9 @@
 //! Finds out how much of a slow recovery a merge explains.
 //!
-//! The test orders merges at any time, and a merge keeps keys out of service while it copies them. For a large
-//! range, that alone can exceed the time limit of a recovery. The limit therefore grows by the duration of the
-//! copy, but only as far as the size of the copy justifies. A merge that stalls, or that is aborted, still
-//! fails the test.
+//! The test orders merges at any time, and a merge keeps keys out of service while it copies them. For a
+//! large range, that alone can exceed the time limit of a recovery. The limit therefore grows by the duration
+//! of the copy, but only as far as the size of the copy justifies. A merge that stalls, or that is aborted,
+//! still fails the test.
 
 use crate::cluster::Node;
 use std::fs::File;
@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// The message with which a node logs a completed merge.
 const MERGED: &str = "merged a range into its left neighbour";
-/// The longest time that the copy of one MiB may take. Five nodes and their proxies need about 0.3 s on two cores.
+/// The longest time that the copy of one MiB may take. Five nodes and their proxies need about 0.3 s on two
+/// cores.
 const PER_MEBIBYTE_MAX: Duration = Duration::from_millis(500);
 
 /// The path and the length of each node's log at one moment.
