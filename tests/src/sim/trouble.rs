@@ -456,10 +456,11 @@ impl World {
 
     /// Returns the last time at which a snapshot's transfer counted as progress.
     ///
-    /// Transfers count only in runs with automatic placement or with a feed, because the meta group's journal of
-    /// operations and a range's history make a snapshot take seconds in the simulator.
+    /// Transfers count only in runs with automatic placement, transactions or a feed, because their state makes
+    /// a snapshot take seconds in the simulator.
     fn snapshot_progress(&self) -> Nanos {
-        let has_large_snapshots = self.is_placed || self.options.feeds.is_some();
+        let has_large_snapshots =
+            self.is_placed || self.options.transactions.is_some() || self.options.feeds.is_some();
         if has_large_snapshots {
             self.streams.moved
         } else {
