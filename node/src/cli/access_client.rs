@@ -128,6 +128,15 @@ pub(super) fn may_have_applied(failure: &Failure) -> bool {
     matches!(failure.code, Code::TimedOut | Code::Interrupted)
 }
 
+/// Returns `true` if the edit was rejected because not all nodes are known to support it.
+pub(super) fn is_outdated(failure: &Failure) -> bool {
+    failure.hint == Some(outdated_hint())
+}
+
+fn outdated_hint() -> String {
+    format!("nothing was changed; {UPGRADE}")
+}
+
 async fn attempt(client: &Client, request: &[u8]) -> Result<Applied, Failure> {
     match client
         .inquire(request)
@@ -156,9 +165,7 @@ fn edit_failure(EditError { kind, message }: EditError) -> Failure {
         EditErrorKind::NotFound => Code::NotFound,
         EditErrorKind::Conflict => Code::Conflict,
         EditErrorKind::Denied => return denied(message),
-        EditErrorKind::Outdated => {
-            return Failure::new(Code::Failed, message).hint(format!("nothing was changed; {UPGRADE}"));
-        }
+        EditErrorKind::Outdated => return Failure::new(Code::Failed, message).hint(outdated_hint()),
         EditErrorKind::Unavailable => {
             let hint = "nothing was changed; run `flotilla status` to see what is wrong";
             return Failure::new(Code::NotHealthy, message).hint(hint);

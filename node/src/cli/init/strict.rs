@@ -26,7 +26,7 @@ async fn retry(connection: &ConnectArguments) -> Result<Option<Applied>, Failure
     let deadline = Instant::now() + connection.timeout;
     loop {
         match attempt(connection).await {
-            Err(failure) if failure.code.is_retryable() && Instant::now() < deadline => {}
+            Err(failure) if is_temporary(&failure) && Instant::now() < deadline => {}
             Err(mut failure) => {
                 failure.message = format!("the cluster exists, but --strict failed: {}", failure.message);
                 let cause = failure.hint.take().map(|hint| hint + "; ").unwrap_or_default();
@@ -34,9 +34,15 @@ async fn retry(connection: &ConnectArguments) -> Result<Option<Applied>, Failure
             }
             done => return done,
         }
-        // pace: The meta group may have no leader yet, so wait before trying again.
+        // pace: The cluster is still forming, so wait before trying again.
         tokio::time::sleep(RETRY).await;
     }
+}
+
+/// Returns `true` if a later attempt can succeed. Nodes exchange their versions when they connect, so the
+/// edit is rejected as unsupported until the node has had a link to every node that has joined.
+fn is_temporary(failure: &Failure) -> bool {
+    failure.code.is_retryable() || access_client::is_outdated(failure)
 }
 
 async fn attempt(connection: &ConnectArguments) -> Result<Option<Applied>, Failure> {
