@@ -2,13 +2,15 @@
 //!
 //! These modules found a cluster (`founder`, `bootstrap`), join one (`join`), and decide which process is
 //! accepted as which node (`admission`, `disk_history`). They also hold the exchanges between nodes that must
-//! work without the meta group (`heartbeats`, `gossip`, `usage`) and the comparison of wall clocks
-//! (`clocks`). `cluster_file` stores the results in `cluster.json`. `route_repair` corrects single routes.
+//! work without the meta group (`heartbeats`, `gossip`, `usage`, `catch_up`) and the comparison of wall
+//! clocks (`clocks`). `cluster_file` stores the results in `cluster.json`. `route_repair` corrects single
+//! routes.
 
 mod addresses;
 pub(crate) mod admission;
 mod advertise;
 pub(crate) mod bootstrap;
+pub(crate) mod catch_up;
 pub(crate) mod clocks;
 pub(crate) mod cluster_file;
 pub(crate) mod departure;

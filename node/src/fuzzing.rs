@@ -4,6 +4,7 @@
 //! violated. Fuzzers call them, and so do the tests that replay the inputs that fuzzers found.
 
 mod access;
+mod catch_up;
 mod collections;
 mod http;
 mod spans;
@@ -36,6 +37,7 @@ pub use crate::range_ops::audit::fuzzing::{audit, audit_seeds};
 pub use crate::range_ops::split::fuzzing::{split, split_seeds};
 pub use crate::requests::fuzzing::{forwarded, forwarded_seeds};
 pub use access::{access_exchange, access_exchange_seeds, access_request, access_request_seeds};
+pub use catch_up::{catch_up, catch_up_seeds};
 pub use collections::{collection, collection_seeds};
 pub use http::{http_login, http_login_seeds};
 pub use spans::{span, span_seeds};

@@ -154,6 +154,11 @@ pub const TARGETS: &[Target] = &[
         flotilla::fuzzing::transaction_seeds,
     ),
     target(
+        "catch_up",
+        flotilla::fuzzing::catch_up,
+        flotilla::fuzzing::catch_up_seeds,
+    ),
+    target(
         "access_exchange",
         flotilla::fuzzing::access_exchange,
         flotilla::fuzzing::access_exchange_seeds,

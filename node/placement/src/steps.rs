@@ -49,7 +49,7 @@ pub enum Step {
     Add(NodeId, String),
     /// Propose these membership changes as one atomic change.
     Change(Vec<MemberChange>),
-    /// Transfer leadership to this voter.
+    /// Transfer leadership, preferably to this voter.
     HandOver(ReplicaId),
     /// Finish the operation with this outcome and message.
     End(Ending, String),

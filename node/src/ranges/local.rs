@@ -4,12 +4,12 @@
 use crate::apply::Loads;
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
-use crate::cluster::{gossip, live_peers};
+use crate::cluster::{catch_up, gossip, live_peers};
 use crate::meta::fault::Fault;
 use crate::ranges::replicas::{STATUS_TIMEOUT, told};
 use crate::view::space_rejections::SpaceRejections;
 use multiraft::host::{Failure, Rafts};
-use multiraft::{GroupId, MemberChange, NodeId, ReplicaId, Status};
+use multiraft::{GroupId, Index, MemberChange, NodeId, ReplicaId, Status};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -44,6 +44,11 @@ pub trait Local {
     /// Returns `true` if `replica` recently rejected a snapshot for lack of disk space.
     fn lacks_space(&self, _group: GroupId, _replica: ReplicaId) -> bool {
         false
+    }
+    /// Returns `true` if the replica of `group` on `node` has applied the entry at `index`, or applies it
+    /// within a moment. Also returns `true` if the node is too old to support this check.
+    fn has_applied(&self, _node: NodeId, _group: GroupId, _index: Index) -> impl Future<Output = bool> {
+        std::future::ready(true)
     }
     /// Returns `true` if `node` responds and reports a link to each of `others`.
     fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
@@ -105,6 +110,13 @@ impl Local for Process {
 
     fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.space_rejections.contains(group, replica, Instant::now())
+    }
+
+    async fn has_applied(&self, node: NodeId, group: GroupId, index: Index) -> bool {
+        let Some(transport) = self.transport.upgrade() else {
+            return false;
+        };
+        catch_up::Request { group, index }.ask(&transport, node).await
     }
 
     async fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> bool {

@@ -8,6 +8,7 @@
 //! generation that the meta group knows. Missing replicas are added without the scheduler, so that a cluster
 //! can grow whichever versions its nodes run. No operation starts while the meta group has no majority.
 
+mod hand_over;
 mod merging;
 
 use crate::meta::{
@@ -20,6 +21,7 @@ use crate::placement::words::counted;
 use crate::ranges::local::{Local, Process};
 use crate::ranges::merge::Merger;
 use crate::view::View;
+use hand_over::HandOver;
 use multiraft::host::Failure;
 use multiraft::{ChangeRefused, GroupId, MemberChange, NodeId, Refusal, ReplicaId, Sending, Status};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,10 +38,6 @@ pub const LATER: Duration = Duration::from_secs(5);
 /// After this time, learners are promoted even if their nodes cannot reach each other, because a single voter
 /// is worse.
 const LINK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of leadership transfer attempts after which the operation fails.
-const HAND_OVERS_MAX: u32 = 3;
-/// The pause between two leadership transfer attempts. Each may block writes for up to an election timeout.
-const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
 /// The timeout for an operation. It is long because many other snapshots may be queued before the operation's
 /// own.
 const OPERATION_MAX: Duration = Duration::from_secs(3600);
@@ -75,6 +73,9 @@ pub struct Recent {
     ended: BTreeSet<u64>,
     /// The time since which the link to each unreachable member's node has been down.
     missed: BTreeMap<NodeId, Instant>,
+    /// The ranges whose current task has had to wait for the target of a leadership transfer. They do not
+    /// count against `AT_ONCE`, because one slow node could otherwise delay the repairs of other ranges.
+    waiting: BTreeSet<GroupId>,
 }
 
 /// The progress of the work on one range.
@@ -88,10 +89,8 @@ struct Task {
     caught_up: Option<Instant>,
     /// The time of the last progress report to the meta group.
     told: Option<Instant>,
-    /// The number of leadership transfers attempted.
-    hand_overs: u32,
-    /// The time of the last leadership transfer attempt.
-    asked: Option<Instant>,
+    /// The progress of the leadership transfer, if the operation needs one.
+    hand_over: HandOver,
     /// The node that was last reported as lacking the disk space for its replica.
     short_node: Option<NodeId>,
 }
@@ -107,17 +106,6 @@ impl Task {
             };
         }
         now - *self.since.get_or_insert(now) < operation.map_or(NEWS, |_| OPERATION_MAX)
-    }
-
-    /// Returns whether a leadership transfer may be attempted now, or an error if all attempts are used up.
-    fn may_ask(&self, now: Instant) -> Result<bool, String> {
-        match self.asked {
-            Some(asked) if now - asked < HAND_OVER_PAUSE => Ok(false),
-            _ if self.hand_overs == HAND_OVERS_MAX => {
-                Err("the leadership transfer failed: the target replica did not take over".to_owned())
-            }
-            _ => Ok(true),
-        }
     }
 }
 
@@ -149,13 +137,15 @@ impl Replicator<Process> {
                 }
                 Some(Ok((group, is_settled))) = at_work.join_next() => {
                     tended.remove(&group);
+                    self.recent().waiting.remove(&group);
                     unsettled.extend((!is_settled).then_some(group));
                 }
             }
+            let slots = AT_ONCE + self.recent().waiting.len();
             // A frozen range serves no key, so it does not wait for moves, which can take an hour.
             while let Some(group) = frozen
                 .pop()
-                .or_else(|| (at_work.len() < AT_ONCE).then(|| self.due.take_one())?)
+                .or_else(|| (at_work.len() < slots).then(|| self.due.take_one())?)
             {
                 if tended.insert(group) {
                     let replicator = self.clone();
@@ -318,14 +308,7 @@ impl<L: Local> Replicator<L> {
                 return Ok(());
             }
             Step::HandOver(successor) => {
-                let now = self.local.now();
-                if task.may_ask(now)?
-                    && self.answers(status, successor).await
-                    && self.local.transfer(group, successor).await.is_ok()
-                {
-                    (task.hand_overs, task.asked) = (task.hand_overs + 1, Some(now));
-                }
-                return Ok(());
+                return self.hand_over(group, status, task, operation, successor).await;
             }
             Step::Add(node, reason) => {
                 if operation.is_none() {
@@ -403,15 +386,6 @@ impl<L: Local> Replicator<L> {
         if let Some(operation) = operation.filter(|_| is_due) {
             task.told = Some(now);
             let _ = self.client.progress(operation.id, step.to_owned()).await;
-        }
-    }
-
-    /// Returns `true` if the replica's node responds right now. A link stays up for seconds after its node
-    /// fails, and a range accepts no writes while it waits for the transfer target.
-    async fn answers(&self, status: &Status, replica: ReplicaId) -> bool {
-        match status.membership.nodes.get(&replica) {
-            Some(home) => self.local.reaches(*home, &BTreeSet::new()).await,
-            None => false,
         }
     }
 
@@ -556,15 +530,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
-        let (mut task, start) = (Task::default(), Instant::now());
-        assert!(task.goes_on(Some(1), start));
-        (task.hand_overs, task.asked) = (HAND_OVERS_MAX, Some(start));
-        assert_eq!(task.may_ask(start + Duration::from_millis(300)), Ok(false));
-        assert!(task.may_ask(start + HAND_OVER_PAUSE).is_err());
-        assert!(!task.goes_on(Some(1), start + OPERATION_MAX));
-        assert!(task.goes_on(Some(2), start + OPERATION_MAX));
-        assert_eq!(task.may_ask(start + OPERATION_MAX), Ok(true));
+    fn an_overloaded_leader_does_not_fail_an_operation() {
         assert!(passes(Failure::Refused(Refusal::Overloaded)));
     }
 }

@@ -9,6 +9,7 @@ use crate::access::exchange::EXCHANGE;
 use crate::admin::Overview;
 use crate::admin::inquiry::INQUIRY;
 use crate::admin::spans::peers::SPAN_CALL;
+use crate::cluster::catch_up;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::Heartbeater;
 use crate::cluster::usage::UsageSource;
@@ -19,6 +20,7 @@ use crate::requests::{Requests, refusal};
 use crate::start::write_durably;
 use bytes::Bytes;
 use flotilla_access::Guard;
+use multiraft::host::Rafts;
 use multiraft::{NodeId, Refusal};
 use rustls::pki_types::CertificateDer;
 use std::path::Path;
@@ -39,6 +41,7 @@ struct Answerers {
     gossip: GossipSource,
     heartbeater: Arc<Heartbeater>,
     usage: UsageSource,
+    rafts: Rafts,
 }
 
 impl Calls {
@@ -57,12 +60,14 @@ impl Calls {
         gossip: GossipSource,
         heartbeater: Arc<Heartbeater>,
         usage: UsageSource,
+        rafts: Rafts,
     ) {
         let answerers = Answerers {
             requests,
             gossip,
             heartbeater,
             usage,
+            rafts,
         };
         assert!(self.answerers.set(answerers).is_ok(), "set once");
     }
@@ -98,7 +103,13 @@ impl CallSink for Calls {
             gossip,
             heartbeater,
             usage,
+            rafts,
         } = answerers;
+        if let Some(request) = catch_up::Request::decode(&payload) {
+            let rafts = rafts.clone();
+            tokio::spawn(async move { reply.send(request.answer(&rafts).await) });
+            return;
+        }
         let answer = gossip
             .answer(&payload)
             .or_else(|| heartbeater.answer(from, &payload))

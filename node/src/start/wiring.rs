@@ -263,7 +263,7 @@ impl Core {
         let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
         let usage = cluster_info.usage_source(id, &loads, &audits, &view);
         let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
-        calls.set(requests.clone(), gossip, heartbeater.clone(), usage);
+        calls.set(requests.clone(), gossip, heartbeater.clone(), usage, host.rafts());
         requests.set_level_check(level_check(&cluster_file));
         requests.set_peer_list(peer_list(&transport));
         let [due, lacking] = watch_changes(&view, &audits);

@@ -7,13 +7,15 @@
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { CLOCK, SOCKETS, ACCEPTS, OPENS, SYNCS, KINDS };
+enum { CLOCK, SOCKETS, ACCEPTS, OPENS, SYNCS, LOADS, KINDS };
 
 // Numbers of 64 bits, as `preload.rs` writes and reads them.
 static volatile struct {
@@ -42,7 +44,17 @@ static int fails(int kind, int error) {
 // The function that would have been called, looked up once.
 #define NEXT(name) ({ static __typeof__(name) *next; if (!next) next = dlsym(RTLD_NEXT, #name); next; })
 
+// A load that finds its pages in redb's cache makes no system call. But the threads of the store's read pool, which are
+// named "read", begin each load by reading the clock.
+static void hold_load(void) {
+    char thread[16];
+    if (!orders || !orders->wrong[LOADS] || prctl(PR_GET_NAME, thread) || strcmp(thread, "read")) return;
+    __atomic_add_fetch(&orders->met[LOADS], 1, __ATOMIC_RELAXED);
+    while (orders->wrong[LOADS]) usleep(10000);
+}
+
 int clock_gettime(clockid_t clock, struct timespec *now) {
+    hold_load();
     int result = NEXT(clock_gettime)(clock, now);
     int64_t ahead = orders && clock == CLOCK_REALTIME ? orders->wrong[CLOCK] : 0;
     if (result || !ahead) return result;

@@ -21,16 +21,19 @@ pub enum Wrong {
     Opens,
     /// `fdatasync`, which checkpoints use, hangs if N is negative. Otherwise every Nth call fails (EIO).
     Syncs,
+    /// The store's background reads hang unless N is 0. Entries that need such a read are not applied.
+    Loads,
 }
 
 impl Wrong {
     /// All faults.
-    pub const ALL: [Wrong; 5] = [
+    pub const ALL: [Wrong; 6] = [
         Wrong::Clock,
         Wrong::Sockets,
         Wrong::Accepts,
         Wrong::Opens,
         Wrong::Syncs,
+        Wrong::Loads,
     ];
 }
 

@@ -23,6 +23,7 @@ mod files;
 mod formation;
 mod forwarding;
 mod full_disk;
+mod hand_over;
 mod health;
 mod incidents;
 mod job_queues;

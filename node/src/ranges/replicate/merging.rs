@@ -16,8 +16,8 @@ const THAW_PAUSE: Duration = Duration::from_millis(250);
 const REFREEZE_PAUSE: Duration = Duration::from_secs(1);
 
 impl<L: Local> Replicator<L> {
-    /// Calls [`Replicator::tend`], and repeats it while it fails and leaves the range frozen. A frozen range serves no
-    /// key, so it must not wait for `LATER`. Returns `false` if work remains.
+    /// Calls [`Replicator::tend`], and repeats it while it fails and leaves the range frozen. A frozen range
+    /// serves no key, so it must not wait for `LATER`. Returns `false` if work remains.
     pub(super) async fn tend_until_thawed(&self, group: GroupId) -> bool {
         loop {
             let was_frozen = self.view.frozen(group).is_some();
