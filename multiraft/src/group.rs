@@ -32,6 +32,9 @@ pub(crate) struct Group {
     pub(crate) life: Life,
     /// The last entry that was applied to the state machine.
     pub(crate) applied: EntryId,
+    /// The leader's commit index in the first append that the replica received after it was opened. Appends are
+    /// used because a heartbeat reports no commit beyond the entries that the replica has.
+    pub(crate) catch_up_target: Option<Index>,
     /// The group's members as of the last applied entry.
     pub(crate) members: Members,
     pub(crate) waiters: Waiters,
@@ -99,6 +102,7 @@ impl Group {
             id,
             life,
             applied,
+            catch_up_target: None,
             members: Members::new(id, membership),
             waiters: Waiters::default(),
             armed: None,
@@ -230,6 +234,14 @@ impl Group {
             }
         }
         self.replica.on_applied(self.applied.index);
+    }
+
+    /// Returns `true` if the replica does not lead, and has not yet applied what its group had committed when
+    /// the replica was opened.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.catch_up_target
+            .is_none_or(|target| self.applied.index < target)
+            && !self.replica.is_leader()
     }
 
     /// Records that a snapshot has replaced the group's state.

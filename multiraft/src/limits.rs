@@ -14,7 +14,8 @@ pub const READS_BYTES_SOFT: usize = 8 << 20;
 pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 
 /// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups
-/// that were not served go first in that turn.
+/// that were not served go first in that turn. Followers that have not caught up have a separate limit of the
+/// same length, so a turn can apply entries for twice this time.
 pub const APPLY_TIME_SOFT: Duration = Duration::from_millis(10);
 
 /// The most times that a read, or a batch of committed entries, waits for a background load from the disk.

@@ -21,10 +21,13 @@
 //!   a slow disk stops accepting appends at `UNAPPLIED_BYTES_MAX`.
 //! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the
 //!   groups that were not served.
+//! * **Catching up.** After a restart, many groups can have a backlog, and one round through them can take
+//!   seconds. Followers that have not caught up therefore have a separate queue with its own time limit. The
+//!   requests of a leader do not wait for that round, and busy leaders cannot starve the followers.
 
 use super::clock::Clock;
 use super::{Worker, touch};
-use crate::group::GroupLoads;
+use crate::group::{Group, GroupLoads};
 use crate::limits::{
     APPLY_TIME_SOFT, BATCH_ENTRIES_MAX, BATCH_ENTRIES_MIN, LOAD_ROUNDS_MAX, PREFETCHED_WRITES,
 };
@@ -43,11 +46,20 @@ use std::num::NonZeroU32;
 const RESUMED_ENTRIES_MAX: NonZeroU32 =
     NonZeroU32::new(2 * BATCH_ENTRIES_MAX).expect("batches are not empty");
 
+/// Groups that share one time limit for applying entries, and are served in rotation.
+#[derive(Debug, Default)]
+struct ApplyQueue {
+    /// The committed entries that replicas handed out in this turn, in the order of their groups.
+    committed: Vec<(GroupId, Entries)>,
+    /// The first group whose entries the last turn had no time to apply.
+    postponed: Option<GroupId>,
+}
+
 /// The entries to apply in this turn, and the groups that wait for disk loads or for time to apply.
 #[derive(Debug, Default)]
 pub(super) struct Applying {
-    /// The committed entries that replicas handed out in this turn, in the order of their groups.
-    pub(super) committed: Vec<(GroupId, Entries)>,
+    /// The queue of all groups that are not catching up, followed by the queue of those that are.
+    queues: [ApplyQueue; 2],
     /// A reusable buffer for the state machine's answers to one batch.
     results: Vec<Bytes>,
     /// The groups to visit when a disk load completes. A listed group may have been removed in the meantime.
@@ -55,11 +67,15 @@ pub(super) struct Applying {
     /// The entries that were appended in this turn and whose disk loads are started before they are
     /// committed.
     appended: Vec<(GroupId, Entries)>,
-    /// The first group whose entries the last turn had no time to apply.
-    postponed: Option<GroupId>,
 }
 
 impl Applying {
+    /// Queues the committed entries that the replica of `group` has handed out.
+    pub(super) fn on_committed(&mut self, id: GroupId, group: &Group, entries: Entries) {
+        let queue = &mut self.queues[usize::from(group.is_catching_up())];
+        queue.committed.push((id, entries));
+    }
+
     /// Schedules a visit to `group` for when `load` completes. Does nothing if `load` is `None`.
     pub(super) fn wait(&mut self, group: GroupId, load: Option<LoadId>) {
         if let Some(load) = load {
@@ -79,34 +95,41 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Applies the committed entries that replicas handed out in this turn. Entries that cannot be applied
     /// yet are returned to their replicas.
     pub(super) fn apply(&mut self, clock: &impl Clock) {
-        let postponed = self.applying.postponed.take();
-        if !self.applying.committed.is_empty() {
-            self.apply_from(postponed, clock);
+        let (mut queues, mut born) = (std::mem::take(&mut self.applying.queues), Vec::new());
+        for queue in &mut queues {
+            self.apply_queue(queue, clock, &mut born);
         }
+        self.applying.queues = queues; // Put the empty vectors back to reuse their allocations.
+        self.start_children(born);
         // Prefetch last, because disk loads run in order, and those for uncommitted entries are the least
         // urgent.
         self.prefetch();
     }
 
-    fn apply_from(&mut self, first: Option<GroupId>, clock: &impl Clock) {
-        let mut committed = std::mem::take(&mut self.applying.committed);
+    fn apply_queue(
+        &mut self,
+        queue: &mut ApplyQueue,
+        clock: &impl Clock,
+        born: &mut Vec<(GroupId, SplitChild)>,
+    ) {
+        let (first, committed) = (queue.postponed.take(), &mut queue.committed);
+        if committed.is_empty() {
+            return;
+        }
         let earlier = committed.partition_point(|(id, _)| Some(*id) < first);
         committed.rotate_left(earlier);
         let is_one_batch = matches!(&committed[..], [(id, entries)]
             if entries.len() <= BATCH_ENTRIES_MIN as usize && self.groups[id].loads.rounds < LOAD_ROUNDS_MAX);
         let late = (!is_one_batch).then(|| clock.now() + APPLY_TIME_SOFT);
         let is_late = || late.is_some_and(|late| clock.now() >= late);
-        let mut born = Vec::new();
         for (at, (id, entries)) in committed.drain(..).enumerate() {
             if at > 0 && is_late() {
-                self.applying.postponed.get_or_insert(id);
+                queue.postponed.get_or_insert(id);
                 self.hand_back(id);
             } else {
-                self.apply_group(id, &entries, &is_late, &mut born);
+                self.apply_group(id, &entries, &is_late, born);
             }
         }
-        self.applying.committed = committed; // Put the empty vector back to reuse its allocation.
-        self.start_children(born);
     }
 
     /// Applies a group's `committed` entries in batches. Stops early if a batch needs a disk load, the

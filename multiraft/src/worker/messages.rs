@@ -33,6 +33,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.counters.misaddressed += 1;
                 continue;
             }
+            if let Message::Append { commit, .. } = envelope.message {
+                found.catch_up_target.get_or_insert(commit);
+            }
             if let Message::Append { entries, .. } = &mut envelope.message
                 && !entries.is_empty()
             {

@@ -61,7 +61,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.checkpoints.mark_dirty(id, group);
         }
         if !ready.committed.is_empty() {
-            self.applying.committed.push((id, ready.committed));
+            self.applying.on_committed(id, group, ready.committed);
         }
         if let Some(index) = ready.truncate {
             self.storage.truncate(id, index);

@@ -197,6 +197,47 @@ fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
 }
 
 #[test]
+fn leaders_and_current_followers_do_not_wait_for_the_followers_that_catch_up() {
+    for leads in [true, false] {
+        // Node 1 misses a write to groups 1 to 3, and also to group 4 if it is going to lead that group.
+        let (mut trio, urgent) = (Trio::led_by_first(4), GroupId(4));
+        trio.cut_off.push(1);
+        for group in 1..=3 + u64::from(leads) {
+            trio.propose(0, GroupId(group), Tally::add(1));
+        }
+        trio.pass(Duration::from_millis(200));
+        trio.crash(1);
+        trio.set_cold(1, &[Tally::add(1)]);
+        trio.cut_off.clear();
+        trio.pass(Duration::from_secs(2));
+        if leads {
+            let (group, target, ticket) = (urgent, birth(urgent, 1).replica, trio.ticket());
+            let order = Control::Transfer {
+                group,
+                target,
+                ticket,
+            };
+            trio.nodes[0].sender.push(Event::Control(order));
+        } else {
+            trio.propose(0, urgent, Tally::add(1));
+        }
+        trio.pass(Duration::from_millis(200));
+        assert_eq!(trio.status(1, urgent).role == RoleKind::Leader, leads);
+
+        // All four groups become ready at once, and each takes the time of a whole turn.
+        trio.set_cold(1, &[]);
+        trio.wake_after_loads(1);
+        let step = u64::try_from(APPLY_TIME_SOFT.as_nanos()).unwrap();
+        trio.clock.step.set(step);
+        for sums in [[1, 0, 0, 1], [1, 1, 0, 1], [1, 1, 1, 1]] {
+            trio.turn(1);
+            let machine = &trio.nodes[1].worker.machine;
+            assert_eq!([1, 2, 3, 4].map(|group| machine.sum(GroupId(group))), sums);
+        }
+    }
+}
+
+#[test]
 fn a_batch_that_keeps_missing_is_applied_whole_in_short_turns_and_later_ones_are_smaller() {
     let mut trio = Trio::led_by_first(1);
     trio.set_cold(0, &[Tally::add(1)]);
