@@ -22,6 +22,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 const LOOK: u64 = 6;
 /// The share of requests, in permille, that are aimed at a range with keys of transactions.
 const AT_TRANSACTIONS: u64 = 300;
+/// The number of ranges at which merges are no longer requested. A busy machine slows the splits more than the
+/// merges, and with very few ranges the scheduler has no reason to give a new node a replica.
+const RANGES_MIN: usize = 8;
 /// The ID of the meta group, whose leader is moved too.
 const META: u64 = 1;
 
@@ -227,6 +230,7 @@ fn draw(rng: &mut Rng, known: &[Range], running: &[Operation]) -> Option<String>
         }
         45..50 => format!("range transfer-leader {META}"),
         50..60 => format!("range transfer-leader {id} --to {}", rng.pick(&homes)),
+        60..95 if known.len() <= RANGES_MIN => return None,
         60..95 => format!("range merge {id}"),
         _ if running.is_empty() => return None,
         _ => format!("ops cancel {}", rng.pick(running).id),
