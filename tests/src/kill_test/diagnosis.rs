@@ -4,14 +4,15 @@
 use super::orders::{Range, number, ranges, say};
 use super::redis::connect;
 use super::serving::show_range;
-use crate::cluster::Node;
+use crate::cluster::{Node, threads};
+use std::cmp::Reverse;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The timeout for reading a node's slow log.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of entries of the slow log that are shown for one key.
-const WRITES_MAX: usize = 5;
+const WRITES_MAX: usize = 3;
 
 /// An entry of `SLOWLOG GET`: its ID, time, duration in microseconds, arguments, client address and client name.
 type SlowRequest = (u64, u64, u64, Vec<String>, String, String);
@@ -35,32 +36,71 @@ pub(super) fn describe_range(dir: &Path, node: &Node, key: &str) -> String {
         ))
     };
     let description = describe().unwrap_or_else(|why: String| why);
-    format!(
-        "the range of {key} during the wait, according to node {}: {description}",
-        node.id
-    )
+    format!("the range of {key} according to node {}: {description}", node.id)
 }
 
-/// Describes the last slow writes of `key` through `node`. Each names its outcome, the range and the leader to which
-/// the node sent it last, and the stages in which it spent its time.
-pub(super) fn describe_writes(node: &Node, key: &str) -> String {
+/// Describes the slowest writes of `key` through `node` that have ended since `since`. Each names its
+/// outcome, the range and the leader to which the node sent it last, and the stages in which it spent its
+/// time.
+pub(super) fn describe_writes(node: &Node, key: &str, since: SystemTime) -> String {
     let log = connect(node.resp_port, TIMEOUT).and_then(|mut connection| {
         redis::cmd("SLOWLOG")
             .arg("GET")
             .arg(-1)
             .query::<Vec<SlowRequest>>(&mut connection)
     });
-    let describe = |(_, _, micros, words, ..): &SlowRequest| match &words[..] {
-        [_, written, details] if written == key => Some(format!("{} ms {details}", micros / 1000)),
-        _ => None,
-    };
-    let writes = match log {
-        Ok(log) => log.iter().filter_map(describe).take(WRITES_MAX).collect(),
-        Err(error) => vec![error.to_string()],
-    };
+    let writes = log.map_or_else(|error| vec![error.to_string()], |log| slowest(log, key, since));
     format!(
-        "slow writes of {key} on node {}, newest first: [{}]",
+        "the slowest writes of {key} on node {}: [{}]",
         node.id,
         writes.join(", ")
     )
+}
+
+/// Selects the entries for [`describe_writes`]. The newest entries would say little, because they belong to
+/// the writes that arrived as the stall ended.
+fn slowest(mut log: Vec<SlowRequest>, key: &str, since: SystemTime) -> Vec<String> {
+    let since = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    log.sort_by_key(|(_, _, micros, ..)| Reverse(*micros));
+    let describe = |(_, ended, micros, words, ..): &SlowRequest| match &words[..] {
+        [_, written, details] if written == key && *ended >= since => {
+            Some(format!("{} ms {details}", micros / 1000))
+        }
+        _ => None,
+    };
+    log.iter().filter_map(describe).take(WRITES_MAX).collect()
+}
+
+/// Lists the threads of `nodes` that wait for a disk now, which the kernel reports as the state `D`.
+pub(super) fn describe_disk_waits(nodes: &[Node]) -> String {
+    let mut waits = Vec::new();
+    for node in nodes {
+        let all = node.pid().map(threads::of).unwrap_or_default();
+        for line in all.lines().filter(|line| line.contains("(disk sleep)")) {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            waits.push(format!("node {}: {}", node.id, words.join(" ")));
+        }
+    }
+    format!("threads that waited for a disk: [{}]", waits.join(", "))
+}
+
+#[test]
+fn the_slowest_writes_of_the_key_since_the_fault_are_shown() {
+    let entry = |(ended, millis, key): (u64, u64, &str)| {
+        let words = ["SET", key, "(ok)"].map(str::to_owned).to_vec();
+        (0, ended, millis * 1000, words, String::new(), String::new())
+    };
+    let newest_first = [
+        (17, 300, "k"),
+        (17, 400, "k"),
+        (16, 6000, "other"),
+        (16, 2000, "k"),
+        (16, 4000, "k"),
+        (9, 5000, "k"),
+    ];
+    let since = UNIX_EPOCH + Duration::from_secs(10);
+    assert_eq!(
+        slowest(newest_first.map(entry).to_vec(), "k", since),
+        ["4000 ms (ok)", "2000 ms (ok)", "400 ms (ok)"]
+    );
 }

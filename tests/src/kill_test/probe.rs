@@ -2,14 +2,13 @@
 //! accepts a write through every node. The two are measured separately, because startup time also depends on
 //! the machine and the disk.
 
-use super::diagnosis::{describe_range, describe_writes};
+use super::diagnosis::{describe_disk_waits, describe_range, describe_writes};
 use super::merge_pauses::LogPositions;
 use super::record::Record;
 use super::redis::connect;
 use crate::cluster::{Cluster, Node, get};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_millis(1000);
@@ -65,7 +64,7 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
     back.up = Some(clock.spent());
     // All nodes are probed at once. In turns, the result would be the sum of their unrelated delays.
     let (clock, diagnosed) = (Clock::start(record), AtomicBool::new(false));
-    let probe = |node| wait_for_writes(&clock, (cluster.dir.path(), node), ranges, &diagnosed);
+    let probe = |node| wait_for_writes(&clock, (cluster, node), ranges, &diagnosed);
     let logs = LogPositions::now(&cluster.nodes);
     back.served = Some(Duration::ZERO);
     std::thread::scope(|scope| {
@@ -88,10 +87,11 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
 /// diagnosis. Only the node that sets `diagnosed` inspects the range, because that adds to the machine's load.
 fn wait_for_writes(
     clock: &Clock<'_>,
-    (dir, node): (&Path, &Node),
+    (cluster, node): (&Cluster, &Node),
     ranges: usize,
     diagnosed: &AtomicBool,
 ) -> (Attempts, Vec<String>) {
+    let since = SystemTime::now();
     std::thread::scope(|scope| {
         let (mut pending, mut slow_key, mut inspection) = (probe_keys(ranges), None, None);
         let attempts = repeat(clock, node, || {
@@ -99,15 +99,23 @@ fn wait_for_writes(
             if let Some(key) = pending.first().filter(|_| clock.spent() >= SLOW).cloned() {
                 slow_key = Some(key.clone());
                 if !diagnosed.swap(true, Ordering::Relaxed) {
-                    inspection = Some(scope.spawn(move || describe_range(dir, node, &key)));
+                    inspection = Some(scope.spawn(move || inspect(clock, (cluster, node), &key)));
                 }
             }
             written
         });
-        let writes = slow_key.map(|key| describe_writes(node, &key));
+        let writes = slow_key.map(|key| describe_writes(node, &key, since));
         let range = inspection.map(|thread| thread.join().expect("no client panics"));
         (attempts, writes.into_iter().chain(range).collect())
     })
+}
+
+/// Describes the nodes' disk waits and the range of `key`. The text gives the times of the inspection,
+/// because a stalled node may delay it until the stall is over.
+fn inspect(clock: &Clock<'_>, (cluster, node): (&Cluster, &Node), key: &str) -> String {
+    let (began, waits) = (clock.spent(), describe_disk_waits(&cluster.nodes));
+    let range = describe_range(cluster.dir.path(), node, key);
+    format!("from {began:.2?} to {:.2?}: {waits}, {range}", clock.spent())
 }
 
 /// Repeats `attempt` until it succeeds, `GIVEN_UP` expires or the node exits.
