@@ -32,9 +32,9 @@ pub(crate) struct Group {
     pub(crate) life: Life,
     /// The last entry that was applied to the state machine.
     pub(crate) applied: EntryId,
-    /// The leader's commit index in the first append that the replica received after it was opened. Appends are
-    /// used because a heartbeat reports no commit beyond the entries that the replica has.
-    pub(crate) catch_up_target: Option<Index>,
+    /// The index that the replica must apply before it counts as caught up, or `None` until it has received
+    /// an append.
+    catch_up_target: Option<Index>,
     /// The group's members as of the last applied entry.
     pub(crate) members: Members,
     pub(crate) waiters: Waiters,
@@ -236,8 +236,20 @@ impl Group {
         self.replica.on_applied(self.applied.index);
     }
 
-    /// Returns `true` if the replica does not lead, and has not yet applied what its group had committed when
-    /// the replica was opened.
+    /// Notes an append whose entries follow `previous`, from a leader that has committed up to `commit`.
+    ///
+    /// The replica must catch up if it was just opened, or if the entries were committed before they were
+    /// sent to it. That happens after a link was lost, and when flow control has held them back. Appends that
+    /// a link delivers late do not count, and neither does the number of unapplied entries. If it did, an
+    /// overload would put all followers into one queue, whose share of the time is too small for them.
+    /// Heartbeats are not used, because they report no commit beyond the entries that the replica has.
+    pub(crate) fn on_append(&mut self, previous: Index, commit: Index) {
+        if self.catch_up_target.is_none() || commit > previous {
+            self.catch_up_target = self.catch_up_target.max(Some(commit));
+        }
+    }
+
+    /// Returns `true` if the replica does not lead, and has not yet applied the entries that it had missed.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.catch_up_target
             .is_none_or(|target| self.applied.index < target)

@@ -21,9 +21,10 @@
 //!   a slow disk stops accepting appends at `UNAPPLIED_BYTES_MAX`.
 //! * **Time.** After [`APPLY_TIME_SOFT`], the remaining entries wait for the next turn, which starts with the
 //!   groups that were not served.
-//! * **Catching up.** After a restart, many groups can have a backlog, and one round through them can take
-//!   seconds. Followers that have not caught up therefore have a separate queue with its own time limit. The
-//!   requests of a leader do not wait for that round, and busy leaders cannot starve the followers.
+//! * **Catching up.** After a restart or a lost link, many groups can have a backlog, and one round through
+//!   them can take seconds. Followers that have not caught up therefore have a separate queue with its own
+//!   time limit. The requests of a leader do not wait for that round, and busy leaders cannot starve the
+//!   followers. Both queues still share the loads, which are awaited in the order of their IDs.
 
 use super::clock::Clock;
 use super::{Worker, touch};

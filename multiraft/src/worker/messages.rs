@@ -33,8 +33,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.counters.misaddressed += 1;
                 continue;
             }
-            if let Message::Append { commit, .. } = envelope.message {
-                found.catch_up_target.get_or_insert(commit);
+            if let Message::Append { previous, commit, .. } = envelope.message {
+                found.on_append(previous.index, commit);
             }
             if let Message::Append { entries, .. } = &mut envelope.message
                 && !entries.is_empty()

@@ -198,7 +198,7 @@ fn groups_that_a_turn_has_no_time_for_go_first_in_the_next() {
 
 #[test]
 fn leaders_and_current_followers_do_not_wait_for_the_followers_that_catch_up() {
-    for leads in [true, false] {
+    for (leads, restarts) in [(true, true), (false, true), (true, false), (false, false)] {
         // Node 1 misses a write to groups 1 to 3, and also to group 4 if it is going to lead that group.
         let (mut trio, urgent) = (Trio::led_by_first(4), GroupId(4));
         trio.cut_off.push(1);
@@ -206,7 +206,9 @@ fn leaders_and_current_followers_do_not_wait_for_the_followers_that_catch_up() {
             trio.propose(0, GroupId(group), Tally::add(1));
         }
         trio.pass(Duration::from_millis(200));
-        trio.crash(1);
+        if restarts {
+            trio.crash(1);
+        }
         trio.set_cold(1, &[Tally::add(1)]);
         trio.cut_off.clear();
         trio.pass(Duration::from_secs(2));
