@@ -35,14 +35,25 @@ pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: 
 /// Chooses a transfer target among the voters on `nodes` that are replicating normally. The choice depends on
 /// the group ID, so that one node does not receive all leaderships.
 pub fn successor(group: GroupId, status: &Status, nodes: &BTreeSet<NodeId>) -> Option<ReplicaId> {
-    let is_fit = |peer: &&PeerStatus| {
-        let home = status.membership.nodes.get(&peer.id);
+    let first = successors(group, status, nodes).into_iter().next();
+    first.map(|(replica, _)| replica)
+}
+
+/// Returns all candidates of [`successor`] with their nodes, starting with the one that it chooses.
+pub(crate) fn successors(
+    group: GroupId,
+    status: &Status,
+    nodes: &BTreeSet<NodeId>,
+) -> Vec<(ReplicaId, NodeId)> {
+    let candidate = |peer: &PeerStatus| {
+        let home = *status.membership.nodes.get(&peer.id)?;
         let is_voter = status.membership.voters.contains(&peer.id);
-        is_voter && peer.sending == Sending::Pipeline && home.is_some_and(|home| nodes.contains(home))
+        (is_voter && peer.sending == Sending::Pipeline && nodes.contains(&home)).then_some((peer.id, home))
     };
-    let fit: Vec<ReplicaId> = status.peers.iter().filter(is_fit).map(|peer| peer.id).collect();
-    let at = group.0.checked_rem(fit.len() as u64)?;
-    fit.get(at as usize).copied()
+    let mut candidates: Vec<_> = status.peers.iter().filter_map(candidate).collect();
+    let first = group.0.checked_rem(candidates.len() as u64).unwrap_or(0);
+    candidates.rotate_left(first as usize);
+    candidates
 }
 
 /// Returns the status of a local replica, blocking the thread briefly. Returns `None` if there is no replica

@@ -4,18 +4,20 @@
 //! or an operator drains or decommissions it. The node remains a follower, and keeps leading the ranges that
 //! no other node can take over.
 
+use crate::cluster::catch_up;
 use crate::cluster::fitness::{Condition, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::meta::fault::{Fault, described};
 use crate::meta::{NodeList, NodeState};
 use crate::ranges::backlog::Backlog;
-use crate::ranges::replicas::{STATUS_TIMEOUT, successor, told};
+use crate::ranges::replicas::{STATUS_TIMEOUT, successors, told};
 use crate::ranges::slow_disk::SlowDisk;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::turns::Turns;
 use crate::view::View;
-use multiraft::host::Rafts;
-use multiraft::{NodeId, Space};
+use dashmap::DashSet;
+use multiraft::host::{Raft, Rafts};
+use multiraft::{NodeId, ReplicaId, Space};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -23,6 +25,7 @@ use store_redb::Store;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
+use transport_quic::Transport;
 
 /// The interval between two checks of this node's condition.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +43,7 @@ pub(crate) struct StepAside {
     pub(crate) view: View,
     pub(crate) rafts: Rafts,
     pub(crate) store: Weak<Store>,
+    pub(crate) transport: Weak<Transport>,
     pub(crate) fitness: Arc<Fitness>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) turns: Arc<Turns>,
@@ -151,16 +155,19 @@ impl StepAside {
     /// Tries to transfer each group that this node leads to a healthy node. If a transfer fails, this node
     /// keeps leading and retries at the next check.
     async fn hand_over(&self) {
-        let others = self.others();
+        let others = Arc::new(Successors {
+            nodes: self.others(),
+            behind: DashSet::new(),
+            transport: self.transport.clone(),
+        });
         let mut asked = JoinSet::new();
-        for group in self.view.led_here_with(&others) {
+        for group in self.view.led_here_with(&others.nodes) {
             let (raft, others) = (self.rafts.of(group), others.clone());
             if asked.len() >= AT_ONCE {
                 asked.join_next().await;
             }
             asked.spawn(async move {
-                let status = told(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await;
-                if let Some(successor) = status.and_then(|status| successor(group, &status, &others)) {
+                if let Some(successor) = others.choose(&raft).await {
                     let _ = raft.transfer_leadership(successor).await;
                 }
             });
@@ -172,6 +179,36 @@ impl StepAside {
         for group in self.view.led().into_keys() {
             self.rafts.of(group).delay_campaigns(delay);
         }
+    }
+}
+
+/// The nodes that can take over groups during one round of leadership transfers.
+struct Successors {
+    nodes: BTreeSet<NodeId>,
+    /// The nodes that have not confirmed that a replica is current. They are not asked again in this round,
+    /// because each question to such a node takes at least 300 ms.
+    behind: DashSet<NodeId>,
+    transport: Weak<Transport>,
+}
+
+impl Successors {
+    /// Chooses the next leader of a group. It prefers a replica that has applied the committed entries,
+    /// because any other would serve no request until it has. If none confirms that, it still chooses one,
+    /// because this node may be unable to serve the group itself.
+    async fn choose(&self, raft: &Raft) -> Option<ReplicaId> {
+        let status = told(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
+        let (group, index) = (raft.group(), status.commit);
+        let candidates = successors(group, &status, &self.nodes);
+        if candidates.len() > 1 {
+            let (request, transport) = (catch_up::Request { group, index }, self.transport.upgrade()?);
+            for &(replica, node) in &candidates {
+                if !self.behind.contains(&node) && request.ask(&transport, node).await {
+                    return Some(replica);
+                }
+                self.behind.insert(node);
+            }
+        }
+        candidates.first().map(|(replica, _)| *replica)
     }
 }
 

@@ -282,6 +282,7 @@ impl Core {
             view: self.view.clone(),
             rafts: self.host.rafts(),
             store: Arc::downgrade(&self.store),
+            transport: Arc::downgrade(&self.transport),
             fitness: self.cluster_info.fitness.clone(),
             metrics: metrics.clone(),
             turns: self.turns.clone(),

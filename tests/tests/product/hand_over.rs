@@ -9,7 +9,7 @@ const RANGE: u64 = 2;
 
 fn run(cluster: &Cluster, line: &str) -> Output {
     let words: Vec<&str> = line.split(' ').collect();
-    ask(cluster.dir.path(), &cluster.nodes[0], &words)
+    ask(cluster.dir.path(), &cluster.nodes[2], &words)
 }
 
 /// Returns the node that leads the range, if one is known.
@@ -30,47 +30,85 @@ fn append(node: &Node, bytes: usize) -> bool {
         .is_ok()
 }
 
-#[test]
-fn leadership_goes_to_a_replica_only_after_it_has_applied_its_log() {
-    let Ok(disks) = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")) else {
-        return;
-    };
+/// Orders a transfer of the range's leadership to node 1, and waits for the result.
+fn transfer(cluster: &Cluster) -> Output {
+    run(
+        cluster,
+        &format!("range transfer-leader {RANGE} --to 1 --wait=30s"),
+    )
+}
+
+/// Starts three nodes, of which node 1 follows and has stored a write that it cannot apply, because its
+/// background reads hang.
+fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
     let mut cluster = Cluster::start_prepared(3, 1, |node| {
         disks.equip(node);
-        // Long timeouts keep a busy machine from causing an election, which node 3 could win.
+        // Long timeouts keep a busy machine from causing an election, which node 1 could win.
         node.tell(&["--raft-election-timeout-min=4s", "--raft-election-timeout-max=6s"]);
     });
     wait_until("balancing is paused", || {
         run(&cluster, "balance pause").status.success()
     });
     wait_until("a large value is written", || append(&cluster.nodes[0], 600_000));
-    let transfer = format!("range transfer-leader {RANGE} --to 3 --wait=30s");
-    wait_until("node 3 has applied the write", || {
-        run(&cluster, &transfer);
-        leader(&cluster) == Some(3) && append(&cluster.nodes[2], 1)
+    wait_until("node 1 has applied the write", || {
+        transfer(&cluster);
+        leader(&cluster) == Some(1) && append(&cluster.nodes[0], 1)
     });
 
     // After a restart, the value is only on the disk. It is too large to be read together with other rows, so
     // the next append needs a background read.
-    assert!(cluster.nodes[2].stop().success());
-    wait_until("another node leads", || matches!(leader(&cluster), Some(1 | 2)));
-    cluster.nodes[2].spawn();
-    cluster.nodes[2].wait_ready();
-    let (first, behind) = (&cluster.nodes[0], &cluster.nodes[2]);
+    assert!(cluster.nodes[0].stop().success());
+    wait_until("another node leads", || matches!(leader(&cluster), Some(2 | 3)));
+    cluster.nodes[0].spawn();
+    cluster.nodes[0].wait_ready();
+    let behind = &cluster.nodes[0];
     disks.set(behind, Wrong::Loads, 1);
-    wait_until("the value is changed", || append(first, 1));
+    wait_until("the value is changed", || append(&cluster.nodes[2], 1));
     wait_until("the read hangs", || disks.met(behind, Wrong::Loads) > 0);
+    cluster
+}
 
+#[test]
+fn leadership_goes_to_a_replica_only_after_it_has_applied_its_log() {
+    let Ok(disks) = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")) else {
+        return;
+    };
+    let cluster = cluster_with_a_stalled_follower(&disks);
     wait_until("the transfer fails", || {
-        let output = run(&cluster, &transfer);
-        assert_ne!(leader(&cluster), Some(3), "{output:?}");
+        let output = transfer(&cluster);
+        assert_ne!(leader(&cluster), Some(1), "{output:?}");
         String::from_utf8_lossy(&output.stderr).contains("did not apply its log")
     });
-    wait_until("the range accepts writes", || append(first, 1));
+    wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
 
-    disks.set(behind, Wrong::Loads, 0);
-    wait_until("node 3 leads", || {
-        run(&cluster, &transfer);
-        leader(&cluster) == Some(3)
+    disks.set(&cluster.nodes[0], Wrong::Loads, 0);
+    wait_until("node 1 leads", || {
+        transfer(&cluster);
+        leader(&cluster) == Some(1)
     });
+}
+
+/// Without a check, the drain would always choose node 1, because the range's ID is even and node 1 has its
+/// first replica.
+#[test]
+fn a_drain_prefers_a_replica_that_has_applied_its_log() {
+    // A drain also chooses node 1 if the other follower needs more than 300 ms to respond, which can happen
+    // on a busy machine. The test therefore has three attempts.
+    for _ in 0..3 {
+        let Ok(disks) = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")) else {
+            return;
+        };
+        let cluster = cluster_with_a_stalled_follower(&disks);
+        let drained = leader(&cluster).expect("the range has just accepted a write");
+        let mut successor = None;
+        wait_until("the drained node gives up the range", || {
+            run(&cluster, &format!("node drain {drained}"));
+            successor = leader(&cluster).filter(|leader| *leader != drained);
+            successor.is_some()
+        });
+        if successor != Some(1) {
+            return wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
+        }
+    }
+    panic!("each drain gave the range to the replica that cannot apply its log");
 }
