@@ -44,7 +44,7 @@ static int fails(int kind, int error) {
 // The function that would have been called, looked up once.
 #define NEXT(name) ({ static __typeof__(name) *next; if (!next) next = dlsym(RTLD_NEXT, #name); next; })
 
-// A load that finds its pages in redb's cache makes no system call. But the threads of the store's read pool, which are
+// A load does not always call `pread`, so that call cannot hold it. But the threads of the store's read pool, which are
 // named "read", begin each load by reading the clock.
 static void hold_load(void) {
     char thread[16];

@@ -2,7 +2,8 @@
 //!
 //! A range accepts no writes from the start of a transfer until the target has applied its whole log. So the
 //! transfer starts only if the target responds and has applied the committed entries, and failed attempts are
-//! limited.
+//! limited. An operation that must remove the leader's replica waits at most `CATCH_UP_TIMEOUT` for a target
+//! that is behind, and then transfers the leadership regardless.
 
 use super::{Replicator, Task};
 use crate::meta::{Operation, OperationKind};
