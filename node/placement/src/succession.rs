@@ -8,6 +8,9 @@
 //!
 //! * The old node counts as lost: no node has reached it for `placement.dead_after`, and no maintenance is announced.
 //! * The new node is running and has joined, and is not being drained or removed.
+//! * The new node has just reported its usage. The health of the two nodes is not enough, because it can be
+//!   the wrong way round for a few seconds. The link to a node that has just died is still up, and a node
+//!   that has just joined counts as lost until it has a link.
 //! * The order passes the checks of `flotilla node replace`. So every range has a majority without the old node, and
 //!   its disk cannot be needed any more.
 
@@ -41,6 +44,7 @@ pub fn successors(
         let new = records.iter().find(|new| {
             new.member.addresses.quic == *address
                 && (new.state, health(new)) == (NodeState::Joined, Some(Health::Live))
+                && cluster_state.held.contains_key(&new.member.node.0)
                 && (is_name || new.since >= last_seen(old.member.node))
         })?;
         Some((old.member.node.0, new.member.node.0))
@@ -79,6 +83,7 @@ mod tests {
         let mut cluster_state = cluster(3, 3);
         cluster_state.nodes.insert(4, cluster_state.nodes[&3].clone());
         set_health(&mut cluster_state, 3, Health::Dead);
+        cluster_state.held = [(1, 4), (2, 4), (4, 0)].into();
         cluster_state
     }
 
@@ -123,6 +128,17 @@ mod tests {
             None,
             "a member has moved"
         );
+    }
+
+    #[test]
+    fn a_new_node_is_not_replaced_by_its_predecessor() {
+        // The link to node 3 has not timed out yet, and the link to node 4 is not up yet.
+        let just_after_the_join = |state: &mut ClusterState| {
+            set_health(state, 3, Health::Live);
+            set_health(state, 4, Health::Dead);
+            state.held.remove(&4);
+        };
+        assert_eq!(replaced_after(just_after_the_join), None);
     }
 
     #[test]
