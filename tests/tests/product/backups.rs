@@ -180,6 +180,24 @@ fn shares_make_one_encrypted_backup_or_none() {
     }
 }
 
+#[test]
+fn a_share_that_is_interrupted_as_it_starts_reports_the_interruption() {
+    let site = site_with_many_ranges();
+    // The signal has to arrive just after the lock appears, so the test tries many times.
+    for round in 0..20 {
+        let repository = format!("round-{round}");
+        let share = |share| site.spawn(&format!("backup create {repository} --rate 1KB --share {share}"));
+        let (first, second) = (share("1/2"), share("2/2"));
+        site.spin_until_file(&repository, "/shares/2/1");
+        second.end(Signal::TERM);
+        assert_fails(
+            &first.wait(),
+            1,
+            "share 2/2 has failed: the process was interrupted",
+        );
+    }
+}
+
 /// Writes the file `identity`, and returns its public key.
 fn recipient(site: &Site) -> Option<String> {
     let Ok(output) = Command::new("age-keygen").output() else {

@@ -170,7 +170,11 @@ impl Job {
     }
 
     /// Takes the lock in `folder`, which protects the work that `activity` names.
+    ///
+    /// If the job is stopped meanwhile, the attempt continues for a few seconds, so that the caller can
+    /// release the lock. A cancelled attempt could leave the lock in the repository until it expires.
     pub(crate) async fn lock_folder(&self, folder: &str, activity: &str, cluster: &str) -> Result<Lock> {
+        self.stop.check()?;
         let acquire = Lock::acquire(
             &self.repository,
             folder,
@@ -178,7 +182,7 @@ impl Job {
             self.source(cluster),
             &self.stop,
         );
-        self.stop.guard(acquire).await
+        self.stop.guard_with_grace(acquire).await
     }
 
     /// Returns the manifest for a backup of this job.

@@ -25,15 +25,19 @@ pub(crate) async fn contribute(job: &Job, cluster: &str, share: Share, wait: Dur
     outcome
 }
 
+/// Copies the share, reports the outcome, and waits for the manifest.
+///
+/// The report is written even if the job is stopped, unless the repository fails. The first process may never
+/// see the lock of a share that ends quickly, and without a report it would wait for that share to start.
 async fn copy_and_report(job: &Job, plan: &Plan, share: Share) -> Result<Manifest> {
-    let report = share.report_path(&plan.backup);
+    let path = share.report_path(&plan.backup);
+    let earlier = job.stop.guard_with_grace(read(job, &path)).await?;
     // An earlier process for this share may have been killed after its report. Its files must stay as they are.
-    if !matches!(job.stop.guard(read(job, &report)).await?, Some(Report::Copied(_))) {
+    if !matches!(earlier, Some(Report::Copied(_))) {
         match job.stop.guard(copy(job, plan, share)).await {
             Ok(contents) => {
-                job.stop
-                    .guard(write(job, &report, &Report::Copied(contents)))
-                    .await?
+                let report = Report::Copied(contents);
+                job.stop.guard_with_grace(write(job, &path, &report)).await?;
             }
             Err(error) => return Err(give_up(job, plan, share, error).await),
         }

@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Child, Command};
+use std::time::Instant;
 use tempfile::NamedTempFile;
 
 /// The values and deadlines of keys, by their databases and their escaped names.
@@ -155,6 +156,14 @@ impl Site {
         wait_until(suffix, || {
             self.files(repository).iter().any(|file| file.ends_with(suffix))
         });
+    }
+
+    /// Waits like [`Site::wait_for_file`], but without pauses, so that it returns as soon as the file exists.
+    pub(super) fn spin_until_file(&self, repository: &str, suffix: &str) {
+        let start = Instant::now();
+        while !self.files(repository).iter().any(|file| file.ends_with(suffix)) {
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no file ends with {suffix}");
+        }
     }
 
     /// Returns the state that the chain up to backup `id` describes.
