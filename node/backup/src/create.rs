@@ -1,7 +1,8 @@
 //! Creates a full backup of a running cluster.
 //!
 //! The procedure checks the cluster and the repository, pins a cut, copies it with several streams, and writes
-//! the manifest last. If it fails or is stopped, it releases the cut and deletes what it has written.
+//! the manifest last. If it fails or is stopped, it releases the cut and deletes the backup's files. In a
+//! shared backup, only the first process does that.
 
 mod copy;
 mod job;

@@ -5,7 +5,8 @@
 //! one process can do. Ages are measured by the clock of the storage, so the machines' clocks need not agree.
 //!
 //! A lock only prevents wasted work. If two processes ever hold it, each still writes sound backups, because
-//! every backup has a folder of its own.
+//! every backup has a folder of its own. Two processes for the same share use the same file names, but
+//! neither replaces or deletes a part.
 
 #[cfg(test)]
 mod tests;

@@ -198,6 +198,30 @@ fn a_share_that_is_interrupted_as_it_starts_reports_the_interruption() {
     }
 }
 
+#[test]
+fn a_share_that_is_restarted_as_the_backup_completes_keeps_its_files() {
+    let site = site_with_many_ranges();
+    let first = site.spawn("backup create shared --share 1/2");
+    site.wait_for_file("shared", "locks/plan.json");
+    let (plan_path, lock_path) = (
+        site.path("shared/locks/plan.json"),
+        site.path("shared/locks/create/1"),
+    );
+    let plan = std::fs::read(&plan_path).unwrap();
+    let mut lock: serde_json::Value = serde_json::from_slice(&std::fs::read(&lock_path).unwrap()).unwrap();
+    let id = site.create("shared --share 2/2");
+    assert_eq!(first.wait().created(), id);
+
+    // The restarted share still finds the plan and the lock of a running process, but no report and no cut.
+    lock["pid"] = std::process::id().into();
+    std::fs::create_dir_all(lock_path.parent().unwrap()).unwrap();
+    std::fs::write(&lock_path, lock.to_string()).unwrap();
+    std::fs::write(&plan_path, plan).unwrap();
+    let restarted = site.run("backup create shared --share 2/2");
+    site.assert_current(&site.read("shared", &id, None));
+    assert_eq!(restarted.created(), id);
+}
+
 /// Writes the file `identity`, and returns its public key.
 fn recipient(site: &Site) -> Option<String> {
     let Ok(output) = Command::new("age-keygen").output() else {

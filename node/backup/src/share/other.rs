@@ -39,7 +39,7 @@ async fn copy_and_report(job: &Job, plan: &Plan, share: Share) -> Result<Manifes
                 let report = Report::Copied(contents);
                 job.stop.guard_with_grace(write(job, &path, &report)).await?;
             }
-            Err(error) => return Err(give_up(job, plan, share, error).await),
+            Err(error) => return give_up(job, plan, share, error).await,
         }
     }
     job.stop.guard(await_manifest(job, plan)).await
@@ -54,8 +54,16 @@ async fn copy(job: &Job, plan: &Plan, share: Share) -> Result<Contents> {
     }
 }
 
-/// Reports `error` to the first process, deletes the share's files, and returns the error for the operator.
-async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Error {
+/// Reports `error` to the first process, and returns the outcome for the operator.
+///
+/// The share's files are not deleted, because an earlier process for this share may have written them, and a
+/// manifest may list them. The first process deletes them if the backup fails, and `prune` deletes any that
+/// remain.
+async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Result<Manifest> {
+    // A share that was restarted just as the backup was completed finds neither its report nor the cut.
+    if let Ok(Ok(manifest)) = timeout(REPORT_TIMEOUT, job.repository.manifest(&plan.backup)).await {
+        return Ok(manifest);
+    }
     let report = async {
         let is_running = plan.is_published(job).await? && is_first_running(job, plan).await?;
         if is_running {
@@ -69,15 +77,10 @@ async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Error {
         Ok::<bool, Error>(is_running)
     };
     let is_abandoned = timeout(REPORT_TIMEOUT, report).await == Ok(Ok(false));
-    let number = share.number().to_string();
-    job.delete_files(&plan.backup, |name| {
-        name.split(['-', '.']).next() == Some(&number)
-    })
-    .await;
     // When the first process fails, it releases the cut. The resulting error here would hide the cause.
     match is_abandoned && error.kind() != ErrorKind::Interrupted {
-        true => abandoned(),
-        false => error,
+        true => Err(abandoned()),
+        false => Err(error),
     }
 }
 
