@@ -240,9 +240,9 @@ impl Group {
     ///
     /// The replica must catch up if it was just opened, or if the entries were committed before they were
     /// sent to it. That happens after a link was lost, and when flow control has held them back. Appends that
-    /// a link delivers late do not count, and neither does the number of unapplied entries. If it did, an
-    /// overload would put all followers into one queue, whose share of the time is too small for them.
-    /// Heartbeats are not used, because they report no commit beyond the entries that the replica has.
+    /// a link delivers late do not count, and neither does the number of unapplied entries. If that number
+    /// counted, an overload would put all followers into one queue, whose share of the time is too small for
+    /// them. Heartbeats are not used, because they report no commit beyond the entries that the replica has.
     pub(crate) fn on_append(&mut self, previous: Index, commit: Index) {
         if self.catch_up_target.is_none() || commit > previous {
             self.catch_up_target = self.catch_up_target.max(Some(commit));
