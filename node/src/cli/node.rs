@@ -228,8 +228,10 @@ async fn begin(
         }
         Ok(left.is_none().then_some(()))
     };
+    // Another node may have failed since the drain was accepted, so this one may be needed for a majority again.
+    let drained = format!("leads no ranges; run `flotilla node safe-to-stop {node}` before you stop it");
     let (what, outcome) = match action {
-        NodeAction::Drain => ("draining", "leads no ranges and can be stopped"),
+        NodeAction::Drain => ("draining", drained.as_str()),
         NodeAction::Replace => (
             "removing",
             "has left the cluster, and its ID cannot be used again",

@@ -182,7 +182,11 @@ fn leaders_spread_again_after_a_rolling_restart_and_a_drained_node_has_none() {
     }
     let is_even = |cluster: &Cluster| (1..=3).all(|node| matches!(leads(cluster, node), Some(2..=4)));
     wait_until("each node leads about as many", || is_even(&cluster));
-    order(&cluster, 0, "node drain 2 --wait=60s").expect("it hands over");
+    let drained = order(&cluster, 0, "node drain 2 --wait=60s").expect("it hands over");
+    assert!(
+        drained[0].to_string().contains("flotilla node safe-to-stop 2"),
+        "{drained:?}"
+    );
     wait_until("the node that is asked knows, too", || {
         leads(&cluster, 2) == Some(0)
     });
