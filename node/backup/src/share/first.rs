@@ -52,7 +52,10 @@ pub(crate) async fn delete_reports(job: &Job, backup: &BackupId) {
 /// Waits until `share` is copied, and returns its files.
 async fn await_report(job: &Job, backup: &BackupId, share: Share, wait: Duration) -> Result<Contents> {
     let (start, mut pauses, mut has_started) = (Instant::now(), Pauses::new(), false);
-    let failed = |how: String| Error::new(ErrorKind::Failed, format!("share {share} {how}"));
+    let failed = |how: String| {
+        Error::new(ErrorKind::Failed, format!("share {share} {how}"))
+            .with_hint("see the error of that share, and then start all shares again")
+    };
     loop {
         // The lock is read first, because a process writes its report before it releases its lock.
         let holder = lock::holder(&job.repository, &share.lock_folder(backup)).await?;
