@@ -6,7 +6,7 @@ many megabytes, kills it in the middle of a write, and starts it again three tim
 exec until /readyz says 200, and until a GET of the first and of the last acknowledged key answered with the right
 value. The node drops what the system cached of its file when it opens it, so the disk is read. Prints one line of JSON
 per start, with the seconds of CPU that the node used until then and the machine's load, which tell a slow start from a
-busy machine; `docs/plots/restart.py` draws them. Nine bytes of ten are in values of 64 KiB, the others in values of
+busy machine. Nine bytes of ten are in values of 64 KiB, the others in values of
 1,000 bytes; keys are unique and spread over all ranges; four connections, pipelined.
 
     tests/peers/restart.py BINARY DIRECTORY 100 1024 10240 > restart.json
