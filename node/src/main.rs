@@ -1,4 +1,6 @@
-//! The entry point of the `flotilla` binary. All logic is in the library.
+//! The entry point of the `flotilla` binary. The commands are in `flotilla-cli`.
+//!
+//! Only this crate embeds the source commit, so a new commit rebuilds nothing else.
 
 use std::process::ExitCode;
 
@@ -8,5 +10,6 @@ use std::process::ExitCode;
 static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    flotilla::cli::main()
+    flotilla_config::build::set_commit(env!("BUILT_FROM"));
+    flotilla_cli::main()
 }

@@ -2,7 +2,7 @@
 const { configs } = require('@eslint/js')
 const globals = require('globals')
 
-const PAGE = ['node/src/gateway/page/*.js']
+const PAGE = ['node/server/src/gateway/page/*.js']
 
 module.exports = [
   configs.recommended,

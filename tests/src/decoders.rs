@@ -2,10 +2,10 @@
 //! `tests/fuzz`, the replay of their corpus and the property tests use it. No decoder may panic on any input,
 //! or reserve more memory than its input justifies.
 
-use flotilla::fuzzing::{RecoveryFiles, UserFiles};
 use flotilla_backup::format::fuzzing as backup;
 use flotilla_backup::lines::fuzzing as lines;
 use flotilla_backup::share::fuzzing as share;
+use flotilla_cli::fuzzing::{RecoveryFiles, UserFiles};
 use flotilla_client::fuzzing as client;
 use flotilla_script::fuzzing as script;
 use multiraft::custom::{network_fuzzing, storage_fuzzing};
@@ -92,91 +92,111 @@ pub const TARGETS: &[Target] = &[
     target("client_frames", client::frames, client::frames_seeds),
     target(
         "acl_rules",
-        flotilla::fuzzing::acl_rules,
-        flotilla::fuzzing::acl_rules_seeds,
+        flotilla_resp::fuzzing::acl_rules,
+        flotilla_resp::fuzzing::acl_rules_seeds,
     ),
     target(
         "pubsub_call",
-        flotilla::fuzzing::pubsub_call,
-        flotilla::fuzzing::pubsub_call_seeds,
+        flotilla_resp::fuzzing::pubsub_call,
+        flotilla_resp::fuzzing::pubsub_call_seeds,
     ),
     target(
         "common_name",
-        flotilla::fuzzing::common_name,
-        flotilla::fuzzing::common_name_seeds,
+        flotilla_config::tls::fuzzing::common_name,
+        flotilla_config::tls::fuzzing::common_name_seeds,
     ),
-    target("resp", flotilla::fuzzing::resp, flotilla::fuzzing::resp_seeds),
+    target(
+        "resp",
+        flotilla_resp::fuzzing::resp,
+        flotilla_resp::fuzzing::resp_seeds,
+    ),
     target(
         "kv_command",
-        flotilla::fuzzing::command,
-        flotilla::fuzzing::command_seeds,
+        flotilla_kv::fuzzing::command,
+        flotilla_kv::fuzzing::command_seeds,
     ),
     Target {
         bounded: false,
         ..target(
             "kv_apply",
-            flotilla::fuzzing::apply,
-            flotilla::fuzzing::command_seeds,
+            flotilla_kv::fuzzing::apply,
+            flotilla_kv::fuzzing::command_seeds,
         )
     },
     target(
         "kv_query",
-        flotilla::fuzzing::query,
-        flotilla::fuzzing::query_seeds,
+        flotilla_kv::fuzzing::query,
+        flotilla_kv::fuzzing::query_seeds,
     ),
     target(
         "kv_answer",
-        flotilla::fuzzing::answer,
-        flotilla::fuzzing::answer_seeds,
+        flotilla_kv::fuzzing::answer,
+        flotilla_kv::fuzzing::answer_seeds,
     ),
     // A short operation may ask for a long value, or for many repetitions of a member.
     Target {
         bounded: false,
         ..target(
             "kv_collection",
-            flotilla::fuzzing::collection,
-            flotilla::fuzzing::collection_seeds,
+            flotilla_kv::fuzzing::collection,
+            flotilla_kv::fuzzing::collection_seeds,
         )
     },
     target(
         "descriptor",
-        flotilla::fuzzing::descriptor,
-        flotilla::fuzzing::descriptor_seeds,
+        flotilla_meta::fuzzing::descriptor,
+        flotilla_meta::fuzzing::descriptor_seeds,
     ),
     target(
         "clock_repair",
-        flotilla::fuzzing::clock_repair,
-        flotilla::fuzzing::clock_repair_seeds,
+        flotilla_kv::fuzzing::clock_repair,
+        flotilla_kv::fuzzing::clock_repair_seeds,
     ),
     target(
         "transaction",
-        flotilla::fuzzing::transaction,
-        flotilla::fuzzing::transaction_seeds,
+        flotilla_kv::fuzzing::transaction,
+        flotilla_kv::fuzzing::transaction_seeds,
     ),
     target(
         "catch_up",
-        flotilla::fuzzing::catch_up,
-        flotilla::fuzzing::catch_up_seeds,
+        flotilla_server::fuzzing::catch_up,
+        flotilla_server::fuzzing::catch_up_seeds,
     ),
     target(
         "access_exchange",
-        flotilla::fuzzing::access_exchange,
-        flotilla::fuzzing::access_exchange_seeds,
+        flotilla_server::fuzzing::access_exchange,
+        flotilla_server::fuzzing::access_exchange_seeds,
     ),
     target(
         "access_request",
-        flotilla::fuzzing::access_request,
-        flotilla::fuzzing::access_request_seeds,
+        flotilla_server::fuzzing::access_request,
+        flotilla_server::fuzzing::access_request_seeds,
     ),
-    target("span", flotilla::fuzzing::span, flotilla::fuzzing::span_seeds),
-    target("split", flotilla::fuzzing::split, flotilla::fuzzing::split_seeds),
-    target("audit", flotilla::fuzzing::audit, flotilla::fuzzing::audit_seeds),
+    target(
+        "span",
+        flotilla_server::fuzzing::span,
+        flotilla_server::fuzzing::span_seeds,
+    ),
+    target(
+        "split",
+        flotilla_request::range_ops::split::fuzzing::split,
+        flotilla_request::range_ops::split::fuzzing::split_seeds,
+    ),
+    target(
+        "audit",
+        flotilla_request::range_ops::audit::fuzzing::audit,
+        flotilla_request::range_ops::audit::fuzzing::audit_seeds,
+    ),
     target(
         "health_facts",
-        flotilla::fuzzing::health_facts,
-        flotilla::fuzzing::health_facts_seeds,
+        flotilla_placement::health::fuzzing::health_facts,
+        flotilla_placement::health::fuzzing::health_facts_seeds,
     ),
-    target("usage", flotilla::fuzzing::usage, flotilla::fuzzing::usage_seeds),
+    target(
+        "usage",
+        flotilla_placement::usage::fuzzing::usage,
+        flotilla_placement::usage::fuzzing::usage_seeds,
+    ),
     target("user_acl_file", UserFiles::acl, UserFiles::acl_seeds),
     target("recovery_info", RecoveryFiles::info, RecoveryFiles::info_seeds),
     Target {
@@ -187,41 +207,41 @@ pub const TARGETS: &[Target] = &[
     },
     target(
         "forwarded",
-        flotilla::fuzzing::forwarded,
-        flotilla::fuzzing::forwarded_seeds,
+        flotilla_request::requests::fuzzing::forwarded,
+        flotilla_request::requests::fuzzing::forwarded_seeds,
     ),
     target(
         "meta_command",
-        flotilla::fuzzing::meta_command,
-        flotilla::fuzzing::meta_command_seeds,
+        flotilla_meta::fuzzing::command,
+        flotilla_meta::fuzzing::command_seeds,
     ),
     Target {
         bounded: false,
         ..target(
             "meta_apply",
-            flotilla::fuzzing::meta_apply,
-            flotilla::fuzzing::meta_command_seeds,
+            flotilla_meta::fuzzing::apply,
+            flotilla_meta::fuzzing::command_seeds,
         )
     },
     target(
         "meta_query",
-        flotilla::fuzzing::meta_query,
-        flotilla::fuzzing::meta_query_seeds,
+        flotilla_meta::fuzzing::query,
+        flotilla_meta::fuzzing::query_seeds,
     ),
     target(
         "meta_answer",
-        flotilla::fuzzing::meta_answer,
-        flotilla::fuzzing::meta_answer_seeds,
+        flotilla_meta::fuzzing::answer,
+        flotilla_meta::fuzzing::answer_seeds,
     ),
     target(
         "config",
-        flotilla::fuzzing::config,
-        flotilla::fuzzing::config_seeds,
+        flotilla_config::options::fuzzing::config,
+        flotilla_config::options::fuzzing::config_seeds,
     ),
     target(
         "http_login",
-        flotilla::fuzzing::http_login,
-        flotilla::fuzzing::http_login_seeds,
+        flotilla_server::fuzzing::http_login,
+        flotilla_server::fuzzing::http_login_seeds,
     ),
     target("json_lines", lines::lines, lines::lines_seeds),
     // A short frame may hold a block of up to 17 MiB.

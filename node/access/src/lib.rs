@@ -13,7 +13,7 @@
 //! belongs to. The [`Guard`] is the handle that all gateways of a node share. It holds the current policy,
 //! passes each [`Edit`] to the cluster, and passes each [`Event`] to the security log.
 //!
-//! This crate uses neither the disk nor the network. `node/src/access` stores and distributes the table.
+//! This crate uses neither the disk nor the network. `node/server/src/access` stores and distributes the table.
 
 pub mod catalog;
 mod certificate;

@@ -62,6 +62,8 @@ mod collection;
 mod command;
 mod encoding;
 pub mod feature_level;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 pub mod growth;
 pub mod info;
 mod install;

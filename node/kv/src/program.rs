@@ -12,7 +12,7 @@
 //!
 //! **Safety rests on the check alone.** To keep a busy key from changing every time, a program also *reserves* its keys
 //! at their leaders, which then hold back other writes. Reservations exist only in memory, and may be lost at any time
-//! (`node/src/requests/reservations.rs`).
+//! (`node/request/src/requests/reservations.rs`).
 
 mod cache;
 mod routing;

@@ -26,7 +26,7 @@
 //! **Intents and records never move.** A range that has one rejects splits, freezes and repairs of its clock.
 //!
 //! [`protocol`] defines the entries, `participant.rs` applies them, [`locks`] holds their state, and [`run`]
-//! computes the changes. The coordinator and the queues of waiting requests are in `node/src/requests/txn/`.
+//! computes the changes. The coordinator and the queues of waiting requests are in `node/request/src/requests/txn/`.
 
 pub mod footprint;
 pub mod locks;

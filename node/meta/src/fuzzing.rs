@@ -23,6 +23,32 @@ pub fn command(data: &[u8]) -> bool {
     })
 }
 
+/// Decodes a range descriptor, and checks that it survives a round trip through its encoding.
+pub fn descriptor(data: &[u8]) -> bool {
+    let Ok(descriptor) = RangeDescriptor::decode(&Bytes::copy_from_slice(data)) else {
+        return false;
+    };
+    let again = RangeDescriptor::decode(&descriptor.encode());
+    assert_eq!(
+        again,
+        Ok(descriptor),
+        "what is read can be written and read again"
+    );
+    true
+}
+
+/// Returns a seed input with one range descriptor.
+pub fn descriptor_seeds() -> Vec<Vec<u8>> {
+    let descriptor = RangeDescriptor {
+        group: GroupId(7),
+        start: Bytes::from_static(b"a"),
+        end: Some(Bytes::from_static(b"b")),
+        generation: 300,
+        replicas: BTreeMap::from([(ReplicaId(1), NodeId(1)), (ReplicaId(9), NodeId(2))]),
+    };
+    vec![descriptor.encode().to_vec()]
+}
+
 /// Applies `data` twice to a small cluster. Any input must produce an answer and keep all invariants.
 pub fn apply(data: &[u8]) -> bool {
     let mut rows = rows();

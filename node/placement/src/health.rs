@@ -1,6 +1,6 @@
 //! Judges the health of the cluster.
 //!
-//! [`judge`] turns the [`Facts`] of a survey (`node/src/admin/survey.rs`) into a [`Verdict`]. `status`,
+//! [`judge`] turns the [`Facts`] of a survey (`node/server/src/admin/survey.rs`) into a [`Verdict`]. `status`,
 //! `node stats`, `node safe-to-stop`, the safety checks of admin requests, `range explain`, `/readyz`, the
 //! status page and the metrics all read that verdict. This module only reports, and never repairs anything.
 

@@ -3,7 +3,7 @@
 //!
 //! # How placement works
 //!
-//! The scheduler (`node/src/scheduler.rs`) runs on the leader of the meta group. In each round, it builds a
+//! The scheduler (`node/server/src/scheduler.rs`) runs on the leader of the meta group. In each round, it builds a
 //! [`ClusterState`] from the meta group's records and the nodes' usage reports, and passes it to the
 //! [`planner`]. The planner computes a [`Plan`] and records each step as an operation in the meta group. The
 //! leader of the affected range then carries out the operation, one membership change at a time (see

@@ -2,7 +2,7 @@
 //!
 //! A round fails operations that cannot succeed, completes decommissions, ends expired maintenance, replaces a
 //! lost node that has a successor, and then starts the steps of a new plan. If the plan is empty, it may start
-//! a merge. The task that runs the rounds is in `node/src/scheduler.rs`.
+//! a merge. The task that runs the rounds is in `node/server/src/scheduler.rs`.
 //!
 //! The planner keeps no state that another leader would need. After a failover, the new leader plans from the
 //! same range map and the same operations.

@@ -1,4 +1,4 @@
-//! The fuzz targets for the Redis protocol, for ACL rules and for the calls of pub/sub. See `flotilla::fuzzing`.
+//! The fuzz targets for the Redis protocol, for ACL rules and for the calls of pub/sub.
 
 use crate::bus::wire::{Batch, Kind, Message, Request, Response};
 use crate::protocol::codec::{Decoder, ProtocolError};

@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::access_exchange`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_server::fuzzing::access_exchange`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::access_exchange(data);
+    flotilla_server::fuzzing::access_exchange(data);
 });

@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::catch_up`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_server::fuzzing::catch_up`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::catch_up(data);
+    flotilla_server::fuzzing::catch_up(data);
 });

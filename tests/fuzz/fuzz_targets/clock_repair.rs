@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::clock_repair`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_kv::fuzzing::clock_repair`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::clock_repair(data);
+    flotilla_kv::fuzzing::clock_repair(data);
 });

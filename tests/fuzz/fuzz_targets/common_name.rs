@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::common_name`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_config::tls::fuzzing::common_name`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::common_name(data);
+    flotilla_config::tls::fuzzing::common_name(data);
 });

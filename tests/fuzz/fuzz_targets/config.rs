@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::config`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_config::options::fuzzing::config`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::config(data);
+    flotilla_config::options::fuzzing::config(data);
 });

@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::descriptor`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_meta::fuzzing::descriptor`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::descriptor(data);
+    flotilla_meta::fuzzing::descriptor(data);
 });

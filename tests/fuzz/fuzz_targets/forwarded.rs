@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::forwarded`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_request::requests::fuzzing::forwarded`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::forwarded(data);
+    flotilla_request::requests::fuzzing::forwarded(data);
 });

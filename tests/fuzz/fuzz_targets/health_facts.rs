@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::health_facts`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_placement::health::fuzzing::health_facts`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::health_facts(data);
+    flotilla_placement::health::fuzzing::health_facts(data);
 });

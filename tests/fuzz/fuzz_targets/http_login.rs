@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::http_login`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_server::fuzzing::http_login`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::http_login(data);
+    flotilla_server::fuzzing::http_login(data);
 });

@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::command`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_kv::fuzzing::command`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::command(data);
+    flotilla_kv::fuzzing::command(data);
 });

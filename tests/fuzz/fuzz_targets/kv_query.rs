@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::query`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_kv::fuzzing::query`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::query(data);
+    flotilla_kv::fuzzing::query(data);
 });

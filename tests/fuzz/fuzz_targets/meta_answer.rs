@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::meta_answer`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_meta::fuzzing::answer`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::meta_answer(data);
+    flotilla_meta::fuzzing::answer(data);
 });

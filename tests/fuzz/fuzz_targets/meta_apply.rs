@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::meta_apply`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_meta::fuzzing::apply`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::meta_apply(data);
+    flotilla_meta::fuzzing::apply(data);
 });

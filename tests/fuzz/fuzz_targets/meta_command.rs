@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::meta_command`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_meta::fuzzing::command`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::meta_command(data);
+    flotilla_meta::fuzzing::command(data);
 });

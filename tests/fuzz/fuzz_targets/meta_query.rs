@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::meta_query`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_meta::fuzzing::query`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::meta_query(data);
+    flotilla_meta::fuzzing::query(data);
 });

@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::RecoveryFiles::info`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_cli::fuzzing::RecoveryFiles::info`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::RecoveryFiles::info(data);
+    flotilla_cli::fuzzing::RecoveryFiles::info(data);
 });

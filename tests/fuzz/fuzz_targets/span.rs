@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::span`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_server::fuzzing::span`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::span(data);
+    flotilla_server::fuzzing::span(data);
 });

@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::usage`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_placement::usage::fuzzing::usage`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::usage(data);
+    flotilla_placement::usage::fuzzing::usage(data);
 });

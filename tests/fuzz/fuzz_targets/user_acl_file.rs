@@ -1,6 +1,6 @@
-//! Fuzzes `flotilla::fuzzing::UserFiles::acl`, whose documentation lists the checked properties.
+//! Fuzzes `flotilla_cli::fuzzing::UserFiles::acl`, whose documentation lists the checked properties.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    flotilla::fuzzing::UserFiles::acl(data);
+    flotilla_cli::fuzzing::UserFiles::acl(data);
 });

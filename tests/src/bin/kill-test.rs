@@ -2,7 +2,7 @@
 //! again.
 
 use clap::Parser;
-use flotilla_tests::history::{Limits, judge};
+use flotilla_history::{Limits, judge};
 use flotilla_tests::kill_test::{Kind, Plan, read_history, run};
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -3,7 +3,7 @@
 
 use super::record::Record;
 use super::redis::connect;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use redis::{Connection, RedisResult};
 use std::time::Duration;
 

@@ -39,10 +39,10 @@ pub use nemesis::Kind;
 pub use report::Report;
 
 use crate::cluster::{Cluster, Node, Preload, flotilla};
-use crate::history::{Limits, Operation, Verdict, judge, losses};
 use backups::Backups;
 use cutter::Cuts;
 use flotilla_client::{ClientOptions, Tls};
+use flotilla_history::{Limits, Operation, Verdict, judge, losses};
 use lives::Lives;
 use mover::Moves;
 use nemesis::{Gates, Nemesis};

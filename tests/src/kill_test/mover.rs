@@ -7,7 +7,7 @@ use super::orders::{Range, Refusal, number, ranges, say};
 use super::record::Record;
 use super::transactions::{Ledger, draw_prefix};
 use crate::cluster::{Cluster, Node};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -4,8 +4,8 @@
 
 use super::record::Record;
 use super::workload::{Draws, key_name, value_bytes, value_of};
-use crate::history::{Answer, Ask, Expect, Operation, Outcome, Seen};
 use flotilla_client::{Client, ClientOptions, Condition, Error, Pool, Swapped};
+use flotilla_history::{Answer, Ask, Expect, Operation, Outcome, Seen};
 use std::time::Duration;
 
 /// Sends requests over `connections` connections until the run stops.

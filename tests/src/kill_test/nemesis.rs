@@ -19,7 +19,7 @@ use super::store_work::{StoreWork, WorkCounter};
 use super::tuning::tune;
 use crate::cluster::{Cluster, Links, Node, Preload};
 use crate::proxy::Faults;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use members::Lost;
 use network::Network;
 use std::net::TcpStream;

@@ -3,7 +3,7 @@
 
 use super::throttle::Throttle;
 use super::workload::weight;
-use crate::history::{Ask, Operation, Outcome};
+use flotilla_history::{Ask, Operation, Outcome};
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;

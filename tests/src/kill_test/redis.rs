@@ -4,8 +4,8 @@
 
 use super::record::Record;
 use super::workload::{Draws, key_name, parts, stock, value_bytes, value_of};
-use crate::history::serializable::Fate;
-use crate::history::{Answer, Ask, NOT_A_VALUE, Operation, Outcome, Seen};
+use flotilla_history::serializable::Fate;
+use flotilla_history::{Answer, Ask, NOT_A_VALUE, Operation, Outcome, Seen};
 use redis::{Cmd, Connection, RedisError, RedisResult, Value, from_redis_value_ref};
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use super::probe::{Comeback, SLOW};
 use super::store_work::StoreWork;
 use super::transactions::Findings;
 use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, backups, nanos};
-use crate::history::{Ask, Judgement, Operation, Outcome, Verdict};
+use flotilla_history::{Ask, Judgement, Operation, Outcome, Verdict};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! sweeps run during the faults, and most of the state is read from the disk.
 
 use crate::cluster::Node;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 
 /// The flags for every start of every node. They make the cluster replace a lost node within a run, and audit
 /// replicas continuously.

@@ -4,8 +4,8 @@
 //! next generation of keys takes over, so that no history grows long. All keys are read again at the end.
 
 use super::record::Record;
-use crate::history::{Answer, Ask, Expect, NOT_A_VALUE, Operation, Outcome, Seen};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
+use flotilla_history::{Answer, Ask, Expect, NOT_A_VALUE, Operation, Outcome, Seen};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
 //! The test's access to the nodes' HTTP API, with the clock and the event log that all its threads share.
 
 use crate::cluster::{WAIT_TIMEOUT, free_ports};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use multiraft::node::Members;
 use serde::de::DeserializeOwned;
 use std::fs::File;

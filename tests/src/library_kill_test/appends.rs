@@ -8,7 +8,7 @@
 //! so the client moves to a new key after any error.
 
 use super::api::{Api, CLIENT_TIMEOUT, Failure, Reply};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use multiraft::node::Error;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! later, so the check also accepts the voters of recent failed attempts.
 
 use super::api::{Api, CLIENT_TIMEOUT, Failure, NODES, Reply, retry};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use multiraft::node::{Members, Removed};
 use std::collections::BTreeSet;
 use std::sync::Mutex;

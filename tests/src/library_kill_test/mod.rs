@@ -28,10 +28,10 @@ mod rounds;
 
 pub use report::Report;
 
-use crate::history::{Limits, Operation, Verdict, judge};
-use crate::sim::Rng;
 use api::{Api, Failure, NODES};
 use appends::{Mode, Stream};
+use flotilla_history::rng::Rng;
+use flotilla_history::{Limits, Operation, Verdict, judge};
 use processes::Processes;
 use rounds::Rounds;
 use std::path::{Path, PathBuf};

@@ -4,8 +4,8 @@
 //! writes. Every put writes a unique value, which lets the checker use its fast path.
 
 use super::api::{Api, CLIENT_TIMEOUT, Failure, NODES, Reply};
-use crate::history::{Answer, Ask, NOT_A_VALUE, Operation, Outcome, Seen};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
+use flotilla_history::{Answer, Ask, NOT_A_VALUE, Operation, Outcome, Seen};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::api::Failure;
 use super::appends::{Append, Mode, Stream};
-use crate::history::{Ask, Operation, Outcome};
+use flotilla_history::{Ask, Operation, Outcome};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;

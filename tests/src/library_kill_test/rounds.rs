@@ -8,7 +8,7 @@ use super::changes::{Change, Changes, Nodes, VOTERS, shuffled, voters};
 use super::processes::Processes;
 use super::report::Counts;
 use crate::proxy::Faults;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use multiraft::node::{Members, Removed};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 //! Only its timing depends on the sockets.
 
 use super::faults::{Faults, Tally};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 
 use super::faults::{Counts, Direction, Faults};
 use super::line::{Line, Packet};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fd::OwnedFd;
 use rustix::net::sockopt;

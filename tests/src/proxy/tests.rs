@@ -5,7 +5,7 @@ use super::faults::{Direction, Faults, Tally};
 use super::line::{HELD_MAX, Line, Packet};
 use super::{Counts, Proxy};
 use crate::cluster::wait_until;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 

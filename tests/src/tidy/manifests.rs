@@ -35,20 +35,90 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folder: "node",
+        ours: &["flotilla-cli", "flotilla-config"],
+        forbidden: &["redb"],
+    },
+    Rule {
+        folder: "node/cli",
         ours: &[
             "multiraft",
             "transport-quic",
             "store-redb",
             "flotilla-access",
             "flotilla-backup",
+            "flotilla-bench",
+            "flotilla-client",
+            "flotilla-config",
+            "flotilla-kv",
+            "flotilla-meta",
+            "flotilla-placement",
+            "flotilla-request",
+            "flotilla-server",
+            "flotilla-service",
+            "flotilla-telemetry",
+        ],
+        forbidden: &["redb", "axum"],
+    },
+    Rule {
+        folder: "node/bench",
+        ours: &["flotilla-client", "flotilla-placement"],
+        forbidden: &["redb", "axum"],
+    },
+    Rule {
+        folder: "node/server",
+        ours: &[
+            "multiraft",
+            "transport-quic",
+            "store-redb",
+            "flotilla-access",
+            "flotilla-client",
+            "flotilla-config",
+            "flotilla-kv",
+            "flotilla-meta",
+            "flotilla-placement",
+            "flotilla-request",
+            "flotilla-resp",
+            "flotilla-service",
+            "flotilla-telemetry",
+        ],
+        forbidden: &["redb", "clap"],
+    },
+    Rule {
+        folder: "node/request",
+        ours: &[
+            "multiraft",
+            "transport-quic",
+            "store-redb",
             "flotilla-client",
             "flotilla-kv",
+            "flotilla-meta",
             "flotilla-service",
-            "flotilla-resp",
+            "flotilla-telemetry",
+        ],
+        forbidden: &["redb", "axum", "clap"],
+    },
+    Rule {
+        folder: "node/telemetry",
+        ours: &[
+            "multiraft",
+            "transport-quic",
+            "store-redb",
+            "flotilla-access",
+            "flotilla-config",
             "flotilla-meta",
             "flotilla-placement",
         ],
-        forbidden: &["redb"],
+        forbidden: &["redb", "axum", "clap"],
+    },
+    Rule {
+        folder: "node/config",
+        ours: &[
+            "multiraft",
+            "transport-quic",
+            "flotilla-meta",
+            "flotilla-placement",
+        ],
+        forbidden: &["tokio", "redb", "axum", "clap"],
     },
     Rule {
         folder: "node/access",
@@ -103,22 +173,10 @@ const RULES: &[Rule] = &[
     },
 ];
 
-const OURS: &[&str] = &[
-    "raft-core",
-    "multiraft",
-    "transport-quic",
-    "store-redb",
-    "flotilla",
-    "flotilla-access",
-    "flotilla-client",
-    "flotilla-kv",
-    "flotilla-service",
-    "flotilla-resp",
-    "flotilla-script",
-    "flotilla-meta",
-    "flotilla-placement",
-    "flotilla-tests",
-];
+/// Returns `true` if `name` is a crate of this workspace.
+fn is_ours(name: &str) -> bool {
+    name.starts_with("flotilla") || ["raft-core", "multiraft", "transport-quic", "store-redb"].contains(&name)
+}
 
 /// Checks every crate of the workspace against its rule.
 pub(super) fn check(root: &Path) -> Vec<String> {
@@ -149,7 +207,7 @@ pub(super) fn check_manifest(folder: &str, text: &str) -> Vec<String> {
             .into_iter()
             .flat_map(|table| table.keys())
         {
-            if OURS.contains(&name.as_str()) && !rule.ours.contains(&name.as_str()) {
+            if is_ours(name) && !rule.ours.contains(&name.as_str()) {
                 complaints.push(format!("{folder} must not import our crate {name}"));
             }
             if rule.forbidden.contains(&name.as_str()) {

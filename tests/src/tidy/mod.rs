@@ -16,7 +16,12 @@ use std::path::{Path, PathBuf};
 const CRATES_WITHOUT_CYCLES: &[&str] = &[
     "multiraft",
     "store-redb",
-    "node",
+    "node/bench",
+    "node/cli",
+    "node/config",
+    "node/request",
+    "node/server",
+    "node/telemetry",
     "node/kv",
     "node/access",
     "node/service",

@@ -1,7 +1,7 @@
 //! Tests certificates with real processes. A CA is replaced under load through SIGHUP, without any client
 //! error or lost link. A broken file changes nothing, and a killed node is detected quickly.
 
-use flotilla::tls;
+use flotilla_config::tls;
 use flotilla_tests::cluster::{Cluster, Node, flotilla, run, wait_until};
 use multiraft::NodeId;
 use std::path::Path;

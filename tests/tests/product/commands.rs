@@ -1,5 +1,5 @@
 //! Runs every command that inspects a cluster against three live processes: in each output format, with a
-//! node stopped, and with IDs that do not exist. `node/golden` has the exact layout of the tables.
+//! node stopped, and with IDs that do not exist. `node/cli/golden` has the exact layout of the tables.
 
 use flotilla_tests::cluster::{Cluster, flotilla, wait_until};
 use serde_json::Value;

@@ -3,7 +3,7 @@
 //! fails if its faults did not happen.
 
 use bytes::Bytes;
-use flotilla::tls;
+use flotilla_config::tls;
 use flotilla_tests::cluster::{WAIT_TIMEOUT, wait_until};
 use flotilla_tests::proxy::{Direction, Faults, Proxy};
 use multiraft::{Frame, Lane, NodeId, Outgoing, RaftNetwork};

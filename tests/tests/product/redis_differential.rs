@@ -8,8 +8,8 @@ mod acl;
 pub(crate) mod layouts;
 mod transactions;
 
-use flotilla::gateway::resp::RespOptions;
-use flotilla::gateway::resp::testing::{Gateway, MemoryService};
+use flotilla_resp::RespOptions;
+use flotilla_resp::testing::{Gateway, MemoryService};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read, Write};

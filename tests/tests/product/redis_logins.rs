@@ -1,9 +1,9 @@
 //! Tests logins on the Redis port over real sockets: changes that reach idle connections and other nodes, the
 //! delay of failed logins, and clients that never authenticate.
 
-use flotilla::gateway::resp::RespOptions;
-use flotilla::gateway::resp::testing::{Gateway, MemoryService};
 use flotilla_access::{DefaultUser, Guard, PasswordHash, Table};
+use flotilla_resp::RespOptions;
+use flotilla_resp::testing::{Gateway, MemoryService};
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;

@@ -3,8 +3,8 @@
 
 use super::dev::run;
 use super::surface::{RELEASES, quoted, require_none, sections};
-use flotilla::exit::Code;
-use flotilla::options::TABLE;
+use flotilla_config::exit::Code;
+use flotilla_config::options::TABLE;
 use std::path::Path;
 
 /// Returns the `-h` text of each argument and flag, as one line with single spaces.
@@ -101,7 +101,7 @@ fn every_key_of_the_configuration_file_is_still_one() {
         let [_, key, _, flag, _, env, _] = words[..] else {
             return false;
         };
-        let same = |spec: &flotilla::options::OptionSpec| {
+        let same = |spec: &flotilla_config::options::OptionSpec| {
             spec.key == key && format!("--{}", spec.flag()) == flag && spec.env() == env
         };
         key == "(no key)" || TABLE.iter().any(same)

@@ -6,7 +6,7 @@
 //! After a split, neither group knows how many keys and bytes it holds, and the child has no deadline index.
 //! Scanning all keys in the split entry would block the group for the whole scan. So both groups recount
 //! their keys incrementally. Each empty `Batch` counts some keys, and the node proposes such batches until
-//! the count is complete (`node/src/cluster/expiry.rs`).
+//! the count is complete (`node/server/src/ranges/expiry.rs`).
 //!
 //! Meanwhile, each key's own deadline still decides whether it exists. Expired keys are purged slightly
 //! later, and a request for the number of keys takes longer, because it must count the remaining keys.

@@ -1,9 +1,9 @@
 //! The keys of a backup or of a restored cluster, and the checks that they are a state that the cluster had.
 
 use super::steps;
-use crate::history::{Ask, Operation};
 use crate::kill_test::transactions::{is_queue, torn_state};
 use crate::kill_test::workload::{key_name, value_of};
+use flotilla_history::{Ask, Operation};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::str::FromStr;

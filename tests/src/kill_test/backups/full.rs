@@ -4,8 +4,8 @@
 
 use super::Context;
 use super::commands::{Failed, export_backup, is_explained, output};
-use crate::sim::Rng;
 use flotilla_backup::format::Manifest;
+use flotilla_history::rng::Rng;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

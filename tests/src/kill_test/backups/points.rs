@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::commands::{export_sites, is_explained, offline, output};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 use serde_json::Value;
 use std::fs::File;
 use std::path::{Path, PathBuf};

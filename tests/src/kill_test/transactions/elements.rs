@@ -3,7 +3,7 @@
 //! A pop with an unknown outcome may have removed any one element, so it can hide one loss. The second [`Family`] of
 //! queues has no such pops, and its check is exact.
 
-use crate::history::serializable::Fate;
+use flotilla_history::serializable::Fate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

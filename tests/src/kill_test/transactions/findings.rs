@@ -2,8 +2,8 @@
 
 use super::elements;
 use super::ledger::{Counts, Form, Ledger};
-use crate::history::serializable::{Anomaly, Summary};
 use crate::kill_test::Plan;
+use flotilla_history::serializable::{Anomaly, Summary};
 use std::fmt;
 
 /// The results of the transaction clients.

@@ -10,8 +10,8 @@
 use super::ledger::{Form, Ledger};
 use super::session::Session;
 use super::sites::{self, ALL, SITES};
-use crate::history::serializable::Fate;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::Fate;
 use redis::{Cmd, Value, cmd};
 
 /// The values of one kind of key at all sites.

@@ -3,8 +3,8 @@
 
 use super::elements::{self, Event};
 use super::sites::{Borders, SITES};
-use crate::history::serializable::{self, Access, Anomaly, Fate, Summary, Transaction};
 use crate::kill_test::orders::Range;
+use flotilla_history::serializable::{self, Access, Anomaly, Fate, Summary, Transaction};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 

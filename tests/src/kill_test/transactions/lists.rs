@@ -5,8 +5,8 @@
 use super::ledger::{Form, Ledger, key_of, list_key, list_place};
 use super::session::Session;
 use super::sites::{self, SITES};
-use crate::history::serializable::{Access, Fate};
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::{Access, Fate};
 use redis::{Cmd, Value};
 
 /// The number that stands for bytes that are not a number. No client appends it.

@@ -30,9 +30,9 @@ pub(super) use sites::{PAIR_PREFIXES, SITES, draw_prefix, key as site_key};
 
 use super::NODES;
 use super::record::Record;
-use crate::history::serializable::Fate;
-use crate::sim::Rng;
 use flotilla_client::ClientOptions;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::Fate;
 use ledger::Form;
 use session::Session;
 use std::path::Path;

@@ -8,11 +8,11 @@
 use super::ledger::{Form, Ledger, list_key};
 use super::sites::SITES;
 use super::{lists, pause};
-use crate::history::serializable::{Access, Fate};
 use crate::kill_test::native::connect;
 use crate::kill_test::record::Record;
-use crate::sim::Rng;
 use flotilla_client::{ClientOptions, Condition, Error, Found, Pool, Transaction};
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::{Access, Fate};
 use std::collections::BTreeSet;
 
 /// Sends transactions over `connections` connections until the run stops.

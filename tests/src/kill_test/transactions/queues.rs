@@ -6,8 +6,8 @@ use super::elements::{Event, Family};
 use super::ledger::{Form, Ledger};
 use super::session::Session;
 use super::sites::{self, ALL, SITES};
-use crate::history::serializable::Fate;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::Fate;
 use redis::{Cmd, cmd};
 
 /// The length of an element. A queue of more than ten elements is not packed.

@@ -1,10 +1,10 @@
 //! The Redis connection of a transaction client. After any error the client continues on the next node with
 //! a new connection, so no late answer or leftover `WATCH` can affect its next request.
 
-use crate::history::serializable::Fate;
 use crate::kill_test::WAIT_TIMEOUT;
 use crate::kill_test::record::Record;
 use crate::kill_test::redis::{connect, fate_of};
+use flotilla_history::serializable::Fate;
 use redis::{Cmd, Connection, FromRedisValue, RedisResult, Value};
 
 pub(super) struct Session<'a> {

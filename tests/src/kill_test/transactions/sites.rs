@@ -5,7 +5,7 @@
 //! ranges at the sites and merges them again, so a transaction on a pair changes between one range and two.
 
 use crate::kill_test::orders::Range;
-use crate::sim::Rng;
+use flotilla_history::rng::Rng;
 
 /// The prefixes of the sites, in key order.
 const PREFIXES: [&str; SITES] = [

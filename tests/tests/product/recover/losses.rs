@@ -3,13 +3,13 @@
 
 use super::{apply, connection, items, join, lose, order, plan, running, verdicts};
 use bytes::Bytes;
-use flotilla::kv::Slice;
-use flotilla::kv::clock_repair::Repair;
-use flotilla::kv::split::Totals;
-use flotilla::meta::descriptor::RangeDescriptor;
-use flotilla::meta::encoding::Described;
-use flotilla::range_ops::merge::Merge;
-use flotilla::range_ops::split::{Part, Split};
+use flotilla_kv::Slice;
+use flotilla_kv::clock_repair::Repair;
+use flotilla_kv::split::Totals;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::encoding::Described;
+use flotilla_request::range_ops::merge::Merge;
+use flotilla_request::range_ops::split::{Part, Split};
 use flotilla_tests::cluster::{Cluster, ask, wait_until};
 use multiraft::{Entry, EntryId, GroupId, GroupWrite, Life, LogBatch, Payload, Stamp, WriteId};
 use serde_json::Value;

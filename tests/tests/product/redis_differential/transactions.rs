@@ -5,7 +5,7 @@
 
 use super::layouts::{committed, hex, ranges, scaled, start, while_borders_move};
 use super::{Generator, KEYS, Ours, Pair, Redis, Words, seed, words};
-use flotilla::kv::{database, tag};
+use flotilla_kv::{database, tag};
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::collections::BTreeSet;
 

@@ -1,0 +1,201 @@
+//! Sends the requests about access control, and reports the result of an edit.
+//!
+//! `flotilla user`, `flotilla access`, `flotilla cert revoke` and `flotilla init --strict` use this module.
+
+use super::bulk::interruption;
+use super::connect::{denied, failure};
+use super::output::{self, Format, json_list};
+use flotilla_access::protocol::{Identity, NodeAccess, Request, Response, TableCopy};
+use flotilla_access::{Applied, Edit, EditError, EditErrorKind, Right, random_bytes};
+use flotilla_client::protocol::DENIED;
+use flotilla_client::{Client, Error, Reason};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_placement::words::named;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The number of requests with which a command tries to get the hashes of the passwords.
+const READ_ATTEMPTS: usize = 3;
+const UPGRADE: &str = "upgrade all nodes; `flotilla node ls` shows their versions";
+
+/// Returns the identity that the client's certificate gives it.
+pub(super) async fn identity(client: &Client) -> Result<Identity, Failure> {
+    match ask(client, &Request::WhoAmI).await? {
+        Response::Identity(identity) => Ok(identity),
+        _ => Err(not_understood()),
+    }
+}
+
+/// Returns the connected node's copy of the table.
+pub(super) async fn table(client: &Client) -> Result<TableCopy, Failure> {
+    match ask(client, &Request::Read).await? {
+        Response::Table(copy) => Ok(copy),
+        _ => Err(not_understood()),
+    }
+}
+
+/// Returns a copy of the table with the hashes of the passwords, which the caller needs in order to `action`. The
+/// client must have `right`.
+pub(super) async fn table_with_hashes(
+    client: &Client,
+    right: Right,
+    action: &str,
+) -> Result<TableCopy, Failure> {
+    let identity = identity(client).await?;
+    if !identity.role.is_some_and(|role| role.has(right)) {
+        let (name, roles) = (identity.user.unwrap_or(identity.certificate), right.roles());
+        return Err(denied(format!(
+            "{DENIED}: the user {name} needs the role {roles} to {action}"
+        )));
+    }
+    // A node also withholds the hashes if the table changed during the request.
+    for _ in 0..READ_ATTEMPTS {
+        let copy = table(client).await?;
+        if copy.has_hashes {
+            return Ok(copy);
+        }
+    }
+    Err(Failure::new(
+        Code::NotHealthy,
+        "the connected node cannot confirm that its users are up to date",
+    )
+    .hint("try again, or run `flotilla status` to see what is wrong"))
+}
+
+/// Returns the state of each node, or `None` for a node that does not respond or is too old.
+pub(super) async fn nodes(client: &Client) -> Result<BTreeMap<u64, Option<NodeAccess>>, Failure> {
+    match ask(client, &Request::Nodes).await? {
+        Response::Nodes(nodes) => Ok(nodes),
+        _ => Err(not_understood()),
+    }
+}
+
+/// Prints a warning if the meta group has not confirmed that `copy` is the newest version.
+pub(super) fn warn_if_stale(copy: &TableCopy) {
+    if !copy.is_current {
+        output::remark("warning: the meta group does not respond, so the latest changes may be missing");
+    }
+}
+
+async fn ask(client: &Client, request: &Request) -> Result<Response, Failure> {
+    let response = client.inquire(&request.encode()).await.map_err(request_failure)?;
+    match Response::decode(&response).map_err(|_| not_understood())? {
+        Response::TableMissing => {
+            let message = "the connected node has no copy of the users, and the meta group does not respond";
+            Err(Failure::new(Code::NotHealthy, message).hint("run `flotilla status` to see what is wrong"))
+        }
+        response => Ok(response),
+    }
+}
+
+fn request_failure(error: Error) -> Failure {
+    match error {
+        // An older node rejects the request as unknown or as malformed.
+        Error::BadRequest(_) if !error.is_denied() => {
+            Failure::new(Code::Failed, "the connected node is too old for users and roles").hint(UPGRADE)
+        }
+        error => failure(error),
+    }
+}
+
+fn not_understood() -> Failure {
+    Failure::new(Code::Failed, "cannot decode the response of the node")
+        .hint("use the version of flotilla that runs on the nodes")
+}
+
+/// Applies `edit`, and returns when the reachable nodes use the new table. If the outcome is unknown, it repeats
+/// the request once. [`may_have_applied`] tells such a failure from one that changed nothing.
+pub(super) async fn edit(client: &Client, edit: Edit) -> Result<Applied, Failure> {
+    let id = u64::from_le_bytes(random_bytes());
+    let request = Request::Edit { id, edit }.encode();
+    let attempts = async {
+        match attempt(client, &request).await {
+            // Only a success settles the outcome, because the first request may still be in a log.
+            Err(first) if may_have_applied(&first) => attempt(client, &request).await.map_err(|_| first),
+            outcome => outcome,
+        }
+    };
+    tokio::select! {
+        // The handlers must be installed before the request is sent.
+        biased;
+        () = interruption() => Err(unknown(Code::Interrupted, "the command was interrupted")),
+        outcome = attempts => outcome,
+    }
+}
+
+/// Returns `true` if the edit that ended with `failure` may have taken effect, or may still do so.
+pub(super) fn may_have_applied(failure: &Failure) -> bool {
+    matches!(failure.code, Code::TimedOut | Code::Interrupted)
+}
+
+/// Returns `true` if the edit was rejected because not all nodes are known to support it.
+pub(super) fn is_outdated(failure: &Failure) -> bool {
+    failure.hint == Some(outdated_hint())
+}
+
+fn outdated_hint() -> String {
+    format!("nothing was changed; {UPGRADE}")
+}
+
+async fn attempt(client: &Client, request: &[u8]) -> Result<Applied, Failure> {
+    match client
+        .inquire(request)
+        .await
+        .map(|bytes| Response::decode(&bytes))
+    {
+        Ok(Ok(Response::Edited(outcome))) => outcome.map_err(edit_failure),
+        Ok(_) => Err(unknown(Code::TimedOut, &not_understood().message)),
+        // A node that knows users has another reason for the rejection than its version.
+        Err(error @ Error::BadRequest(_)) => identity(client).await.and(Err(failure(error))),
+        Err(error @ (Error::Refused(Reason::NoCluster) | Error::ValueTooLarge(_))) => Err(failure(error)),
+        // The client treats an inquiry as a read, so its other errors do not prove that nothing was changed.
+        Err(error) => Err(unknown(Code::TimedOut, &error.to_string())),
+    }
+}
+
+fn unknown(code: Code, why: &str) -> Failure {
+    Failure::new(code, format!("the change may or may not have taken effect: {why}"))
+        .hint("when `flotilla status` shows a healthy cluster, check with `flotilla user ls` or `flotilla access status`")
+}
+
+/// Converts the rejection of an edit into a failure with the matching exit code.
+fn edit_failure(EditError { kind, message }: EditError) -> Failure {
+    let code = match kind {
+        EditErrorKind::Invalid => Code::Usage,
+        EditErrorKind::NotFound => Code::NotFound,
+        EditErrorKind::Conflict => Code::Conflict,
+        EditErrorKind::Denied => return denied(message),
+        EditErrorKind::Outdated => return Failure::new(Code::Failed, message).hint(outdated_hint()),
+        EditErrorKind::Unavailable => {
+            let hint = "nothing was changed; run `flotilla status` to see what is wrong";
+            return Failure::new(Code::NotHealthy, message).hint(hint);
+        }
+        EditErrorKind::Unknown => return unknown(Code::TimedOut, &message),
+    };
+    Failure::new(code, message).hint("nothing was changed")
+}
+
+/// Prints `text`, or the JSON of the edit with the additional fields of the object `details`. Then warns about the
+/// nodes that have not confirmed the edit.
+pub(super) fn report(applied: &Applied, text: &str, mut details: Value, format: Format) {
+    if format == Format::Json {
+        details["changed"] = json!(applied.count > 0);
+        details["version"] = json!(applied.version);
+        details["unconfirmed"] = json!(applied.unconfirmed);
+        output::print(&json_list("AccessChangeList", vec![details]));
+    } else {
+        output::print(text);
+        warn_of_unconfirmed(applied);
+    }
+}
+
+/// Prints a warning that names the nodes that have not confirmed an edit, if there are any.
+pub(super) fn warn_of_unconfirmed(applied: &Applied) {
+    if !applied.unconfirmed.is_empty() {
+        output::remark(&format!(
+            "warning: the change is stored, but {} did not confirm it; a node applies it as soon as it reaches \
+             another node, and `flotilla access status` shows when",
+            named("node", &applied.unconfirmed)
+        ));
+    }
+}

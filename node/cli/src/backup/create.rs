@@ -1,0 +1,176 @@
+//! `flotilla backup create`, and the arguments and steps that it shares with `flotilla backup follow`.
+
+use super::{RepositoryArguments, ls, with_progress};
+use crate::backup::backup_failure;
+use crate::backup_note::{BackupNote, note_success};
+use crate::bulk::{self, KeyArguments, block_on, connect_cluster, interruption};
+use crate::connect::ConnectArguments;
+use crate::output::{self, Format, json_list};
+use crate::user;
+use clap::Args;
+use flotilla_backup::create::{Job, Stop, create};
+use flotilla_backup::format::Manifest;
+use flotilla_backup::share::Share;
+use flotilla_backup::{Encryption, Error, ErrorKind, Progress, RateLimit, Repository};
+use flotilla_client::Client;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::values;
+use flotilla_placement::words::{counted, size};
+use std::path::{Component, PathBuf};
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArguments {
+    #[command(flatten)]
+    job: JobArguments,
+    /// Copy only the Kth of N shares, so that N machines can take one backup together.
+    ///
+    /// Run the same command once for each K from 1 to N, in any order. All processes must reach the same repository.
+    /// Each exits when the whole backup is complete or has failed.
+    #[arg(long, value_name = "K/N")]
+    share: Option<Share>,
+    /// How long a share waits for the others to start.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = values::some_time)]
+    share_wait: Duration,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// The flags of the commands that write backups.
+#[derive(Debug, Args)]
+pub(super) struct JobArguments {
+    #[command(flatten)]
+    repository: RepositoryArguments,
+    #[command(flatten)]
+    keys: KeyArguments,
+    /// Encrypt to this public key, such as age1..., with the `age` program. May be repeated.
+    #[arg(long, value_name = "KEY")]
+    recipient: Vec<String>,
+    /// Also store the users, for `flotilla restore --users`. Needs --recipient, because they include hashes of passwords.
+    #[arg(long, requires = "recipient")]
+    users: bool,
+    /// Copy at most this many bytes of keys and values a second, such as 100MB.
+    #[arg(long, value_name = "SIZE", value_parser = bulk::rate)]
+    rate: Option<u64>,
+    /// Raise the alert FlotillaBackupLate if the repository gets no backup for three times this long.
+    ///
+    /// The cluster remembers the interval until `flotilla backup forget` removes it.
+    #[arg(long, value_name = "DURATION", value_parser = values::some_time)]
+    expect_every: Option<Duration>,
+}
+
+impl JobArguments {
+    /// Checks the arguments and `age`, and connects to the cluster.
+    pub(super) async fn job(&self, connection: &ConnectArguments) -> Result<Job, Failure> {
+        Ok(Job {
+            scope: self.keys.scope()?,
+            repository: self.repository.open()?,
+            encryption: Encryption::new(&self.recipient).await.map_err(backup_failure)?,
+            cluster: connect_cluster(connection).await?,
+            users: self.users.then_some(|client| Box::pin(read_users(client))),
+            rate: RateLimit::new(self.rate),
+            progress: Progress::default(),
+            stop: Stop::default(),
+        })
+    }
+
+    /// Records in the cluster that the backup of `time_ms` is complete. A failure is only a warning.
+    pub(super) async fn note(&self, job: &Job, time_ms: u64) {
+        let note = BackupNote {
+            repository: absolute_location(&job.repository),
+            time_ms,
+            expect_every: self.expect_every,
+        };
+        if let Err(failure) = note_success(&job.cluster.client(), note).await {
+            output::remark(&format!(
+                "warning: the backup is complete, but `flotilla status` will not show it: {failure}"
+            ));
+        }
+    }
+}
+
+/// Returns the cluster's users for the index of a backup.
+async fn read_users(client: Client) -> Result<String, Error> {
+    let (text, _) = user::export_text(&client).await.map_err(|failure| {
+        let kind = match failure.code {
+            Code::Denied => ErrorKind::Denied,
+            code if code.is_retryable() => ErrorKind::Unavailable,
+            _ => ErrorKind::Failed,
+        };
+        let error = Error::new(kind, failure.message).context("cannot read the users");
+        failure.hint.into_iter().fold(error, Error::with_hint)
+    })?;
+    Ok(text)
+}
+
+/// Returns a name for the repository that does not depend on the working directory.
+pub(super) fn absolute_location(repository: &Repository) -> String {
+    let location = repository.location();
+    let absolute = std::path::absolute(location).ok();
+    let Some(path) = absolute.filter(|_| !location.contains("://")) else {
+        return location.to_owned();
+    };
+    // Symbolic links are not resolved, because the directory may not exist yet, and a link may be redirected.
+    let mut plain = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => _ = plain.pop(),
+            other => plain.push(other),
+        }
+    }
+    plain.display().to_string()
+}
+
+/// Runs `work` to its end. The first SIGINT or SIGTERM triggers `stop`, and a second one cancels the clean-up.
+pub(super) async fn stopping_on_signal<T>(
+    stop: &Stop,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Failure> {
+    let signals = async {
+        interruption().await;
+        stop.trigger(Error::new(ErrorKind::Interrupted, "the process was interrupted"));
+        interruption().await;
+    };
+    tokio::select! {
+        // The handlers must be installed before the work starts.
+        biased;
+        () = signals => Err(Failure::new(Code::Interrupted, "the process was interrupted before it had cleaned up")
+            .hint("its lock and its cut expire, and `flotilla backup prune` deletes its files")),
+        outcome = work => Ok(outcome.map_err(backup_failure)?),
+    }
+}
+
+pub(super) fn run(arguments: &CreateArguments, format: Format) -> Result<(), Failure> {
+    let share = arguments.share.unwrap_or(Share::WHOLE);
+    block_on(async {
+        let job = arguments.job.job(&arguments.connection).await?;
+        let work = with_progress(
+            "copying",
+            &job.progress,
+            create(&job, share, arguments.share_wait),
+        );
+        let manifest = stopping_on_signal(&job.stop, work).await?;
+        output::print(&render(&manifest, format));
+        if share.is_first() {
+            arguments.job.note(&job, manifest.time_ms()).await;
+        }
+        Ok(())
+    })
+}
+
+/// Describes a complete backup in one line.
+pub(super) fn render(manifest: &Manifest, format: Format) -> String {
+    if format == Format::Json {
+        return json_list(
+            "Backup",
+            vec![ls::item(&(manifest.id.clone(), Ok(manifest.clone())))],
+        );
+    }
+    let (id, counts) = (&manifest.id, manifest.contents.counts);
+    let keys = counted(
+        counts.records as usize,
+        if id.is_full() { "key" } else { "changed key" },
+    );
+    let (bytes, stored) = (size(counts.bytes), size(manifest.contents.stored_bytes()));
+    format!("created backup {id}: {keys}, {bytes}, stored as {stored}")
+}

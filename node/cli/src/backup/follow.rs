@@ -1,0 +1,123 @@
+//! `flotilla backup follow`, which adds an incremental backup at each interval until it is stopped.
+
+use super::create::{JobArguments, absolute_location, render, stopping_on_signal};
+use crate::backup::backup_failure;
+use crate::bulk::block_on;
+use crate::connect::ConnectArguments;
+use crate::output::{self, Format};
+use clap::Args;
+use flotilla_backup::follow::{FollowEvent, FollowOptions, feed_name, follow};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::values;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+
+/// The shortest interval. Each backup takes a cut, which briefly delays the responses of all nodes.
+const EVERY_MIN: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Args)]
+pub(crate) struct FollowArguments {
+    #[command(flatten)]
+    job: JobArguments,
+    /// The interval between two backups, which is the precision of `flotilla restore --at`.
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = values::some_time)]
+    every: Duration,
+    /// How long the cluster keeps a change. After a longer outage, the next backup is a full one.
+    ///
+    /// It must be at least twice --every, and longer than a full backup takes.
+    #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = values::some_time)]
+    keep: Duration,
+    /// The size of the changes that each range keeps at most, even if they are younger than --keep.
+    #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = values::size)]
+    max_bytes: u64,
+    /// Start a new chain with a full backup after this many incremental ones.
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = values::positive::<u64>)]
+    full_after: u64,
+    /// Start with a full backup even if the repository has a chain to continue.
+    ///
+    /// Pass this once after you have put back copies of the data directories.
+    #[arg(long)]
+    new_chain: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+impl FollowArguments {
+    fn check(&self) -> Result<(), Failure> {
+        let (every, keep) = (self.every, self.keep);
+        let problem = if every < EVERY_MIN {
+            format!("--every is {every:?}, but must be at least {EVERY_MIN:?}")
+        } else if keep / 2 < every {
+            format!("--keep is {keep:?}, but must be at least twice --every, which is {every:?}")
+        } else if self.max_bytes == 0 {
+            "--max-bytes must not be zero".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(Code::Usage, problem))
+    }
+}
+
+pub(super) fn run(arguments: &FollowArguments, format: Format) -> Result<(), Failure> {
+    arguments.check()?;
+    block_on(async {
+        let job = arguments.job.job(&arguments.connection).await?;
+        let options = FollowOptions {
+            feed: feed_name(&absolute_location(&job.repository)),
+            every: arguments.every,
+            keep: arguments.keep,
+            bytes_max: arguments.max_bytes,
+            full_after: arguments.full_after,
+            is_new_chain: arguments.new_chain,
+        };
+        let (sender, events) = mpsc::unbounded_channel();
+        let (completed, mut newest) = watch::channel(0);
+        // Only the newest time is noted, so a meta group that does not respond delays neither backups nor reports.
+        let notes = async {
+            while newest.changed().await.is_ok() {
+                let time_ms = *newest.borrow_and_update();
+                arguments.job.note(&job, time_ms).await;
+            }
+        };
+        let work = async {
+            tokio::join!(
+                follow(&job, &options, sender),
+                report(events, completed, format),
+                notes
+            )
+            .0
+        };
+        stopping_on_signal(&job.stop, work).await?;
+        if format != Format::Json {
+            let feed = &options.feed;
+            output::remark(&format!(
+                "stopped; the cluster keeps the changes for a restart until you run `flotilla feed rm {feed}`"
+            ));
+        }
+        Ok(())
+    })
+}
+
+/// Prints each backup on stdout and everything else on stderr, and sends the time of each backup to `completed`.
+async fn report(
+    mut events: mpsc::UnboundedReceiver<FollowEvent>,
+    completed: watch::Sender<u64>,
+    format: Format,
+) {
+    while let Some(event) = events.recv().await {
+        match event {
+            FollowEvent::Continuing(id) => output::remark(&format!("continuing after backup {id}")),
+            FollowEvent::StartingChain(why) => {
+                output::remark(&format!("starting a new chain with a full backup: {why}"))
+            }
+            FollowEvent::Completed(manifest) => {
+                output::print(&render(&manifest, format));
+                completed.send_modify(|newest| *newest = manifest.time_ms().max(*newest));
+            }
+            FollowEvent::Failed(error) => output::print_failure(
+                &backup_failure(error.context("a backup has failed and will be retried")),
+                format,
+            ),
+        }
+    }
+}

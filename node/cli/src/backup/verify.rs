@@ -1,0 +1,92 @@
+//! `flotilla backup verify`, which checks the files of backups.
+
+use super::{IdentityArguments, RepositoryArguments, with_progress};
+use crate::backup::backup_failure;
+use crate::connect::runtime;
+use crate::output::{self, Format, json_list};
+use clap::Args;
+use flotilla_backup::Progress;
+use flotilla_backup::format::BackupId;
+use flotilla_backup::verify::{Verdict, Verification, verify};
+use flotilla_config::exit::Failure;
+use serde_json::{Value, json};
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArguments {
+    #[command(flatten)]
+    repository: RepositoryArguments,
+    /// Check only this backup and those that it needs [default: all backups].
+    #[arg(long, value_name = "ID")]
+    id: Option<BackupId>,
+    #[command(flatten)]
+    identity: IdentityArguments,
+}
+
+pub(super) fn run(arguments: &VerifyArguments, format: Format) -> Result<(), Failure> {
+    let repository = arguments.repository.open()?;
+    let verification = runtime()?.block_on(async {
+        let (identity, progress) = (arguments.identity.load().await?, Progress::default());
+        let work = verify(&repository, arguments.id.as_ref(), identity.as_ref(), &progress);
+        with_progress("verifying", &progress, work)
+            .await
+            .map_err(backup_failure)
+    })?;
+    output::print(&match format {
+        Format::Json => {
+            let items = verification
+                .verdicts
+                .iter()
+                .map(|verdict| item(verdict, &verification));
+            json_list("BackupVerdict", items.collect())
+        }
+        Format::Table | Format::Wide => report(&verification),
+    });
+    failure(&verification).map_or(Ok(()), Err)
+}
+
+fn item(verdict: &Verdict, verification: &Verification) -> Value {
+    json!({
+        "id": verdict.id,
+        "sound": verdict.is_sound(),
+        "newest_sound": verification.newest_sound.as_ref() == Some(&verdict.id),
+        "faults": verdict.faults.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "faulty_ancestor": verdict.faulty_ancestor,
+        "records_decoded": verdict.records,
+    })
+}
+
+/// Returns one line for each fault, followed by the totals.
+fn report(verification: &Verification) -> String {
+    let verdicts = &verification.verdicts;
+    let mut lines: Vec<String> = verdicts
+        .iter()
+        .flat_map(|verdict| &verdict.faults)
+        .map(ToString::to_string)
+        .collect();
+    let sound: Vec<&Verdict> = verdicts.iter().filter(|verdict| verdict.is_sound()).collect();
+    let records: u64 = sound.iter().filter_map(|verdict| verdict.records).sum();
+    lines.push(format!("sound backups: {} of {}", sound.len(), verdicts.len()));
+    lines.push(match sound.iter().filter(|verdict| verdict.records.is_none()).count() {
+        0 => format!("records decoded: {records}"),
+        count => format!("encrypted backups of which only the hashes were checked: {count} (pass --identity to decode them)"),
+    });
+    lines.join("\n")
+}
+
+/// Returns the failure for the first fault. Damage takes precedence over a newer format.
+fn failure(verification: &Verification) -> Option<Failure> {
+    let faults = verification.verdicts.iter().flat_map(|verdict| &verdict.faults);
+    let first = faults
+        .clone()
+        .min_by_key(|fault| fault.kind() != flotilla_backup::ErrorKind::Damaged)?;
+    let mut failure = backup_failure(first.clone());
+    if let others @ 1.. = faults.count() - 1 {
+        failure.message = format!("{} (further faults: {others})", failure.message);
+    }
+    Some(failure.hint(match &verification.newest_sound {
+        Some(id) => {
+            format!("the newest sound backup is {id}; take a new full backup if the cluster still runs")
+        }
+        None => "no backup is sound; take a new full backup if the cluster still runs".to_owned(),
+    }))
+}

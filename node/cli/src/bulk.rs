@@ -1,0 +1,150 @@
+//! The arguments and the connections that `backup`, `restore`, `export` and `import` share.
+
+use super::connect::{ConnectArguments, connect_with};
+use super::inquire;
+use super::output::KeyFormat;
+use bytes::Bytes;
+use clap::Args;
+use flotilla_backup::cut::{Cluster, Scope};
+use flotilla_backup::format::BackupId;
+use flotilla_backup::merge::Choice;
+use flotilla_backup::target::Limits;
+use flotilla_client::protocol::DATABASE_PREFIX;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::{Setting, values};
+use flotilla_server::admin::inquiry::Question;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The choice of a backup.
+#[derive(Debug, Args)]
+pub(super) struct ChoiceArguments {
+    /// Use the newest backup that is not later than TIME [default: the newest backup].
+    ///
+    /// The time needs a zone, as in 2026-12-26T14:02:00Z or 2026-12-26T15:02+01:00.
+    #[arg(long, value_name = "TIME", value_parser = Choice::parse_time)]
+    at: Option<u64>,
+    /// Use the backup with this ID, as shown by `flotilla backup ls`.
+    #[arg(long, value_name = "ID", conflicts_with = "at")]
+    id: Option<BackupId>,
+}
+
+impl ChoiceArguments {
+    pub(super) fn choice(&self) -> Choice {
+        let by_id = self.id.clone().map(Choice::Id);
+        by_id.or(self.at.map(Choice::At)).unwrap_or(Choice::Newest)
+    }
+}
+
+/// The choice of keys.
+#[derive(Debug, Args)]
+pub(super) struct KeyArguments {
+    /// Take only the keys that start with this prefix, in database 0 or that of --database.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Take only the keys of this database [default: all databases, or 0 with --prefix].
+    #[arg(long, alias = "db", value_name = "N")]
+    database: Option<u16>,
+    /// The encoding of prefixes in the arguments.
+    #[arg(long, value_enum, default_value_t)]
+    key_format: KeyFormat,
+}
+
+impl KeyArguments {
+    pub(super) fn scope(&self) -> Result<Scope, Failure> {
+        if self.prefix.is_none() && self.database.is_none() {
+            return Ok(Scope::All);
+        }
+        Ok(Scope::Prefix {
+            database: self.database.unwrap_or(0),
+            prefix: self.decode(self.prefix.as_deref().unwrap_or_default())?,
+        })
+    }
+
+    /// Decodes a prefix of the chosen database.
+    pub(super) fn decode(&self, text: &str) -> Result<Bytes, Failure> {
+        let prefix = self.key_format.read(text).map_err(|problem| {
+            Failure::new(Code::Usage, problem).hint("use --key-format utf8 to pass the text literally")
+        })?;
+        if self.database.unwrap_or(0) == 0 && prefix.starts_with(DATABASE_PREFIX) {
+            let message = format!("the prefix `{text}` is reserved for databases other than 0");
+            return Err(Failure::new(Code::Usage, message).hint("choose the database with --database"));
+        }
+        Ok(prefix.into())
+    }
+}
+
+/// Parses a rate in bytes a second, such as `50MB` or `50MB/s`.
+pub(super) fn rate(text: &str) -> Result<u64, String> {
+    match values::size(text.trim().trim_end_matches("/s"))? {
+        0 => Err("the rate must not be zero: leave the flag out for no limit".to_owned()),
+        rate => Ok(rate),
+    }
+}
+
+/// Runs `work` on a runtime with worker threads, so that the connections are served while `work` computes or waits
+/// for the user. Does not wait for a thread that is still blocked afterwards, for example on a full pipe.
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
+    let runtime =
+        runtime.map_err(|error| Failure::new(Code::Failed, format!("cannot start a runtime: {error}")))?;
+    let outcome = runtime.block_on(work);
+    runtime.shutdown_background();
+    outcome
+}
+
+pub(super) async fn connect_cluster(arguments: &ConnectArguments) -> Result<Cluster, Failure> {
+    let options = arguments.resolve()?;
+    Ok(Cluster::new(connect_with(arguments, options.clone()).await?, options).await)
+}
+
+/// Completes at the first SIGINT or SIGTERM. From its first poll on, these signals no longer end the process.
+pub(super) async fn interruption() {
+    let receive = async |kind| match signal(kind) {
+        Ok(mut signals) => signals.recv().await,
+        // Without a handler, the signal keeps its default effect.
+        Err(_) => std::future::pending().await,
+    };
+    tokio::select! {
+        _ = receive(SignalKind::interrupt()) => {}
+        _ = receive(SignalKind::terminate()) => {}
+    }
+}
+
+/// Runs `work` until it ends or is interrupted. The failure then says that `what` was interrupted, with `hint`.
+pub(super) async fn interruptible<T>(
+    what: &str,
+    hint: &str,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        outcome = work => outcome,
+        () = interruption() => Err(Failure::new(Code::Interrupted, format!("{what} was interrupted")).hint(hint)),
+    }
+}
+
+/// Returns the smallest limits among the nodes that respond.
+pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
+    let responses = inquire::through::<Vec<Setting>>(&cluster.client(), &Question::Options).await?;
+    let least = |key: &str| {
+        let settings = responses
+            .values()
+            .flatten()
+            .flatten()
+            .filter(|setting| setting.key == key);
+        let least = settings
+            .filter_map(|setting| values::size(&setting.value).ok())
+            .min();
+        least.ok_or_else(|| {
+            Failure::new(Code::Failed, format!("no node has reported its option {key}"))
+                .hint("check that the nodes run the same version as this command")
+        })
+    };
+    Ok(Limits {
+        key_bytes: least("limits.key_bytes_max")?,
+        value_bytes: least("limits.value_bytes_max")?,
+        databases: least("resp.databases")?,
+    })
+}

@@ -1,0 +1,178 @@
+//! `flotilla cert`: creates the certificates of a cluster's CA, nodes and clients.
+
+use super::output::{self, Format, json_list};
+use super::revoke::{self, RevokeArguments};
+use clap::{Args, Subcommand};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::values;
+use flotilla_config::tls::{self, Files, TlsError};
+use multiraft::NodeId;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::Duration;
+use transport_quic::ClusterId;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum CertCommand {
+    /// Create the certificate authority (CA) of a new cluster.
+    ///
+    /// The CA's private key signs all other certificates. Do not copy it to the nodes.
+    Ca {
+        /// Create a replacement CA for the existing cluster with this ID (32 hex digits).
+        #[arg(long, value_name = "ID")]
+        cluster: Option<ClusterId>,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Create a node certificate in the CA's directory.
+    Node {
+        /// The ID of the node.
+        #[arg(long, value_name = "N", value_parser = node_id, required_unless_present = "shared")]
+        id: Option<u64>,
+        /// Create node-any.crt, which fits every node ID, instead of the certificate of one node.
+        ///
+        /// Nodes that run with `--node-id auto` use it. Its holder can act as any node.
+        #[arg(long, conflicts_with = "id")]
+        shared: bool,
+        /// Add a host name or IP address of the node, for clients that verify it. Can be repeated.
+        #[arg(long = "host", value_name = "HOST")]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        life: Life,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Create a client certificate.
+    Client {
+        /// The name of the client, which `flotilla user add --cert-name` ties to a user.
+        #[arg(long, default_value = "cli", value_name = "NAME")]
+        name: String,
+        /// Write the certificate, its key and a copy of ca.crt to this directory [default: that of the CA].
+        #[arg(long, value_name = "DIR")]
+        to: Option<PathBuf>,
+        #[command(flatten)]
+        life: Life,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Make all nodes refuse the key of a client certificate, and close its connections.
+    ///
+    /// A new certificate with the same name still works. Exits with code 4 for the certificate of a node or a CA: if
+    /// one of those keys was stolen, replace the CA.
+    Revoke(RevokeArguments),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Place {
+    /// The directory that holds the CA's files and receives the new files.
+    #[arg(long, default_value = "./certs", value_name = "DIR")]
+    dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Life {
+    /// The number of days for which the certificate is valid.
+    #[arg(long, default_value_t = tls::LEAF_LIFETIME.as_secs() / SECONDS_PER_DAY, value_name = "DAYS",
+          value_parser = |text: &str| values::count(text, 1, 3650))]
+    days: u64,
+}
+
+const SECONDS_PER_DAY: u64 = 24 * 3600;
+
+fn node_id(text: &str) -> Result<u64, &'static str> {
+    let id = text.parse().ok().filter(|id| *id > 0);
+    id.ok_or("a node ID is a whole number, 1 or higher")
+}
+
+impl Life {
+    fn duration(&self) -> Duration {
+        Duration::from_secs(self.days * SECONDS_PER_DAY)
+    }
+}
+
+pub(super) fn run(command: CertCommand, output: Format) -> Result<(), Failure> {
+    let (whom, files) = match command {
+        CertCommand::Ca { cluster, place } => {
+            let made = match cluster {
+                None => tls::create_ca(&place.dir),
+                Some(cluster) => tls::create_ca_of(&place.dir, cluster).map(|()| cluster),
+            };
+            let cluster = made.map_err(failure)?;
+            (format!("cluster {cluster}"), Files::of_ca(&place.dir))
+        }
+        CertCommand::Node {
+            id: None,
+            hosts,
+            life,
+            place,
+            ..
+        } => {
+            let files = tls::create_shared(&place.dir, &hosts, life.duration()).map_err(failure)?;
+            ("all nodes".to_owned(), files)
+        }
+        CertCommand::Node {
+            id: Some(id),
+            hosts,
+            life,
+            place,
+            ..
+        } => {
+            let files = tls::create_node(&place.dir, NodeId(id), &hosts, life.duration()).map_err(failure)?;
+            (format!("node {id}"), files)
+        }
+        CertCommand::Client {
+            name,
+            to,
+            life,
+            place,
+        } => {
+            let target = to.as_ref().unwrap_or(&place.dir);
+            let files = tls::create_client_in(&place.dir, target, &name, life.duration()).map_err(failure)?;
+            (format!("client {name}"), files)
+        }
+        CertCommand::Revoke(arguments) => return revoke::run(&arguments, output),
+    };
+    output::print(&render(&whom, &files, output));
+    Ok(())
+}
+
+fn render(whom: &str, files: &Files, output: Format) -> String {
+    let (certificate, key) = (
+        files.certificate.display().to_string(),
+        files.key.display().to_string(),
+    );
+    match output {
+        Format::Table | Format::Wide => format!("created {certificate} and {key} for {whom}"),
+        Format::Json => json_list(
+            "CertificateList",
+            vec![json!({ "for": whom, "certificate": certificate, "key": key })],
+        ),
+    }
+}
+
+fn failure(error: TlsError) -> Failure {
+    let code = match &error {
+        TlsError::Missing { .. } => Code::NotFound,
+        TlsError::Exists(_) => Code::Conflict,
+        _ => Code::Failed,
+    };
+    Failure::new(code, error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_made_is_named() {
+        let files = Files::of_node("c".as_ref(), NodeId(2));
+        assert_eq!(
+            render("node 2", &files, Format::Table),
+            "created c/node-2.crt and c/node-2.key for node 2"
+        );
+        assert_eq!(
+            render("node 2", &files, Format::Json),
+            r#"{"apiVersion":"v1","items":[{"certificate":"c/node-2.crt","for":"node 2","key":"c/node-2.key"}],"kind":"CertificateList"}"#
+        );
+    }
+}

@@ -1,0 +1,326 @@
+//! Connects commands to a cluster, and maps client errors to exit codes.
+//!
+//! Each connection setting comes from a flag, an environment variable, the profile that `flotilla dev` wrote,
+//! or a default, in that order of precedence.
+
+use super::profile::{DEV_DIRECTORY, Profile};
+use clap::Args;
+use flotilla_client::protocol::DENIED;
+use flotilla_client::{Client, ClientOptions, ConnectCause, ConnectError, Error, NodeRow, Pool, Reason, Tls};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::values;
+use std::future::Future;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The address at which a node listens by default.
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
+/// The directory to which `flotilla cert` writes by default.
+const DEFAULT_CERTS: &str = "./certs";
+
+/// The default of `--timeout`.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The flags shared by all commands that connect to a cluster.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Connection")]
+pub(super) struct ConnectArguments {
+    /// Connect to any of these nodes [default: those of ./flotilla-dev, else 127.0.0.1:7400].
+    #[arg(
+        long,
+        env = "FLOTILLA_ENDPOINTS",
+        value_delimiter = ',',
+        value_name = "HOST:PORT,..."
+    )]
+    pub(super) endpoints: Vec<String>,
+    /// The cluster's CA certificate [default: that of ./flotilla-dev, else ./certs/ca.crt].
+    #[arg(long, env = "FLOTILLA_CA", value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// The client certificate [default: that of ./flotilla-dev, else ./certs/client.crt].
+    #[arg(long, env = "FLOTILLA_CERT", value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// The client's private key [default: that of ./flotilla-dev, else ./certs/client.key].
+    #[arg(id = "client_key", long = "key", env = "FLOTILLA_KEY", value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// The timeout for each request.
+    #[arg(long, env = "FLOTILLA_TIMEOUT", default_value = "5s", value_name = "DURATION", value_parser = values::duration)]
+    pub(super) timeout: Duration,
+}
+
+impl ConnectArguments {
+    /// Returns `true` if the CA certificate, the client certificate and the key were all given.
+    fn has_all_files(&self) -> bool {
+        self.ca.is_some() && self.cert.is_some() && self.key.is_some()
+    }
+
+    /// Reads the `dev` profile in `directory`. Returns `None` if there is none, or if all settings were given,
+    /// because a damaged profile must not affect a command that takes no setting from it.
+    fn profile(&self, directory: &Path) -> Result<Option<Profile>, Failure> {
+        match self.endpoints.is_empty() || !self.has_all_files() {
+            true => Profile::read(directory),
+            false => Ok(None),
+        }
+    }
+
+    /// Returns the client options. Settings that were not given come from the `dev` profile if it exists, and
+    /// otherwise from the defaults.
+    pub(super) fn resolve(&self) -> Result<ClientOptions, Failure> {
+        let profile = self.profile(Path::new(DEV_DIRECTORY))?;
+        let file = |given: &Option<PathBuf>, of: fn(&Profile) -> &PathBuf, default: &str| {
+            let found = given.as_ref().or(profile.as_ref().map(of));
+            found
+                .cloned()
+                .unwrap_or_else(|| Path::new(DEFAULT_CERTS).join(default))
+        };
+        let ca = file(&self.ca, |profile| &profile.ca, "ca.crt");
+        let cert = file(&self.cert, |profile| &profile.cert, "client.crt");
+        let key = file(&self.key, |profile| &profile.key, "client.key");
+        let tls = Tls::from_files(&ca, &cert, &key).map_err(|error| {
+            Failure::new(Code::CannotConnect, error.to_string()).hint(
+                "run this in the directory where `flotilla dev` runs, or pass --ca, --cert and --key (see \
+                 `flotilla cert`)",
+            )
+        })?;
+        let endpoints = match (&self.endpoints[..], profile) {
+            ([], Some(profile)) => profile.endpoints,
+            ([], None) => vec![DEFAULT_ENDPOINT.to_string()],
+            (given, _) => given.iter().map(|at| at.trim().to_owned()).collect(),
+        };
+        Ok(ClientOptions {
+            timeout: self.timeout,
+            ..ClientOptions::new(endpoints, tls)
+        })
+    }
+
+    /// Converts a failed connection into a failure whose hint fits the cause. `dev_directory` is where the
+    /// `dev` profile may be.
+    fn cannot_connect(&self, mut error: ConnectError, dev_directory: &Path) -> Failure {
+        if let Some(why) = error.denial() {
+            return denied(why.to_owned());
+        }
+        let mut hint = advice(error.cause()).to_owned();
+        if error.cause() != ConnectCause::Certificate {
+            for (endpoint, why) in &mut error.0 {
+                if lacks_port(endpoint) && self.endpoints.iter().any(|given| given.trim() == endpoint) {
+                    "the port is missing".clone_into(why);
+                    let host = endpoint.trim_end_matches(':');
+                    hint = format!("add the node's QUIC port, as in --endpoints {host}:7400");
+                }
+            }
+        } else if !self.has_all_files() && matches!(self.profile(dev_directory), Ok(Some(_))) {
+            hint = format!(
+                "the command used certificates from {DEV_DIRECTORY}, which takes precedence over \
+                 {DEFAULT_CERTS}. For another cluster, pass --ca, --cert and --key, or run the command in a \
+                 directory without {DEV_DIRECTORY}"
+            );
+        }
+        Failure::new(Code::CannotConnect, format!("cannot connect: {error}")).hint(hint)
+    }
+}
+
+/// Connects to the cluster, and adds a hint to the error if that fails.
+pub(super) async fn connect(arguments: &ConnectArguments) -> Result<Client, Failure> {
+    connect_with(arguments, arguments.resolve()?).await
+}
+
+/// Connects with `options`, which were derived from `arguments`, and adds a hint to the error if that fails.
+pub(super) async fn connect_with(
+    arguments: &ConnectArguments,
+    options: ClientOptions,
+) -> Result<Client, Failure> {
+    Client::connect(options)
+        .await
+        .map_err(|error| arguments.cannot_connect(error, Path::new(DEV_DIRECTORY)))
+}
+
+/// Connects to one specific node. This uses the address that the node advertises to its peers, so that
+/// address must be reachable from this machine.
+pub(super) async fn connect_to(arguments: &ConnectArguments, node: &NodeRow) -> Result<Client, Failure> {
+    let options = ClientOptions {
+        endpoints: vec![node.address.clone()],
+        ..arguments.resolve()?
+    };
+    let client = connect_with(arguments, options).await?;
+    // Another node may have taken over the address of a node that is down.
+    if !node.live
+        && let Ok(status) = client.status().await
+        && status.node != node.id
+    {
+        let why = format!("node {} answers at its address, {}", status.node, node.address);
+        return Err(Failure::new(Code::CannotConnect, why));
+    }
+    Ok(client)
+}
+
+/// Opens `count` connections, using the endpoints in turn.
+pub(super) async fn connect_pool(
+    arguments: &ConnectArguments,
+    options: ClientOptions,
+    count: usize,
+) -> Result<Pool, Failure> {
+    Pool::connect(options, count)
+        .await
+        .map_err(|error| arguments.cannot_connect(error, Path::new(DEV_DIRECTORY)))
+}
+
+/// Returns `true` if `endpoint` is a host name, an IPv4 address or a bracketed IPv6 address without a port.
+fn lacks_port(endpoint: &str) -> bool {
+    !endpoint.is_empty() && (!endpoint.contains(':') || endpoint.ends_with([']', ':']))
+}
+
+/// Returns the hint for a failed connection. A rejected certificate means that a node did respond, so the
+/// hint then does not blame the address.
+fn advice(cause: ConnectCause) -> &'static str {
+    if cause == ConnectCause::Certificate {
+        "one side rejected the other's certificate: check that --ca, --cert and --key belong to the node's \
+         cluster and have not expired"
+    } else {
+        "check that a node is running there, choose other nodes with --endpoints, or start a local cluster \
+         with `flotilla dev`"
+    }
+}
+
+/// Connects to the cluster, runs `command` with the client, and blocks until it completes.
+pub(super) fn with_client<T, F>(
+    arguments: &ConnectArguments,
+    command: impl FnOnce(Client) -> F,
+) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let options = ClientOptions {
+        // An interactive user needs a definite outcome, so let the client retry writes safely.
+        exactly_once: true,
+        ..arguments.resolve()?
+    };
+    runtime()?.block_on(async { command(connect_with(arguments, options).await?).await })
+}
+
+/// Creates a single-threaded runtime, which is enough for a client and the cheapest to start.
+pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failure::new(Code::Failed, format!("cannot start a runtime: {error}")))
+}
+
+/// Fails if the client has no role. A command that tolerates the errors of single requests calls this, because it
+/// would otherwise report a denial as a node that does not respond.
+pub(super) async fn require_role(client: &Client) -> Result<(), Failure> {
+    match client.audits().await {
+        Err(error) if error.is_denied() => Err(failure(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the failure for a request that lacks a role or a rule. `why` names it.
+pub(super) fn denied(why: String) -> Failure {
+    let login = match why.starts_with("NOPERM") {
+        true => "user with --user and --password",
+        false => "certificate with --cert and --key",
+    };
+    Failure::new(Code::Denied, why).hint(format!("use another {login}, or ask an admin for access"))
+}
+
+/// Converts a client error into a failure with the matching exit code and hint.
+pub(super) fn failure(error: Error) -> Failure {
+    let text = error.to_string();
+    match error {
+        Error::BadRequest(why) if why.starts_with(DENIED) => denied(why),
+        _ if error.is_loading() => Failure::new(Code::NotHealthy, "the keys are being restored")
+            .hint("nothing was changed; wait for `flotilla restore`, or repeat it if it was interrupted"),
+        Error::Refused(Reason::NoLeader) => {
+            Failure::new(Code::NotHealthy, text).hint("run `flotilla status` to see what is wrong")
+        }
+        Error::Refused(Reason::NoSpace) => Failure::new(Code::Failed, text)
+            .hint("nothing was changed; see docs/operating/disks.md for how to recover from a full disk"),
+        Error::Refused(Reason::TimedOut) | Error::TimedOut => {
+            Failure::new(Code::TimedOut, text).hint("nothing was changed; try again, or raise --timeout")
+        }
+        Error::Unknown => {
+            Failure::new(Code::TimedOut, text).hint("retry only if it is safe to apply the request twice")
+        }
+        Error::Refused(_) => Failure::new(Code::Failed, text).hint("nothing was changed; try again"),
+        Error::CannotConnect(_) | Error::Disconnected | Error::Dropped => {
+            Failure::new(Code::CannotConnect, text)
+        }
+        Error::CrossRange => {
+            Failure::new(Code::Failed, text).hint("give the keys a common prefix such as {tag}")
+        }
+        Error::BadRequest(_) | Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::Protocol(_) => {
+            Failure::new(Code::Failed, text)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns arguments with one endpoint, and with all three certificate files set to `file`.
+    fn arguments(endpoint: &str, file: Option<&str>) -> ConnectArguments {
+        let file = file.map(PathBuf::from);
+        ConnectArguments {
+            endpoints: vec![endpoint.to_owned()],
+            ca: file.clone(),
+            cert: file.clone(),
+            key: file,
+            timeout: Duration::from_secs(1),
+        }
+    }
+
+    fn error(endpoint: &str, why: &str) -> ConnectError {
+        ConnectError(vec![(endpoint.to_owned(), why.to_owned())])
+    }
+
+    #[test]
+    fn a_damaged_profile_fails_only_commands_that_need_it() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(crate::profile::FILE), "endpoints = 3").unwrap();
+        assert_eq!(arguments("a:1", Some("f")).profile(directory.path()), Ok(None));
+        assert!(arguments("a:1", None).profile(directory.path()).is_err());
+    }
+
+    #[test]
+    fn rejected_certificates_of_a_dev_cluster_are_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let names_dev = |file| {
+            let error = error("a:1", "invalid peer certificate: UnknownIssuer");
+            let failure = arguments("a:1", file).cannot_connect(error, directory.path());
+            failure.hint.unwrap().contains("flotilla-dev")
+        };
+        assert!(!names_dev(None));
+        Profile::of_dev(vec![], vec![]).write(directory.path()).unwrap();
+        assert!(names_dev(None) && !names_dev(Some("f")));
+    }
+
+    #[test]
+    fn the_default_timeout_is_that_of_the_flag() {
+        let command = ConnectArguments::augment_args(clap::Command::new("flotilla"));
+        let flag = command.get_arguments().find(|flag| flag.get_id() == "timeout");
+        let default = flag.unwrap().get_default_values()[0].to_str().unwrap();
+        assert_eq!(values::duration(default), Ok(DEFAULT_TIMEOUT));
+    }
+
+    #[test]
+    fn a_missing_port_is_named() {
+        for (endpoint, is_missing) in [
+            ("127.0.0.1", true),
+            ("[::1]", true),
+            ("a:", true),
+            ("[::1]:1", false),
+        ] {
+            let failure = arguments(endpoint, None).cannot_connect(error(endpoint, "invalid"), Path::new(""));
+            assert_eq!(failure.code, Code::CannotConnect);
+            assert_eq!(
+                failure.message.ends_with("the port is missing"),
+                is_missing,
+                "{endpoint}"
+            );
+        }
+    }
+
+    #[test]
+    fn wrong_certificates_are_not_taken_for_a_wrong_address() {
+        assert!(advice(ConnectCause::Certificate).contains("--ca"));
+        assert!(advice(ConnectCause::Other).contains("--endpoints"));
+    }
+}

@@ -1,0 +1,356 @@
+//! Implements `flotilla debug`, which inspects the files of stopped nodes. Only `recover apply` and `isolate`
+//! modify them.
+
+use super::output::{self, Align, Column, Format, KeyFormat, json_bytes, json_list};
+use clap::{Args, Subcommand, ValueEnum};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_kv::feature_level::CURRENT_LEVEL;
+use flotilla_server::cluster::cluster_file::ClusterFile;
+use multiraft::{GroupId, NodeId};
+use serde_json::{Map, Value};
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use store_redb::{Cell, Cells, Files, Offline, OpenError, Section};
+
+mod isolate;
+mod recover;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum DebugCommand {
+    /// Inspect the state file and the log of a stopped node.
+    #[command(subcommand)]
+    Store(StoreCommand),
+    /// Restore service after ranges have permanently lost most or all of their replicas.
+    #[command(subcommand)]
+    Recover(recover::RecoverCommand),
+    /// Prepare a copy of a data directory to run beside the original cluster, for example to test a backup.
+    Isolate(isolate::IsolateArguments),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum StoreCommand {
+    /// Verify every checksum in the store. Exits with 71 if anything is corrupt.
+    Check(FileArguments),
+    /// Show the size of each part of the store.
+    Stats(FileArguments),
+    /// Print the rows of one table of the store.
+    Dump {
+        #[command(flatten)]
+        file: FileArguments,
+        /// The table to print.
+        #[arg(long, value_enum)]
+        table: TableName,
+        /// Print only the rows of this Raft group.
+        #[arg(long, value_name = "ID")]
+        group: Option<u64>,
+        /// The maximum number of rows to print.
+        #[arg(long, default_value_t = 1000, value_name = "N")]
+        limit: usize,
+        /// The format in which keys are printed.
+        #[arg(long, value_enum, default_value_t)]
+        key_format: KeyFormat,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct FileArguments {
+    /// The node's data directory, or its state file.
+    #[arg(value_name = "PATH")]
+    path: PathBuf,
+    #[command(flatten)]
+    log: LogDirectory,
+}
+
+#[derive(Debug, Default, Args)]
+struct LogDirectory {
+    /// The node's storage.log_dir, if that option is set.
+    #[arg(long, value_name = "DIR")]
+    log_dir: Option<PathBuf>,
+}
+
+impl LogDirectory {
+    /// Returns the paths of the state file and the log, given either a data directory or a state file.
+    fn files(&self, path: &Path) -> Files {
+        let files = match path.is_dir() {
+            true => Files::in_directory(path),
+            false => Files::beside(path),
+        };
+        match &self.log_dir {
+            Some(directory) => files.with_log_in(directory),
+            None => files,
+        }
+    }
+}
+
+/// A table of the store that `dump` can print.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum TableName {
+    /// The log records that the next start replays.
+    Log,
+    /// The Raft groups, as the next start restores them.
+    Groups,
+    /// The log entries that are kept for lagging peers.
+    Cold,
+    /// The tombstones that prevent deleted replicas from being created again.
+    Tombstones,
+    /// The stored keys.
+    Data,
+}
+
+impl TableName {
+    fn section(self) -> Section {
+        match self {
+            TableName::Log => Section::Log,
+            TableName::Groups => Section::Groups,
+            TableName::Cold => Section::Cold,
+            TableName::Tombstones => Section::Tombstones,
+            TableName::Data => Section::Data,
+        }
+    }
+}
+
+pub(super) fn run(command: &DebugCommand, output: Format) -> Result<(), Failure> {
+    match command {
+        DebugCommand::Store(command) => look(command, output),
+        DebugCommand::Recover(command) => recover::run(command, output),
+        DebugCommand::Isolate(arguments) => isolate::run(arguments, output),
+    }
+}
+
+fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
+    match command {
+        StoreCommand::Check(file) => check(&file.log.files(&file.path), output),
+        StoreCommand::Stats(file) => {
+            let found = open(&file.log.files(&file.path))?.stats().map_err(failure)?;
+            output::print(&render_facts("StoreStats", &found, output));
+            Ok(())
+        }
+        StoreCommand::Dump {
+            file,
+            table,
+            group,
+            limit,
+            key_format,
+        } => {
+            let mut rows = Vec::new();
+            let mut take = |cells: Cells| {
+                rows.push(cells);
+                match rows.len() <= *limit {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            };
+            let offline = open(&file.log.files(&file.path))?;
+            offline
+                .dump(table.section(), group.map(GroupId), &mut take)
+                .map_err(failure)?;
+            let is_cut = rows.len() > *limit;
+            rows.truncate(*limit);
+            let text = render_rows(&rows, *key_format, output);
+            match (is_cut, text.strip_suffix('}')) {
+                (true, Some(list)) if output == Format::Json => {
+                    output::print(&format!("{list},\"cut\":true}}"))
+                }
+                _ => output::print(&text),
+            }
+            if is_cut && output != Format::Json {
+                output::remark(&format!(
+                    "the output was cut at --limit {limit}: use a higher limit to see more"
+                ));
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Verifies the store and prints the findings. If there is corruption, the findings are still printed before
+/// the error is returned.
+fn check(files: &Files, output: Format) -> Result<(), Failure> {
+    let offline = open(files)?;
+    let (found, problems) = offline.check().map_err(failure)?;
+    output::print(&render_facts("StoreCheck", &found, output));
+    if !problems.is_empty() {
+        return Err(Failure::new(Code::Corruption, problems.join("; ")).hint(DAMAGED));
+    }
+    if !offline.was_closed() && output != Format::Json {
+        output::remark(
+            "these files were not closed: their node crashed, or they were copied while it was running. \
+             Such a copy lacks the node's later writes, and is not a valid backup",
+        );
+    }
+    Ok(())
+}
+
+const DAMAGED: &str = "do not start a node on these files. If the log is in another directory, pass it with \
+     --log-dir. If these are the node's own complete files, move them away and replace the node \
+     (docs/operating/disks.md)";
+
+fn open(files: &Files) -> Result<Offline, Failure> {
+    if files.unconverted().is_none() && matches!(files.state.try_exists(), Ok(false)) {
+        let message = format!("there is no state file {}", files.state.display());
+        return Err(Failure::new(Code::NotFound, message).hint("pass the data directory of a node"));
+    }
+    Offline::open_files(files).map_err(failure)
+}
+
+/// Opens the `cluster.json` of a stopped node in order to change it.
+fn open_cluster_file(data_dir: &Path, node: NodeId) -> Result<ClusterFile, Failure> {
+    let notes = ClusterFile::open(data_dir, node)?;
+    if !notes.belongs() {
+        let message = format!(
+            "there is no cluster.json in {}, or it is empty",
+            data_dir.display()
+        );
+        return Err(Failure::new(Code::Corruption, message).hint("restore it from a copy"));
+    }
+    if notes.needed_level() > CURRENT_LEVEL {
+        let message = "this data directory was used by a newer version of flotilla";
+        return Err(Failure::new(Code::NewerFormat, message).hint("use that version"));
+    }
+    Ok(notes)
+}
+
+fn failure(error: OpenError) -> Failure {
+    match &error {
+        OpenError::Locked(path) => {
+            let message = format!("a running node holds {}", path.display());
+            Failure::new(Code::Conflict, message)
+                .hint("stop the node first; while it runs, its scrubber checks the files")
+        }
+        OpenError::Corrupt(what) => Failure::new(Code::Corruption, what.clone()).hint(DAMAGED),
+        OpenError::NewerFormat { .. } => Failure::new(Code::NewerFormat, error.to_string()),
+        _ => Failure::new(Code::Failed, error.to_string()),
+    }
+}
+
+fn render_facts(kind: &str, found: &Cells, format: Format) -> String {
+    match format {
+        Format::Json => json_list(kind, vec![json(found)]),
+        Format::Table | Format::Wide => {
+            let rows = found
+                .iter()
+                .map(|(name, cell)| vec![(*name).to_string(), text(cell, KeyFormat::Escaped)]);
+            output::table(&[("WHAT", Align::Left), ("VALUE", Align::Right)], rows.collect())
+        }
+    }
+}
+
+fn render_rows(rows: &[Cells], keys: KeyFormat, format: Format) -> String {
+    if format == Format::Json {
+        return json_list("StoreDump", rows.iter().map(json).collect());
+    }
+    let Some(first) = rows.first() else {
+        return "no rows found".to_string();
+    };
+    let columns: Vec<Column> = first
+        .iter()
+        .map(|(name, cell)| (*name, alignment(cell)))
+        .collect();
+    let cells = |row: &Cells| row.iter().map(|(_, cell)| text(cell, keys)).collect();
+    output::table(&columns, rows.iter().map(cells).collect())
+}
+
+fn alignment(cell: &Cell) -> Align {
+    match cell {
+        Cell::Number(_) => Align::Right,
+        Cell::Text(_) | Cell::Bytes(_) => Align::Left,
+    }
+}
+
+fn text(cell: &Cell, keys: KeyFormat) -> String {
+    match cell {
+        Cell::Number(number) => number.to_string(),
+        Cell::Text(text) => text.clone(),
+        Cell::Bytes(bytes) => keys.show(bytes),
+    }
+}
+
+fn json(cells: &Cells) -> Value {
+    let value = |cell: &Cell| match cell {
+        Cell::Number(number) => Value::from(*number),
+        Cell::Text(text) => Value::from(text.as_str()),
+        Cell::Bytes(bytes) => json_bytes(bytes),
+    };
+    let fields = cells
+        .iter()
+        .map(|(name, cell)| ((*name).to_string(), value(cell)));
+    Value::Object(fields.collect::<Map<String, Value>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::golden;
+
+    fn rows() -> Vec<Cells> {
+        let row = |group: u64, key: &[u8], bytes: u64| {
+            vec![
+                ("group", Cell::Number(group)),
+                ("slot", Cell::Text("1.0".to_string())),
+                ("key", Cell::Bytes(key.to_vec())),
+                ("bytes", Cell::Number(bytes)),
+            ]
+        };
+        vec![row(7, b"plain", 100), row(70, b"\x00\xff", 4096)]
+    }
+
+    #[test]
+    fn rows_look_like_this() {
+        golden(
+            "debug-dump.txt",
+            &render_rows(&rows(), KeyFormat::Escaped, Format::Table),
+        );
+        golden(
+            "debug-dump.json",
+            &render_rows(&rows(), KeyFormat::Escaped, Format::Json),
+        );
+        assert_eq!(
+            render_rows(&[], KeyFormat::Escaped, Format::Table),
+            "no rows found"
+        );
+    }
+
+    #[test]
+    fn facts_look_like_this() {
+        let found = vec![
+            ("node", Cell::Number(3)),
+            ("stopped", Cell::Text("cleanly".to_string())),
+            ("data_rows", Cell::Number(123_456)),
+        ];
+        golden(
+            "debug-stats.txt",
+            &render_facts("StoreStats", &found, Format::Table),
+        );
+        golden(
+            "debug-stats.json",
+            &render_facts("StoreStats", &found, Format::Json),
+        );
+    }
+
+    #[test]
+    fn a_file_that_is_not_there_is_not_found() {
+        let failure = open(&Files::beside("/nonexistent/node.redb".as_ref())).expect_err("there is none");
+        assert_eq!(failure.code, Code::NotFound);
+    }
+
+    #[test]
+    fn a_file_in_use_is_refused_and_a_free_one_is_not() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let files = Files::in_directory(directory.path());
+        let identity = store_redb::Identity {
+            cluster: store_redb::ClusterId([1; 16]),
+            node: NodeId(3),
+        };
+        let options = store_redb::Options::new(1).with_ring(1 << 20);
+        let opened = store_redb::Store::open_files(&files, identity, options).expect("a new file");
+        let failure = open(&files).expect_err("it is in use");
+        assert_eq!(failure.code, Code::Conflict);
+        drop(opened);
+        let (found, problems) = open(&files).expect("free").check().expect("sound");
+        assert_eq!(problems, Vec::<String>::new());
+        assert!(
+            found.contains(&("stopped", Cell::Text("by a crash".to_string()))),
+            "{found:?}"
+        );
+    }
+}

@@ -1,0 +1,178 @@
+//! `flotilla init`: bootstraps a new cluster on one node.
+
+mod if_new;
+mod strict;
+
+use super::access_client::warn_of_unconfirmed;
+use super::connect::{ConnectArguments, connect_with, failure, runtime};
+use super::output::{self, Format, json_list};
+use clap::Args;
+use flotilla_client::{Client, ClientOptions, Error};
+use flotilla_config::exit::{Code, Failure};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// The pause between two attempts to reach the node.
+const RETRY: Duration = Duration::from_millis(200);
+/// The timeout for asking other nodes whether they already belong to a cluster. It is short so that a first
+/// `init` does not wait for nodes that are not running.
+const GLANCE: Duration = Duration::from_millis(300);
+/// The time to wait for the node to join a cluster that another node has just bootstrapped. A node tries to
+/// join once a second.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+pub(super) struct InitArguments {
+    /// Also run `flotilla access strict`, which makes this command's certificate the first admin.
+    ///
+    /// In a cluster that exists, the flag has no effect once anybody has changed the users or the mode.
+    #[arg(long)]
+    strict: bool,
+    /// Succeed if any endpoint belongs to a cluster, and create one only if all endpoints answer and none does.
+    ///
+    /// List all nodes in --endpoints. The command is safe to repeat, and to run several times at once. It exits with
+    /// code 6 if it finds no member and an endpoint does not answer within --timeout.
+    #[arg(long)]
+    if_new: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+pub(super) fn run(arguments: &InitArguments, output: Format) -> Result<(), Failure> {
+    let (is_new, member) = match arguments.if_new {
+        true => runtime()?.block_on(if_new::init(&arguments.connection))?,
+        false => (
+            runtime()?.block_on(init(&arguments.connection))?,
+            arguments.connection.clone(),
+        ),
+    };
+    let strict = match arguments.strict {
+        true => runtime()?.block_on(strict::ensure(&member))?,
+        false => None,
+    };
+    output::print(&render(is_new, strict.is_some(), output));
+    strict.iter().for_each(warn_of_unconfirmed);
+    Ok(())
+}
+
+async fn init(connection: &ConnectArguments) -> Result<bool, Failure> {
+    let deadline = Instant::now() + connection.timeout;
+    let node = reach(connection, deadline).await?;
+    if node.status().await.is_err()
+        && let Some(member) = member_elsewhere(connection.resolve()?).await
+        && !joins_soon(&node, deadline).await
+    {
+        let why = format!(
+            "{member} already belongs to a cluster with the same CA, so a second cluster \
+             would have the same ID"
+        );
+        return Err(Failure::new(Code::Conflict, why).hint(format!(
+            "start this node with --join {member}, or create a separate CA for the new cluster with \
+             `flotilla cert ca`"
+        )));
+    }
+    let is_new = match node.init().await {
+        // Reconnect and retry, because a node closes its connections when it joins a cluster that another
+        // node has bootstrapped.
+        Err(Error::Unknown | Error::Disconnected | Error::Dropped) if Instant::now() < deadline => {
+            reach(connection, deadline).await?.init().await
+        }
+        answered => answered,
+    };
+    let is_new = is_new.map_err(failure)?;
+    if is_new {
+        wait_until_ready(connection, deadline).await?;
+    }
+    Ok(is_new)
+}
+
+/// Waits until the node that has founded the cluster is ready, because the user may use the cluster as soon as this
+/// command reports success.
+async fn wait_until_ready(connection: &ConnectArguments, deadline: Instant) -> Result<(), Failure> {
+    while !is_ready(connection, deadline).await? {
+        if Instant::now() >= deadline {
+            let why = "the cluster was initialized, but the node is not ready yet";
+            return Err(
+                Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
+            );
+        }
+        tokio::time::sleep(RETRY).await; // pace: The node's readiness is polled, so wait before asking again.
+    }
+    Ok(())
+}
+
+/// Returns `true` if the node joins a cluster within `JOIN_TIMEOUT` and before `deadline`, as a node started
+/// with `--join` does.
+async fn joins_soon(node: &Client, deadline: Instant) -> bool {
+    let deadline = deadline.min(Instant::now() + JOIN_TIMEOUT);
+    while node.status().await.is_err() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        // pace: The node needs time to join, so wait before asking for its status again.
+        tokio::time::sleep(RETRY).await;
+    }
+    true
+}
+
+/// Returns the address of another node that already belongs to a cluster, if there is one. The candidates are
+/// the endpoints in `options` and in `FLOTILLA_ENDPOINTS`.
+async fn member_elsewhere(options: ClientOptions) -> Option<String> {
+    let environment = std::env::var("FLOTILLA_ENDPOINTS").unwrap_or_default();
+    let named = environment.split(',').map(str::to_owned);
+    let named: BTreeSet<String> = options.endpoints.iter().cloned().chain(named).collect();
+    let only_the_node = options.endpoints.len() == 1;
+    let mut asked = JoinSet::new();
+    for endpoint in named {
+        if endpoint.is_empty() || only_the_node && options.endpoints[0] == endpoint {
+            continue;
+        }
+        let options = ClientOptions::new([&endpoint], options.tls.clone());
+        let ask = async move {
+            Client::connect(options)
+                .await
+                .ok()?
+                .status()
+                .await
+                .ok()
+                .map(|_| endpoint)
+        };
+        asked.spawn(tokio::time::timeout(GLANCE, ask));
+    }
+    let members = asked.join_all().await;
+    members.into_iter().flatten().flatten().next()
+}
+
+async fn is_ready(connection: &ConnectArguments, deadline: Instant) -> Result<bool, Failure> {
+    let status = reach(connection, deadline).await?.status().await;
+    Ok(status.is_ok_and(|status| status.ready))
+}
+
+/// Connects to the node. Retries until `deadline`, because the node may still be starting.
+async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Client, Failure> {
+    loop {
+        match connect_with(connection, connection.resolve()?).await {
+            Err(failure) if failure.code == Code::CannotConnect && Instant::now() < deadline => {}
+            connected => return connected,
+        }
+        // pace: The node may still be starting, so wait before connecting again.
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+fn render(is_new: bool, made_strict: bool, output: Format) -> String {
+    let founded = "initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using this node's address";
+    let strict = "access is now strict: only the certificates of users and nodes work, and yours is an admin";
+    match (output, is_new, made_strict) {
+        (Format::Json, ..) => json_list(
+            "ClusterInitList",
+            vec![json!({ "isNew": is_new, "madeStrict": made_strict })],
+        ),
+        (_, true, true) => format!("{founded}\n{strict}"),
+        (_, true, false) => founded.to_owned(),
+        (_, false, true) => format!("the node already belongs to a cluster\n{strict}"),
+        (_, false, false) => "the node already belongs to a cluster: nothing was changed".to_owned(),
+    }
+}

@@ -1,0 +1,607 @@
+//! `flotilla kv`: reads and writes keys with `get`, `put`, `del`, `scan`, `cas` and `txn`, and follows
+//! their changes with `watch`.
+
+mod txn;
+mod watch;
+
+use super::connect::{ConnectArguments, failure, with_client};
+use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use flotilla_client::{Client, Condition, Found, Swapped};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_placement::words::counted;
+use serde_json::{Value, json};
+use std::io::{IsTerminal, Read};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum KvCommand {
+    /// Print the value of a key.
+    ///
+    /// Exits with code 3 if the key does not exist.
+    Get {
+        /// The key to read.
+        key: String,
+        /// Print the exact bytes of the value, even to a terminal.
+        ///
+        /// This is the default for files and pipes, unless you ask for JSON or hex.
+        #[arg(long)]
+        raw: bool,
+        #[command(flatten)]
+        shared: Shared,
+    },
+    /// Set the value of a key.
+    Put {
+        /// The key to write.
+        key: String,
+        /// The new value, or `-` to read it from standard input.
+        value: String,
+        #[command(flatten)]
+        shared: Shared,
+    },
+    /// Delete keys.
+    ///
+    /// The keys are deleted one at a time, not atomically. Use `kv txn` to delete several keys atomically.
+    Del {
+        /// The keys to delete.
+        #[arg(required = true)]
+        keys: Vec<String>,
+        #[command(flatten)]
+        shared: Shared,
+    },
+    /// List keys and their values in key order.
+    ///
+    /// If --limit cuts the list short, the command reports the next key.
+    Scan {
+        #[command(flatten)]
+        span: Span,
+        /// List at most N keys.
+        #[arg(long, default_value_t = 1000, value_name = "N")]
+        limit: usize,
+        /// List all keys, without a limit. Fails if a key holds a collection, unless the values are omitted.
+        #[arg(long, conflicts_with = "limit")]
+        all: bool,
+        /// Omit the values.
+        #[arg(long)]
+        keys_only: bool,
+        #[command(flatten)]
+        shared: Shared,
+    },
+    /// Write or delete a key only if a condition holds (compare-and-swap).
+    ///
+    /// Exits with code 4 if the condition does not hold.
+    Cas {
+        /// The key to write or delete.
+        key: String,
+        /// The new value, or `-` to read it from standard input.
+        #[arg(required_unless_present = "delete", conflicts_with = "delete")]
+        value: Option<String>,
+        /// Delete the key instead of writing it.
+        #[arg(long)]
+        delete: bool,
+        #[command(flatten)]
+        expected: Expected,
+        #[command(flatten)]
+        shared: Shared,
+    },
+    /// Check, read and write any keys in one transaction.
+    ///
+    /// The writes are applied only if all conditions hold. The conditions and reads see the keys as they were
+    /// before the writes. Exits with code 4 if a condition does not hold, and still prints the reads.
+    ///
+    /// Example: `flotilla kv txn if-value alice 100 get bob put alice 70 incr bob 30`
+    Txn {
+        /// The steps, or `-` to read them as JSON from standard input.
+        ///
+        /// The conditions are `if-value KEY VALUE`, `if-version KEY N`, `if-present KEY` and `if-absent KEY`.
+        /// A read is `get KEY`. The writes come last, and are `put KEY VALUE`, `put-ttl KEY VALUE DURATION`,
+        /// `del KEY` and `incr KEY N`.
+        ///
+        /// The JSON is a list with one list of the same words for each step, such as
+        /// `[["if-absent","a"],["incr","b",1]]`. A key or value may also be `{"utf8":TEXT}` or `{"hex":DIGITS}`.
+        /// --key-format does not apply to JSON.
+        #[arg(required = true, value_name = "STEP", allow_negative_numbers = true)]
+        steps: Vec<String>,
+        #[command(flatten)]
+        shared: Shared,
+    },
+    /// Print the changes of the keys with a prefix as they happen.
+    ///
+    /// A feed must cover the prefix (see `flotilla feed add`). Every change is printed once, and the changes of
+    /// each key are printed in order. The command keeps retrying while the cluster is unavailable.
+    ///
+    /// Each line has the type (`put`, `delete`, `expire`, `exists` or `listed`), the key and the value,
+    /// separated by tabs. With `-o json`, each line is one JSON object. After --count or Ctrl-C, the command prints
+    /// its cursor on standard error, unless it has a cursor file.
+    Watch(watch::WatchArguments),
+}
+
+/// The flags shared by all `kv` commands.
+#[derive(Debug, Args)]
+pub(super) struct Shared {
+    /// The number of the database, as Redis clients choose it with SELECT.
+    #[arg(long, alias = "database", default_value_t = 0, value_name = "N")]
+    db: u16,
+    /// The encoding of keys and values in arguments and tables.
+    #[arg(long, value_enum, default_value_t)]
+    key_format: KeyFormat,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// The interval of keys that a scan covers.
+#[derive(Debug, Args)]
+pub(super) struct Span {
+    /// Start at this key, inclusive [default: the first there is].
+    start: Option<String>,
+    /// Stop before this key [default: to the end].
+    end: Option<String>,
+    /// List only the keys that start with this prefix.
+    #[arg(long, conflicts_with_all = ["start", "end"])]
+    prefix: Option<String>,
+}
+
+/// The condition of `kv cas`.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(super) struct Expected {
+    /// Require that the key does not exist.
+    #[arg(long)]
+    absent: bool,
+    /// Require that the key exists.
+    #[arg(long)]
+    present: bool,
+    /// Require that the key has this version, as shown by `kv get -o json`.
+    #[arg(long, value_name = "N")]
+    version: Option<u64>,
+    /// Require that the key has this value.
+    #[arg(long = "value-is", value_name = "VALUE")]
+    value_is: Option<String>,
+}
+
+pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
+    match command {
+        KvCommand::Get { key, raw, shared } => get(&shared.key(key)?, *raw, shared, output),
+        KvCommand::Put { key, value, shared } => {
+            put(&shared.key(key)?, &shared.value(value)?, shared, output)
+        }
+        KvCommand::Del { keys, shared } => {
+            let keys = keys
+                .iter()
+                .map(|key| shared.key(key))
+                .collect::<Result<Vec<_>, _>>()?;
+            del(&keys, shared, output)
+        }
+        KvCommand::Scan {
+            span,
+            limit,
+            all,
+            keys_only,
+            shared,
+        } => {
+            let what = What {
+                bounds: span.bounds(shared)?,
+                limit: if *all { usize::MAX } else { *limit },
+                values: !keys_only,
+            };
+            let mut list = List::new(what.values, shared.key_format, output);
+            let (next, omitted) = shared.with_client(async |client| {
+                scan(&client, &what, |rows| output::write(list.page(rows).as_bytes())).await
+            })?;
+            // Fail before the end of a JSON document, so that `import` does not take it for complete.
+            report_omitted(omitted, *all)?;
+            output::write(list.end(next.as_deref()).as_bytes());
+            if let Some(next) = next.filter(|_| output != Format::Json) {
+                output::remark(&more(what.limit, &shared.key_format.show(&next)));
+            }
+            Ok(())
+        }
+        KvCommand::Cas {
+            key,
+            value,
+            expected,
+            shared,
+            ..
+        } => {
+            let value = value.as_ref().map(|value| shared.value(value)).transpose()?;
+            cas(&shared.key(key)?, value.as_deref(), expected, shared, output)
+        }
+        KvCommand::Txn { steps, shared } => transact(steps, shared, output),
+        KvCommand::Watch(arguments) => watch::run(arguments, output),
+    }
+}
+
+impl Shared {
+    /// Connects to the cluster, runs `command` with a client for the chosen database, and returns its result.
+    fn with_client<T>(&self, command: impl AsyncFnOnce(Client) -> Result<T, Failure>) -> Result<T, Failure> {
+        with_client(&self.connection, |client| command(client.with_database(self.db)))
+    }
+
+    fn key(&self, text: &str) -> Result<Vec<u8>, Failure> {
+        let hint = "use --key-format utf8 to pass the text literally";
+        self.key_format
+            .read(text)
+            .map_err(|problem| Failure::new(Code::Usage, problem).hint(hint))
+    }
+
+    fn value(&self, text: &str) -> Result<Vec<u8>, Failure> {
+        if text != "-" {
+            return self.key(text);
+        }
+        read_stdin()
+    }
+}
+
+fn read_stdin() -> Result<Vec<u8>, Failure> {
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().lock().read_to_end(&mut bytes);
+    read.map_err(|error| Failure::new(Code::Failed, format!("stdin: {error}")))?;
+    Ok(bytes)
+}
+
+impl Span {
+    fn bounds(&self, shared: &Shared) -> Result<(Vec<u8>, Option<Vec<u8>>), Failure> {
+        if let Some(prefix) = &self.prefix {
+            let prefix = shared.key(prefix)?;
+            let end = after_prefix(&prefix);
+            return Ok((prefix, end));
+        }
+        let start = self.start.as_ref().map(|key| shared.key(key)).transpose()?;
+        let end = self.end.as_ref().map(|key| shared.key(key)).transpose()?;
+        Ok((start.unwrap_or_default(), end))
+    }
+}
+
+/// Returns the smallest key that is greater than every key with `prefix`, or `None` if there is no such key.
+fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    Some(end)
+}
+
+fn get(key: &[u8], raw: bool, shared: &Shared, output: Format) -> Result<(), Failure> {
+    let found = shared.with_client(async |client| client.get(key).await.map_err(failure))?;
+    let Some(found) = found else {
+        return Err(Failure::new(
+            Code::NotFound,
+            format!("no such key: {}", shared.key_format.show(key)),
+        ));
+    };
+    match output {
+        _ if raw => output::write(&found.value),
+        Format::Json => output::print(&render_found(key, &found)),
+        // Encode the value for a terminal, because arbitrary bytes could contain control sequences. Files and
+        // pipes get the raw bytes unless hex was requested.
+        Format::Table | Format::Wide if std::io::stdout().is_terminal() => {
+            output::print(&shared.key_format.show(&found.value))
+        }
+        Format::Table | Format::Wide if shared.key_format == KeyFormat::Hex => {
+            output::print(&KeyFormat::Hex.show(&found.value))
+        }
+        Format::Table | Format::Wide => output::write(&found.value),
+    }
+    Ok(())
+}
+
+fn render_found(key: &[u8], found: &Found) -> String {
+    let (key, value) = (json_bytes(key), json_bytes(&found.value));
+    json_list(
+        "KeyValueList",
+        vec![json!({ "key": key, "value": value, "version": found.version })],
+    )
+}
+
+fn put(key: &[u8], value: &[u8], shared: &Shared, output: Format) -> Result<(), Failure> {
+    shared.with_client(async |client| client.put(key, value).await.map_err(failure))?;
+    output::print(&match output {
+        Format::Table | Format::Wide => "written".to_owned(),
+        Format::Json => render_changes("written", &[(key.to_vec(), true)], output),
+    });
+    Ok(())
+}
+
+fn del(keys: &[Vec<u8>], shared: &Shared, output: Format) -> Result<(), Failure> {
+    let deleted = shared.with_client(async |client| {
+        let mut deleted = Vec::new();
+        for key in keys {
+            let failed = |error| after_some(failure(error), deleted.len(), keys.len());
+            let existed = client.delete(key).await.map_err(failed)?;
+            deleted.push((key.clone(), existed));
+        }
+        Ok(deleted)
+    })?;
+    output::print(&render_changes("deleted", &deleted, output));
+    Ok(())
+}
+
+/// Replaces the hint of `failure` with the progress of `kv del`, if `done` of the `keys` were already
+/// deleted.
+fn after_some(failure: Failure, done: usize, keys: usize) -> Failure {
+    if done == 0 {
+        return failure;
+    }
+    failure.hint(format!(
+        "deleted the first {done} of {keys} keys; it is safe to repeat the command"
+    ))
+}
+
+/// Renders the result of a write: a count in a table, or whether each key was changed in JSON.
+fn render_changes(verb: &str, changes: &[(Vec<u8>, bool)], output: Format) -> String {
+    match output {
+        Format::Table | Format::Wide => {
+            let count = changes.iter().filter(|(_, changed)| *changed).count();
+            format!("{verb} {count} of {}", changes.len())
+        }
+        Format::Json => {
+            let item = |(key, changed): &(Vec<u8>, bool)| json!({ "key": json_bytes(key), verb: changed });
+            json_list("ChangeList", changes.iter().map(item).collect())
+        }
+    }
+}
+
+/// The parameters of a scan.
+struct What {
+    bounds: (Vec<u8>, Option<Vec<u8>>),
+    limit: usize,
+    values: bool,
+}
+
+type Row = (Bytes, Option<Bytes>);
+
+/// Scans the keys and passes each page to `take`. Returns the first key that the limit excluded, if there is
+/// one, and the number of collections that were omitted.
+async fn scan(
+    client: &Client,
+    what: &What,
+    mut take: impl FnMut(&[Row]),
+) -> Result<(Option<Bytes>, usize), Failure> {
+    const PAGE: usize = 1000;
+    let (start, end) = &what.bounds;
+    let (mut left, mut next) = (what.limit, Some(Bytes::copy_from_slice(start)));
+    let mut omitted = 0;
+    while let Some(from) = next.take()
+        && output::ended().is_none()
+    {
+        // Request one extra row to find out whether the limit excludes any keys.
+        let limit = left.saturating_add(1).min(PAGE) as u32;
+        let page = client
+            .scan_counted(&from, end.as_deref(), limit, what.values)
+            .await;
+        let (page, collections) = page.map_err(failure)?;
+        omitted += collections as usize;
+        let rows = &page.rows[..left.min(page.rows.len())];
+        take(rows);
+        if let Some((cut, _)) = page.rows.get(rows.len()) {
+            return Ok((Some(cut.clone()), omitted));
+        }
+        left -= rows.len();
+        next = page.next;
+    }
+    Ok((None, omitted))
+}
+
+/// Reports the collections that a scan has omitted. That is an error with `--all`, whose output serves as an export.
+fn report_omitted(omitted: usize, is_all: bool) -> Result<(), Failure> {
+    let message = format!(
+        "the list lacks {}, which `kv scan` cannot show",
+        counted(omitted, "collection")
+    );
+    let hint = "use `flotilla export` to get all data types, or --keys-only to list all keys";
+    if omitted > 0 && is_all {
+        return Err(Failure::new(Code::Failed, message).hint(hint));
+    } else if omitted > 0 {
+        output::remark(&format!("{message}; {hint}"));
+    }
+    Ok(())
+}
+
+/// Returns the note for stderr that says that the limit cut the list short.
+fn more(limit: usize, next: &str) -> String {
+    let listed = counted(limit, "key");
+    format!("listed only {listed}; the next key is {next}. Use --all to list all keys, or raise --limit")
+}
+
+/// A renderer for the output of a scan. It works page by page because a cluster's keys may not fit in memory.
+struct List {
+    values: bool,
+    key_format: KeyFormat,
+    output: Format,
+    pages: usize,
+    rows: usize,
+}
+
+impl List {
+    fn new(values: bool, key_format: KeyFormat, output: Format) -> List {
+        List {
+            values,
+            key_format,
+            output,
+            pages: 0,
+            rows: 0,
+        }
+    }
+
+    fn page(&mut self, rows: &[Row]) -> String {
+        let (is_first, had_rows) = (self.pages == 0, self.rows > 0);
+        self.pages += 1;
+        self.rows += rows.len();
+        if self.output == Format::Json {
+            let head = if is_first {
+                r#"{"apiVersion":"v1","items":["#
+            } else {
+                ""
+            };
+            let items: Vec<String> = rows.iter().map(|row| row_json(row).to_string()).collect();
+            let comma = if had_rows && !items.is_empty() { "," } else { "" };
+            return format!("{head}{comma}{}", items.join(","));
+        }
+        let text = self.table(rows) + "\n";
+        match text.split_once('\n') {
+            Some((_, without_head)) if !is_first => without_head.to_owned(),
+            _ => text,
+        }
+    }
+
+    /// Renders one page as a table. The column widths depend only on the rows of that page.
+    fn table(&self, rows: &[Row]) -> String {
+        let columns = [("KEY", Align::Left), ("VALUE", Align::Left)];
+        let shown = if self.values { 2 } else { 1 };
+        let cells = |(key, value): &Row| {
+            let value = value.as_deref().unwrap_or_default();
+            let cells = [key, value].into_iter().take(shown);
+            cells.map(|bytes| self.key_format.show(bytes)).collect()
+        };
+        table(&columns[..shown], rows.iter().map(cells).collect())
+    }
+
+    /// Returns the text that follows the last page, which closes the document if the output is JSON.
+    fn end(&self, next: Option<&[u8]>) -> String {
+        let next = next.map(|key| format!(r#","next":{}"#, json_bytes(key)));
+        match self.output {
+            Format::Json => format!("],\"kind\":\"KeyValueList\"{}}}\n", next.unwrap_or_default()),
+            Format::Table | Format::Wide => String::new(),
+        }
+    }
+}
+
+fn row_json((key, value): &Row) -> Value {
+    match value {
+        Some(value) => json!({ "key": json_bytes(key), "value": json_bytes(value) }),
+        None => json!({ "key": json_bytes(key) }),
+    }
+}
+
+fn cas(
+    key: &[u8],
+    value: Option<&[u8]>,
+    expected: &Expected,
+    shared: &Shared,
+    output: Format,
+) -> Result<(), Failure> {
+    let value_is = expected
+        .value_is
+        .as_ref()
+        .map(|value| shared.key(value))
+        .transpose()?;
+    let condition = match (expected.version, &value_is) {
+        (Some(version), _) => Condition::Version(version),
+        (None, Some(value)) => Condition::Value(value),
+        (None, None) if expected.absent => Condition::Absent,
+        (None, None) => Condition::Present,
+    };
+    let swapped =
+        shared.with_client(async |client| client.cas(key, condition, value).await.map_err(failure))?;
+    match swapped {
+        Swapped::Yes(version) => {
+            output::print(&render_swapped(key, version, output));
+            Ok(())
+        }
+        Swapped::No(found) => Err(mismatch(found)),
+    }
+}
+
+fn render_swapped(key: &[u8], version: u64, output: Format) -> String {
+    match output {
+        Format::Table | Format::Wide => format!("written, version {version}"),
+        Format::Json => json_list(
+            "ChangeList",
+            vec![json!({ "key": json_bytes(key), "written": true, "version": version })],
+        ),
+    }
+}
+
+fn mismatch(found: Option<u64>) -> Failure {
+    let message = match found {
+        Some(version) => format!("the key is not as expected: it has version {version}"),
+        None => "the key is not as expected: it does not exist".to_string(),
+    };
+    Failure::new(Code::Conflict, message).hint("nothing was changed; read the key again before you retry")
+}
+
+fn transact(words: &[String], shared: &Shared, output: Format) -> Result<(), Failure> {
+    let plan = match words {
+        [only] if only == "-" => txn::Plan::from_json(&read_stdin()?)?,
+        _ => txn::Plan::from_words(words, shared.key_format)?,
+    };
+    let outcome =
+        shared.with_client(async |client| client.transact(&plan.transaction).await.map_err(failure))?;
+    let text = plan.render(&outcome, shared.key_format, output);
+    if !text.is_empty() {
+        output::print(&text);
+    }
+    outcome.failed.map_or(Ok(()), |failed| {
+        Err(plan.conflict(failed.index, failed.version, shared.key_format))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::golden;
+
+    fn listed(pages: &[&[Row]], mut list: List, next: Option<&[u8]>) -> String {
+        let pages: String = pages.iter().map(|rows| list.page(rows)).collect();
+        (pages + &list.end(next)).trim_end().to_owned()
+    }
+
+    #[test]
+    fn pages_are_one_list() {
+        let row = |key: &'static str| (Bytes::from(key), Some(Bytes::from("v")));
+        let pages: [&[Row]; 4] = [&[], &[row("a")], &[], &[row("b"), row("c")]];
+        let list = |output| List::new(true, KeyFormat::Escaped, output);
+        let text = listed(&pages, list(Format::Json), Some(b"d"));
+        let whole = listed(&[&pages.concat()], list(Format::Json), Some(b"d"));
+        assert_eq!(text, whole);
+        let found: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(
+            (found["items"].as_array().map(Vec::len), &found["next"]["utf8"]),
+            (Some(3), &Value::from("d"))
+        );
+        let text = listed(&pages, list(Format::Table), None);
+        assert_eq!(text, "KEY  VALUE\na    v\nb    v\nc    v");
+    }
+
+    #[test]
+    fn results_look_like_this() {
+        let rows: Vec<Row> = vec![
+            (Bytes::from("a"), Some(Bytes::from("1"))),
+            (Bytes::from(&b"longer\x00"[..]), Some(Bytes::from("two\nlines"))),
+        ];
+        let keys: Vec<Row> = vec![(Bytes::from(&b"\xff"[..]), None)];
+        let found = Found {
+            value: Bytes::from("v"),
+            version: 7,
+        };
+        let changes = [(b"a".to_vec(), true), (b"b".to_vec(), false)];
+        let mut texts = vec![render_found(b"k", &found)];
+        for output in [Format::Table, Format::Json] {
+            texts.push(listed(
+                &[&rows],
+                List::new(true, KeyFormat::Escaped, output),
+                None,
+            ));
+            texts.push(listed(&[&keys], List::new(false, KeyFormat::Hex, output), None));
+            texts.push(render_changes("deleted", &changes, output));
+            texts.push(render_swapped(b"k", 8, output));
+        }
+        golden("kv.txt", &texts.join("\n\n"));
+    }
+
+    #[test]
+    fn a_prefix_ends_before_the_next_one() {
+        assert_eq!(after_prefix(b"ab"), Some(b"ac".to_vec()));
+        assert_eq!(after_prefix(b"a\xff\xff"), Some(b"b".to_vec()));
+        assert_eq!(after_prefix(b"\xff"), None);
+        assert_eq!(after_prefix(b""), None);
+    }
+
+    #[test]
+    fn a_mismatch_is_a_conflict() {
+        assert_eq!(mismatch(Some(3)).code, Code::Conflict);
+        assert_eq!(
+            mismatch(None).message,
+            "the key is not as expected: it does not exist"
+        );
+    }
+}

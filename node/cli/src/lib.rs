@@ -1,0 +1,341 @@
+//! The `flotilla` command line.
+//!
+//! This crate parses the arguments and runs one command. It prints the result on stdout or the error on
+//! stderr, and returns the exit code. The work on the cluster is done by the client library and the server.
+//!
+//! The doc comments of the clap types are the help text. The first paragraph is the short help (`-h`). The
+//! manual pages, the shell completions and docs/reference/cli.md are generated from the same declarations.
+
+mod access;
+mod access_client;
+mod backup;
+mod backup_note;
+mod balance;
+mod bench;
+mod bulk;
+mod cert;
+mod check;
+mod cluster;
+mod connect;
+mod debug;
+mod explain;
+mod export;
+mod feed;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod hot;
+mod import;
+mod init;
+mod inquire;
+mod inspect;
+mod kv;
+mod meta;
+mod moves;
+mod node;
+mod node_name;
+mod ops;
+mod order;
+mod output;
+mod profile;
+mod range_table;
+mod repair_clock;
+mod restore;
+mod revoke;
+mod safe_to_stop;
+mod shell;
+mod slow;
+mod small_file;
+mod split;
+mod start;
+mod stats;
+mod status;
+mod stuck;
+mod survey;
+mod top;
+mod txn;
+mod user;
+mod watch;
+
+use clap::error::ErrorKind;
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_telemetry::log;
+use output::Format;
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+/// A sharded, strongly consistent key-value store.
+#[derive(Debug, Parser)]
+#[command(name = "flotilla", version, max_term_width = 110)]
+#[command(long_version = format!("{} (commit {})", env!("CARGO_PKG_VERSION"), flotilla_config::build::commit()))]
+#[command(after_help = "To try Flotilla on this machine, run `flotilla dev`.")]
+struct Arguments {
+    /// The format of results and errors.
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        env = "FLOTILLA_OUTPUT"
+    )]
+    output: Format,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a whole cluster in one process, for development.
+    Dev(start::DevArguments),
+    /// Run one node of a cluster.
+    Start(start::StartArguments),
+    /// Initialize a new cluster on a running node.
+    ///
+    /// Run this once, on a node that does not belong to a cluster yet. The other nodes then join with
+    /// `flotilla start --join`.
+    Init(init::InitArguments),
+    /// Create certificates for a cluster, its nodes and its clients, and revoke those of clients.
+    #[command(subcommand)]
+    Cert(cert::CertCommand),
+    /// Add, change, import and remove users.
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Choose whether certificates need a user, and show the state of access control.
+    #[command(subcommand)]
+    Access(access::AccessCommand),
+    /// Show the health of the cluster.
+    ///
+    /// Exits with code 5 if the cluster is not healthy.
+    Status(status::StatusArguments),
+    /// List the slow requests of all nodes, with the time spent in each stage.
+    Slow(slow::SlowArguments),
+    /// Show the keys, tags and clients with the most requests.
+    Top(top::TopArguments),
+    /// Inspect the transactions that span several ranges.
+    #[command(subcommand)]
+    Txn(txn::TxnCommand),
+    /// Inspect, split and merge ranges, and move their replicas.
+    #[command(subcommand)]
+    Range(cluster::RangeCommand),
+    /// Inspect, drain, label and remove nodes.
+    #[command(subcommand)]
+    Node(cluster::NodeCommand),
+    /// Inspect and configure the placement of replicas.
+    #[command(subcommand)]
+    Balance(balance::BalanceCommand),
+    /// Inspect the meta group, which stores the cluster's nodes and ranges.
+    #[command(subcommand)]
+    Meta(meta::MetaCommand),
+    /// List, wait for and cancel operations, such as replica moves.
+    #[command(subcommand)]
+    Ops(ops::OpsCommand),
+    /// Read and write keys.
+    #[command(subcommand)]
+    Kv(kv::KvCommand),
+    /// Add, list and remove feeds, which keep changes for `flotilla kv watch`.
+    #[command(subcommand)]
+    Feed(feed::FeedCommand),
+    /// Create, list, verify and prune backups.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Load a backup into a running cluster.
+    ///
+    /// The cluster may have any size. The target is all that the backup covers, or the keys that --prefix,
+    /// --database and --as name, and it must have no keys unless you pass --replace. While it is loaded, the target
+    /// is fenced: clients get -LOADING for its keys, and can use all others. Restored keys get new versions, so no
+    /// earlier WATCH or compare-and-swap matches them.
+    ///
+    /// The fence outlasts the command. After an interruption, repeat the command to resume with the same backup,
+    /// even if there is a newer one, or add --abort to it. Changes of incremental backups beyond 32 MiB are sorted in
+    /// unencrypted temporary files in $TMPDIR, which disappear with the process.
+    ///
+    /// Exits with code 3 if there is no such backup. Exits with code 4, before any write, if the target has keys,
+    /// another restore has fenced it, or the cluster's limits are too small. Exits with code 71 if a file of the
+    /// backup is damaged or missing.
+    ///
+    /// Example: `flotilla restore /backups/prod --at 2026-12-26T14:02:00Z --prefix cart: --as old:cart:`
+    Restore(restore::RestoreArguments),
+    /// Write the keys of a cluster or of a backup as JSON lines.
+    ///
+    /// The lines show one moment over all ranges, and are sorted by database and key. Each is an object such as
+    /// `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, with the deadline in milliseconds since 1970.
+    /// Bytes that are not UTF-8 go into `keyBase64` or `valueBase64`. An export from a backup needs no cluster, and
+    /// includes the keys that have expired since. A collection has `type` and the opaque `dataBase64` instead of a
+    /// value, and may take several lines. `flotilla import` reads the lines.
+    ///
+    /// Example: `flotilla export --from /backups/prod --prefix cart:7`
+    Export(export::ExportArguments),
+    /// Write keys from JSON lines to a cluster.
+    ///
+    /// Each line is an object such as `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, as `flotilla
+    /// export` writes it. The database and the deadline, in milliseconds since 1970, are optional. `keyBase64` and
+    /// `valueBase64` take bytes that are not UTF-8. The output of `flotilla kv scan -o json` is accepted too.
+    ///
+    /// The whole input is checked first, and nothing is written if a line is malformed (exit code 2) or exceeds a
+    /// limit of the cluster (exit code 4). Existing keys are replaced, the last of several lines for one key wins,
+    /// and expired lines are left out. The import is not atomic, and it is safe to repeat it. Collections must be as
+    /// `flotilla export` wrote them, and need the role `admin`.
+    Import(import::ImportArguments),
+    /// Inspect the files of stopped nodes, and recover from a lost majority.
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
+    /// Measure the throughput and latency of a cluster.
+    Bench(bench::BenchArguments),
+    /// Print a shell completion script.
+    Completions(shell::CompletionArguments),
+    /// Print the main manual page, or write the pages of all commands.
+    Man(shell::ManArguments),
+}
+
+/// Runs the command given by the process's arguments, and returns its exit code.
+pub fn main() -> ExitCode {
+    abort_on_panic();
+    let ended = run(std::env::args_os());
+    log::flush();
+    ended
+}
+
+/// Makes a panic on any thread end the process. A node must not run on with a broken invariant, and the
+/// remaining majority keeps serving.
+fn abort_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if log::flush() {
+            report(panic);
+        }
+        if let Some(place) = panic.location().filter(|place| is_in_redb(place.file())) {
+            let message = format!(
+                "the store is damaged (redb cannot decode a page, {}:{}); do not restart this node: move \
+                 its data directory away and let the cluster replace it",
+                place.file(),
+                place.line()
+            );
+            log::exit(store_redb::ExitReason::Corrupt, message);
+        }
+        std::process::abort();
+    }));
+}
+
+/// Returns `true` if `file` is a source file of redb, from a registry (`redb-4.6.0/src`) or vendored
+/// (`redb/src`). redb trusts its pages and panics on some damaged ones, so such a panic indicates corruption.
+fn is_in_redb(file: &str) -> bool {
+    let mut parts = file.split(['/', '\\']);
+    parts.any(|part| part == "redb" || part.strip_prefix("redb-").is_some_and(is_version))
+}
+
+fn is_version(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_digit())
+}
+
+fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let words: Vec<OsString> = arguments.collect();
+    let arguments = match parse(words.iter().cloned()) {
+        Ok(arguments) => arguments,
+        Err(error) if error.use_stderr() && wants_json(&words) => {
+            let failure = misused(&error);
+            output::print_failure(&failure, Format::Json);
+            return failure.exit_code();
+        }
+        Err(error) => {
+            // clap also returns help and version output as errors, and prints each kind on the right stream.
+            let _ = error.print();
+            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(Code::Usage as u8));
+        }
+    };
+    let output = arguments.output;
+    let done = dispatch(arguments.command, output);
+    match done.and_then(|()| output::ended().unwrap_or(Ok(()))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            output::print_failure(&failure, output);
+            failure.exit_code()
+        }
+    }
+}
+
+fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error> {
+    let mut command = without_blanks(Arguments::command());
+    let matches = command.try_get_matches_from_mut(words)?;
+    Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+}
+
+/// Makes `command` and its subcommands treat blank environment variables as unset, as the node's options do.
+fn without_blanks(command: clap::Command) -> clap::Command {
+    let is_blank = |arg: &Arg| {
+        let value = arg.get_env().and_then(std::env::var_os);
+        value.is_some_and(|value| value.to_string_lossy().trim().is_empty())
+    };
+    let command = command.mut_args(|arg| match is_blank(&arg) {
+        true => arg.env(None::<&'static str>),
+        false => arg,
+    });
+    command.mut_subcommands(without_blanks)
+}
+
+/// Returns `true` if JSON output was requested. Inspects the raw words, because it is called when parsing has
+/// failed.
+fn wants_json(words: &[OsString]) -> bool {
+    let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
+    let in_one = ["-ojson", "-o=json", "--output=json"];
+    let said = words.iter().any(|word| in_one.contains(word))
+        || words
+            .windows(2)
+            .any(|pair| matches!(pair, ["-o" | "--output", "json"]));
+    let is_other = words
+        .iter()
+        .any(|word| word.starts_with("-o") || word.starts_with("--output"));
+    said || !is_other && std::env::var("FLOTILLA_OUTPUT").is_ok_and(|format| format == "json")
+}
+
+/// Converts a clap error into a usage failure. The message keeps clap's `error:` prefix because scripts match
+/// it.
+fn misused(error: &clap::Error) -> Failure {
+    if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
+        return Failure::new(Code::Usage, "error: a command is missing")
+            .hint("use --help to list the commands");
+    }
+    let text = error.to_string();
+    let (message, hint) = text
+        .split_once("\n\n")
+        .unwrap_or((&text, "use --help for more information"));
+    Failure::new(Code::Usage, message.trim()).hint(hint.trim())
+}
+
+fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
+    match command {
+        Command::Dev(arguments) => start::dev(&arguments),
+        Command::Start(arguments) => start::start(&arguments),
+        Command::Init(arguments) => init::run(&arguments, output),
+        Command::Cert(command) => cert::run(command, output),
+        Command::User(command) => user::run(&command, output),
+        Command::Access(command) => access::run(&command, output),
+        Command::Status(arguments) => status::run(&arguments, output),
+        Command::Slow(arguments) => slow::run(&arguments, output),
+        Command::Top(arguments) => top::run(&arguments, output),
+        Command::Txn(command) => txn::run(&command, output),
+        Command::Range(command) => cluster::ranges(&command, output),
+        Command::Node(command) => cluster::nodes(&command, output),
+        Command::Balance(command) => balance::run(&command, output),
+        Command::Meta(command) => meta::run(&command, output),
+        Command::Ops(command) => ops::run(&command, output),
+        Command::Kv(command) => kv::run(&command, output),
+        Command::Feed(command) => feed::run(&command, output),
+        Command::Backup(command) => backup::run(&command, output),
+        Command::Restore(arguments) => restore::run(&arguments, output),
+        Command::Export(arguments) => export::run(&arguments, output),
+        Command::Import(arguments) => import::run(&arguments, output),
+        Command::Debug(command) => debug::run(&command, output),
+        Command::Bench(arguments) => bench::run(&arguments, output),
+        Command::Completions(arguments) => {
+            shell::completions(&arguments);
+            Ok(())
+        }
+        Command::Man(arguments) => shell::man(&arguments, output),
+    }
+}
+
+#[cfg(test)]
+mod reference;
+#[cfg(test)]
+mod tests;

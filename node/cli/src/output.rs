@@ -1,0 +1,294 @@
+//! Renders results as tables or JSON, and prints them.
+//!
+//! The rendering functions are pure. Only the functions at the end of the file write to stdout and stderr.
+
+use clap::ValueEnum;
+use comfy_table::{CellAlignment, Table, presets};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::values::{hex, unhex};
+use flotilla_kv::database;
+use flotilla_service::slow::{escape, escape_key};
+use serde_json::{Value, json};
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::sync::OnceLock;
+
+/// The format of results and errors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    /// Human-readable text and tables.
+    #[default]
+    Table,
+    /// Tables with additional columns, where a command has any.
+    Wide,
+    /// JSON: `{"apiVersion":"v1","kind":...,"items":[...]}`, and errors as `{"error":{...}}` on stderr.
+    Json,
+}
+
+/// The encoding of keys and values in arguments and tables. JSON output uses `json_bytes` instead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum KeyFormat {
+    /// Text, with other bytes and backslashes escaped as `\xNN`, `\n`, `\t`, `\r` or `\\`. This is lossless.
+    #[default]
+    Escaped,
+    /// Literal text. Invalid UTF-8 is shown as the replacement character, so this is lossy.
+    Utf8,
+    /// Two hexadecimal digits per byte.
+    Hex,
+}
+
+impl KeyFormat {
+    /// Encodes `bytes` as text in this format.
+    pub(crate) fn show(self, bytes: &[u8]) -> String {
+        match self {
+            KeyFormat::Escaped => escape(bytes),
+            KeyFormat::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
+            KeyFormat::Hex => hex(bytes),
+        }
+    }
+
+    /// Decodes an argument in this format. Returns an error message if it is malformed.
+    pub(crate) fn read(self, text: &str) -> Result<Vec<u8>, String> {
+        match self {
+            KeyFormat::Escaped => unescape(text),
+            KeyFormat::Utf8 => Ok(text.as_bytes().to_vec()),
+            KeyFormat::Hex => match unhex(text) {
+                Some(bytes) => Ok(bytes.to_vec()),
+                None => Err(format!(
+                    "`{text}` is not valid hex: expected pairs of hexadecimal digits"
+                )),
+            },
+        }
+    }
+
+    /// Encodes a stored key, such as a bound of a range. The escaped format shows the prefix of database `N` as
+    /// `\dbN:`.
+    pub(crate) fn show_stored(self, stored: &[u8]) -> String {
+        match self {
+            KeyFormat::Escaped => escape_key(stored),
+            KeyFormat::Utf8 | KeyFormat::Hex => self.show(stored),
+        }
+    }
+
+    /// Decodes a stored key as [`KeyFormat::show_stored`] encodes it. Returns an error message if it is malformed.
+    pub(crate) fn read_stored(self, text: &str) -> Result<Vec<u8>, String> {
+        let Some(rest) = text.strip_prefix("\\db").filter(|_| self == KeyFormat::Escaped) else {
+            return self.read(text);
+        };
+        let parts = rest
+            .split_once(':')
+            .and_then(|(number, key)| Some((number.parse().ok()?, key)));
+        let (number, key) =
+            parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
+        Ok(database::key(number, &unescape(key)?).into_owned())
+    }
+}
+
+fn unescape(text: &str) -> Result<Vec<u8>, String> {
+    let wrong = || format!("invalid backslash escape in `{text}`: expected \\xNN, \\n, \\r, \\t or \\\\");
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = rest.find('\\') {
+        bytes.extend_from_slice(&rest.as_bytes()[..at]);
+        rest = &rest[at + 1..];
+        let kind = rest.chars().next().ok_or_else(wrong)?;
+        rest = &rest[kind.len_utf8()..];
+        match kind {
+            'n' => bytes.push(b'\n'),
+            'r' => bytes.push(b'\r'),
+            't' => bytes.push(b'\t'),
+            '\\' => bytes.push(b'\\'),
+            'x' => {
+                let byte = rest.get(..2).and_then(unhex).ok_or_else(wrong)?;
+                bytes.extend_from_slice(&byte);
+                rest = &rest[2..];
+            }
+            _ => return Err(wrong()),
+        }
+    }
+    bytes.extend_from_slice(rest.as_bytes());
+    Ok(bytes)
+}
+
+/// Encodes bytes for JSON: `{"utf8":...}` if they are valid UTF-8, and `{"hex":...}` otherwise.
+pub(crate) fn json_bytes(bytes: &[u8]) -> Value {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => json!({ "utf8": text }),
+        Err(_) => json!({ "hex": hex(bytes) }),
+    }
+}
+
+/// Returns the JSON document for a result, which is a list of `items` of the given `kind`.
+pub(crate) fn json_list(kind: &str, items: Vec<Value>) -> String {
+    json!({ "apiVersion": "v1", "kind": kind, "items": items }).to_string()
+}
+
+/// The header and the alignment of a table column.
+pub(crate) type Column = (&'static str, Align);
+
+/// The alignment of a column's cells.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Align {
+    /// Left-aligned, for text.
+    Left,
+    /// Right-aligned, for numbers.
+    Right,
+}
+
+/// Renders a table without borders, trailing spaces or a final newline.
+pub(crate) fn table(columns: &[Column], rows: Vec<Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_header(columns.iter().map(|(name, _)| *name));
+    table.add_rows(rows);
+    for (i, (_, align)) in columns.iter().enumerate() {
+        let column = table.column_mut(i).expect("every column has a header");
+        column.set_padding((0, 2));
+        if *align == Align::Right {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    table.trim_fmt()
+}
+
+/// Renders a failure as text or JSON, without a final newline.
+pub(crate) fn render_failure(failure: &Failure, format: Format) -> String {
+    match format {
+        Format::Table | Format::Wide => format!("error: {failure}"),
+        Format::Json => json!({ "error": {
+            "code": failure.code.name(),
+            "message": failure.message,
+            "hint": failure.hint,
+            "retryable": failure.code.is_retryable(),
+        }})
+        .to_string(),
+    }
+}
+
+/// Prints a failure on stderr; `error:` is red on a terminal unless `NO_COLOR` is set.
+pub(crate) fn print_failure(failure: &Failure, format: Format) {
+    let mut text = render_failure(failure, format);
+    let colourful = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
+    if format != Format::Json && colourful {
+        text = text.replacen("error:", "\x1b[1;31merror:\x1b[0m", 1);
+    }
+    flotilla_telemetry::log::say(&text);
+}
+
+/// The result of the first write to stdout that failed. A broken pipe is stored as `Ok`.
+static ENDED: OnceLock<Result<(), Failure>> = OnceLock::new();
+
+/// Returns `None` while stdout accepts output. Returns `Some(Ok(()))` if the reader has closed the pipe,
+/// which is not a failure but makes further output useless, and `Some(Err(_))` after any other write error.
+pub(crate) fn ended() -> Option<Result<(), Failure>> {
+    ENDED.get().cloned()
+}
+
+/// Prints `text` and a newline on stdout. Use [`ended`] to find out whether the write failed.
+pub(crate) fn print(text: &str) {
+    print_bytes(text.as_bytes());
+}
+
+/// Prints `bytes` unchanged on stdout, followed by a newline.
+pub(crate) fn print_bytes(bytes: &[u8]) {
+    write(&[bytes, b"\n"].concat());
+}
+
+/// Writes exactly `bytes` to stdout, and flushes it.
+pub(crate) fn write(bytes: &[u8]) {
+    let mut stdout = io::stdout().lock();
+    if let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        // Keep only the first error.
+        let _ = ENDED.set(match error.kind() {
+            ErrorKind::BrokenPipe => Ok(()),
+            _ => Err(Failure::new(
+                Code::Failed,
+                format!("cannot write the result: {error}"),
+            )),
+        });
+    }
+}
+
+/// Prints a note on stderr, such as progress or the fact that a list is incomplete.
+pub(crate) fn remark(text: &str) {
+    // Ignore the error, because there is nowhere left to report it.
+    let _ = writeln!(io::stderr(), "{text}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_survive_a_round_trip() {
+        for bytes in [
+            &b"plain"[..],
+            b"\x00\xff\n\\",
+            "grüße".as_bytes(),
+            b"a\xc3",
+            b"",
+            "\u{85}".as_bytes(),
+        ] {
+            let text = KeyFormat::Escaped.show(bytes);
+            assert_eq!(KeyFormat::Escaped.read(&text).as_deref(), Ok(bytes), "{text}");
+            let text = KeyFormat::Hex.show(bytes);
+            assert_eq!(KeyFormat::Hex.read(&text).as_deref(), Ok(bytes), "{text}");
+        }
+        assert_eq!(KeyFormat::Escaped.show(b"a\x00\\\xff\x1b"), r"a\x00\\\xff\x1b");
+        assert_eq!(KeyFormat::Utf8.read("a\\x00").as_deref(), Ok(&b"a\\x00"[..]));
+        for bad in ["\\", "\\q", "\\x", "\\x1", "\\xgg", "\\x\u{e9}"] {
+            assert!(KeyFormat::Escaped.read(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn stored_keys_name_their_database() {
+        let format = KeyFormat::Escaped;
+        for (number, key, text) in [
+            (3, "a:\n", r"\db3:a:\n"),
+            (300, "", r"\db300:"),
+            (0, r"\db3:a", r"\\db3:a"),
+        ] {
+            let stored = database::key(number, key.as_bytes());
+            assert_eq!(format.show_stored(&stored), text);
+            assert_eq!(format.read_stored(text).as_deref(), Ok(&stored[..]));
+        }
+        assert!(format.read_stored(r"\db65536:a").is_err() && format.read_stored(r"\db3").is_err());
+    }
+
+    #[test]
+    fn bytes_in_json_say_what_they_are() {
+        assert_eq!(json_bytes(b"k").to_string(), r#"{"utf8":"k"}"#);
+        assert_eq!(json_bytes(b"\xff").to_string(), r#"{"hex":"ff"}"#);
+    }
+
+    #[test]
+    fn tables_align_numbers_and_leave_no_blanks() {
+        let columns = [
+            ("KEY", Align::Left),
+            ("BYTES", Align::Right),
+            ("END", Align::Left),
+        ];
+        let row = |cells: [&str; 3]| cells.map(str::to_string).to_vec();
+        let text = table(
+            &columns,
+            vec![row(["a", "1", ""]), row(["long key", "1024", "z"])],
+        );
+        assert_eq!(text, "KEY       BYTES  END\na             1\nlong key   1024  z");
+    }
+
+    #[test]
+    fn failures_have_two_faces() {
+        let failure = Failure::new(Code::CannotConnect, "no answer").hint("start a node");
+        assert_eq!(
+            render_failure(&failure, Format::Table),
+            "error: no answer\n  hint: start a node"
+        );
+        let json: Value = serde_json::from_str(&render_failure(&failure, Format::Json)).expect("JSON");
+        assert_eq!(
+            json,
+            json!({"error": {
+                "code": "cannot_connect", "message": "no answer", "hint": "start a node", "retryable": true
+            }})
+        );
+    }
+}

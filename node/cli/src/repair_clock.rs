@@ -1,0 +1,150 @@
+//! `flotilla range repair-clock`: resets the clocks of ranges to the time of the nodes. The server side is in
+//! `cluster/range_clocks.rs`.
+
+use super::connect::{ConnectArguments, failure, with_client};
+use super::inquire;
+use super::output::{self, Align, Format, json_list, table};
+use clap::Args;
+use flotilla_client::Client;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_server::admin::inquiry::Question;
+use flotilla_server::cluster::range_clocks::{RangeClock, RangeClocks};
+use multiraft::GroupId;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// The pause between two polls of the nodes.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+pub(super) struct RepairClockArguments {
+    /// The ID of the range.
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    id: Option<u64>,
+    /// Repair every range whose clock is wrong, including the meta group.
+    #[arg(long)]
+    all: bool,
+    /// Show the clocks that are wrong, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// The state of the selected ranges at one moment.
+struct Survey {
+    /// The clocks that the ranges' leaders reported, by range ID.
+    clocks: BTreeMap<u64, RangeClock>,
+    /// The ranges whose clock is wrong, is being repaired, or was not reported.
+    open: Vec<u64>,
+    /// One message for each node that reported no clocks, with the reason.
+    obstacles: Vec<String>,
+}
+
+pub(super) fn run(arguments: &RepairClockArguments, output: Format) -> Result<(), Failure> {
+    with_client(&arguments.connection, async |client| {
+        let mut deadline = Instant::now() + arguments.connection.timeout;
+        let (mut wrong, mut repair) = (BTreeMap::new(), Vec::new());
+        let last = loop {
+            let mut survey = survey(&client, arguments.id, repair).await?;
+            for clock in survey.clocks.values().filter(|clock| clock.is_wrong()) {
+                wrong.entry(clock.range).or_insert(clock.ahead_ms);
+            }
+            if arguments.dry_run {
+                survey.open.retain(|range| !survey.clocks.contains_key(range));
+            } else if survey.clocks.values().any(|clock| clock.is_repairing) {
+                // Extend the deadline while a repair is running, because repairing a large range takes a
+                // while.
+                deadline = Instant::now() + arguments.connection.timeout;
+            }
+            if survey.open.is_empty() || Instant::now() >= deadline {
+                break survey;
+            }
+            repair = if arguments.dry_run {
+                Vec::new()
+            } else {
+                survey.open
+            };
+            // pace: The leaders repair the clocks in the background, so wait before polling them again.
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        let is_repaired = |range: &u64| !arguments.dry_run && !last.open.contains(range);
+        let rows = wrong
+            .iter()
+            .map(|(range, ahead_ms)| (*range, *ahead_ms, is_repaired(range)));
+        if last.open.is_empty() || !wrong.is_empty() {
+            output::print(&render(&rows.collect::<Vec<_>>(), output));
+        }
+        unfinished(&last).map_or(Ok(()), Err)
+    })
+}
+
+/// Asks all nodes for the clocks of the ranges that they lead, and to repair the ranges in `repair`.
+async fn survey(client: &Client, id: Option<u64>, repair: Vec<u64>) -> Result<Survey, Failure> {
+    let ranges = client.ranges().await.map_err(failure)?;
+    let ranges = [GroupId::META.0]
+        .into_iter()
+        .chain(ranges.iter().map(|range| range.id));
+    let mut open: Vec<u64> = ranges.filter(|range| id.is_none_or(|id| id == *range)).collect();
+    if let (Some(id), true) = (id, open.is_empty()) {
+        let why = format!("there is no range {id}");
+        return Err(Failure::new(Code::NotFound, why).hint("run `flotilla range ls` to list the ranges"));
+    }
+    let (mut clocks, mut obstacles) = (BTreeMap::new(), Vec::new());
+    for (node, answer) in inquire::through::<RangeClocks>(client, &Question::RangeClocks { repair }).await? {
+        match answer {
+            Ok(Ok(led)) => clocks.extend(led.into_iter().map(|clock| (clock.range, clock))),
+            Ok(Err(why)) => obstacles.push(format!("node {node}: {why}")),
+            Err(silence) => obstacles.push(format!("node {node} {silence}")),
+        }
+    }
+    clocks.retain(|range, _| id.is_none_or(|id| id == *range));
+    let is_right = |clock: &RangeClock| !clock.is_wrong() && !clock.is_repairing;
+    open.retain(|range| !clocks.get(range).is_some_and(is_right));
+    Ok(Survey {
+        clocks,
+        open,
+        obstacles,
+    })
+}
+
+/// Returns an error if any range's clock could not be checked or repaired.
+fn unfinished(survey: &Survey) -> Option<Failure> {
+    let first = survey.open.first()?;
+    let mut why = match survey.open.len() {
+        1 => format!("cannot check or repair the clock of range {first}"),
+        count => format!("cannot check or repair the clocks of {count} ranges, such as range {first}"),
+    };
+    if !survey.obstacles.is_empty() {
+        why = format!("{why}: {}", survey.obstacles.join("; "));
+    }
+    let hint = "the range needs a leader, and must have no running merge and no stuck transaction; check \
+         `flotilla status` and `flotilla txn ls`, and run the command again";
+    Some(Failure::new(Code::NotHealthy, why).hint(hint))
+}
+
+/// Renders the ranges whose clock was wrong: the ID, how far the clock was ahead, and whether it is repaired.
+fn render(rows: &[(u64, i64, bool)], output: Format) -> String {
+    if output == Format::Json {
+        let item = |&(range, ahead_ms, is_repaired): &(u64, i64, bool)| json!({ "range": range, "aheadMs": ahead_ms, "repaired": is_repaired });
+        return json_list("RangeClockList", rows.iter().map(item).collect());
+    }
+    if rows.is_empty() {
+        return "no clock needs a repair: nothing was changed".to_owned();
+    }
+    let cells = |&(range, ahead_ms, is_repaired): &(u64, i64, bool)| {
+        let direction = if ahead_ms > 0 { "ahead" } else { "behind" };
+        vec![
+            range.to_string(),
+            format!("{} s {direction}", (ahead_ms.abs() + 500) / 1000),
+            if is_repaired { "yes" } else { "no" }.to_owned(),
+        ]
+    };
+    let columns = [
+        ("RANGE", Align::Right),
+        ("CLOCK", Align::Left),
+        ("REPAIRED", Align::Left),
+    ];
+    table(&columns, rows.iter().map(cells).collect())
+}

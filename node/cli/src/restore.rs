@@ -1,0 +1,303 @@
+//! `flotilla restore`, which loads a backup into a running cluster, and resumes or aborts such a load.
+
+use super::access_client::warn_of_unconfirmed;
+use super::backup::{IdentityArguments, RepositoryArguments, with_progress};
+use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible, limits, rate};
+use super::connect::ConnectArguments;
+use super::output::{self, Format, KeyFormat, json_list};
+use super::user::UserImport;
+use crate::backup::backup_failure;
+use flotilla_config::exit::{Code, Failure};
+
+use clap::Args;
+use flotilla_backup::cut::Scope;
+use flotilla_backup::format::format_time;
+use flotilla_backup::merge::{Choice, Mapping, Selection};
+use flotilla_backup::restore::{Abort, AbortEffect, Outcome, Restore, Settings};
+use flotilla_backup::share::Share;
+use flotilla_backup::{Progress, RateLimit};
+use flotilla_placement::words::{counted, size};
+use serde_json::json;
+use std::io::{self, IsTerminal, Write};
+
+const RESUME_OR_ABORT: &str =
+    "the keys may still be fenced: repeat the command to resume, or add --abort to it";
+
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+pub(super) struct RestoreArguments {
+    #[command(flatten)]
+    repository: RepositoryArguments,
+    #[command(flatten)]
+    identity: IdentityArguments,
+    #[command(flatten)]
+    choice: ChoiceArguments,
+    #[command(flatten)]
+    keys: KeyArguments,
+    /// Restore the keys of --prefix under this prefix instead, in the same database.
+    #[arg(long = "as", value_name = "PREFIX", requires = "prefix")]
+    new_prefix: Option<String>,
+    /// Delete all keys that the target has, including those that the backup lacks.
+    ///
+    /// The command asks for confirmation, and reads all needed parts once before it deletes anything.
+    #[arg(long)]
+    replace: bool,
+    /// Also import the users of a backup that was created with --users, before the keys are loaded.
+    ///
+    /// Users that exist with other settings need --replace. Other users are kept.
+    #[arg(long, conflicts_with = "abort")]
+    users: bool,
+    /// Do not ask for confirmation before keys are deleted.
+    #[arg(long)]
+    yes: bool,
+    /// Add the backup's age to each deadline, so that keys get the time to live that they had then.
+    ///
+    /// Without this flag, keys whose deadline has passed by this machine's clock are counted and left out.
+    #[arg(long)]
+    shift_deadlines: bool,
+    /// Load at most this many bytes of keys and values a second, such as 50MB.
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    rate: Option<u64>,
+    /// Load only the Kth of N shares, so that N machines can restore together.
+    ///
+    /// Run the same command once for each K from 1 to N, in any order. The process that finishes last removes the
+    /// fence. A restore can be resumed with another N, or without this flag. It cannot be combined with --replace,
+    /// because a share that starts after the restore has ended would replace the keys again.
+    #[arg(long, value_name = "K/N", conflicts_with = "replace")]
+    share: Option<Share>,
+    /// Make all checks, read all needed parts and count their keys, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Give up an interrupted restore: delete the keys behind its fence, and remove the fence.
+    ///
+    /// Stop all processes of the restore first, and pass the same --prefix, --database and --as. The old keys of a
+    /// --replace stay only if nothing has been loaded yet. The repository need not be readable.
+    #[arg(long)]
+    abort: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Failure> {
+    let mut mapping = Mapping::from(arguments.keys.scope()?);
+    if let (Mapping::Prefix { to, .. }, Some(text)) = (&mut mapping, &arguments.new_prefix) {
+        *to = arguments.keys.decode(text)?;
+    }
+    let report = match arguments.abort {
+        true => block_on(abort(arguments, mapping, format))?,
+        false => block_on(restore(arguments, &mapping, format))?,
+    };
+    output::print(&report);
+    Ok(())
+}
+
+async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format) -> Result<String, Failure> {
+    let (repository, identity) = (arguments.repository.open()?, arguments.identity.load().await?);
+    let choice = arguments.choice.choice();
+    let selection = Selection::choose(repository, identity, &choice, mapping)
+        .await
+        .map_err(backup_failure)?;
+    let (target, cluster) = (
+        selection.mapping.target(),
+        connect_cluster(&arguments.connection).await?,
+    );
+    let settings = Settings {
+        choice,
+        replaces: arguments.replace,
+        shifts_deadlines: arguments.shift_deadlines,
+        share: arguments.share.unwrap_or(Share::WHOLE),
+        rate: RateLimit::new(arguments.rate),
+        limits: limits(&cluster).await?,
+    };
+    let imports_users = arguments.users && settings.share.is_first();
+    let restore = Restore::inspect(&cluster, selection, settings)
+        .await
+        .map_err(backup_failure)?;
+    let users = match imports_users {
+        true => Some(
+            UserImport::of_backup(
+                &cluster.client(),
+                &restore.users().await.map_err(backup_failure)?,
+                arguments.replace,
+            )
+            .await?,
+        ),
+        false => None,
+    };
+    if format != Format::Json && !arguments.dry_run {
+        let verb = if restore.is_resumed() {
+            "resuming the restore of"
+        } else {
+            "restoring"
+        };
+        output::remark(&format!("{verb} {}", restore.name()));
+    }
+    if restore.endangers_keys() && !arguments.yes && !arguments.dry_run {
+        confirm(&target)?;
+    }
+    let import_users = async {
+        if let Some(users) = &users {
+            warn_of_unconfirmed(&users.apply(&cluster.client(), arguments.dry_run).await?);
+        }
+        Ok(())
+    };
+    let outcome = verify_and_load(&restore, import_users, arguments.dry_run).await?;
+    Ok(render(
+        &restore,
+        outcome,
+        users.as_ref(),
+        arguments.dry_run,
+        format,
+    ))
+}
+
+/// Verifies the backup if that is needed, and then runs `before_load` and loads the keys unless this is a dry run.
+async fn verify_and_load(
+    restore: &Restore,
+    before_load: impl Future<Output = Result<(), Failure>>,
+    is_dry: bool,
+) -> Result<Outcome, Failure> {
+    let progress = Progress::default();
+    let chain = with_progress("reading changes", &progress, restore.open(&progress))
+        .await
+        .map_err(backup_failure)?;
+    if is_dry || restore.needs_verification(&chain) {
+        progress.reset();
+        let tally = with_progress("verifying", &progress, restore.verify(&chain, &progress))
+            .await
+            .map_err(backup_failure)?;
+        if is_dry {
+            let is_complete = false;
+            return Ok(Outcome { tally, is_complete });
+        }
+    }
+    before_load.await?;
+    progress.reset();
+    let load = with_progress("loading", &progress, restore.run(&chain, &progress));
+    interruptible("the restore", RESUME_OR_ABORT, async {
+        load.await.map_err(backup_failure)
+    })
+    .await
+}
+
+fn render(
+    restore: &Restore,
+    outcome: Outcome,
+    users: Option<&UserImport>,
+    is_dry: bool,
+    format: Format,
+) -> String {
+    let (tally, time) = (outcome.tally, format_time(restore.backup().time_ms()));
+    if format == Format::Json {
+        let item = json!({
+            "backup": restore.backup(),
+            "time": time,
+            "fence": restore.name(),
+            "keys": tally.keys,
+            "bytes": tally.bytes,
+            "expired": tally.expired,
+            "replaced": restore.deletes_keys(),
+            "resumed": restore.is_resumed(),
+            "users": users.map(|users| users.json(is_dry)),
+            "complete": outcome.is_complete,
+            "dryRun": is_dry,
+        });
+        return json_list("Restore", vec![item]);
+    }
+    let verb = if is_dry { "would load" } else { "loaded" };
+    let mut lines = vec![format!(
+        "{verb} {} ({})",
+        counted(tally.keys as usize, "key"),
+        size(tally.bytes)
+    )];
+    if tally.expired > 0 {
+        let expired = counted(tally.expired as usize, "expired key");
+        lines[0] += &format!(", without {expired} (see --shift-deadlines)");
+    }
+    if restore.deletes_keys() {
+        let verb = if is_dry { "would delete" } else { "deleted" };
+        lines.insert(0, format!("{verb} all keys that the target had"));
+    }
+    lines.extend(users.map(|users| users.text(is_dry)));
+    lines.push(match outcome.is_complete {
+        _ if is_dry => format!("would restore the state of {time}: {}", restore.name()),
+        true => format!("restored the state of {time}"),
+        false => "this share is done; the restore is complete when all other shares are".to_owned(),
+    });
+    lines.join("\n")
+}
+
+async fn abort(arguments: &RestoreArguments, mapping: Mapping, format: Format) -> Result<String, Failure> {
+    // A backup of one prefix narrows the target. Without the repository, the arguments must name that prefix.
+    let narrowed = async {
+        let repository = arguments.repository.open().ok()?;
+        Selection::choose(repository, None, &Choice::Newest, &mapping)
+            .await
+            .ok()
+    };
+    let mapping = narrowed.await.map_or(mapping, |selection| selection.mapping);
+    let cluster = connect_cluster(&arguments.connection).await?;
+    let abort = Abort::find(&cluster, &mapping).await.map_err(backup_failure)?;
+    if !arguments.dry_run {
+        if abort.effect() == AbortEffect::DeletesAllKeys && !arguments.yes {
+            confirm(&mapping.target())?;
+        }
+        let hint = "the keys may still be fenced: repeat the command";
+        interruptible("the abort", hint, async {
+            abort.run(&cluster).await.map_err(backup_failure)
+        })
+        .await?;
+    }
+    render_abort(&abort, arguments.dry_run, format)
+}
+
+fn render_abort(abort: &Abort, is_dry: bool, format: Format) -> Result<String, Failure> {
+    let name = abort.name();
+    if abort.effect() == AbortEffect::Completes {
+        let message =
+            format!("the restore of {name} cannot be aborted, because clients already use some of its keys");
+        return Err(Failure::new(Code::Conflict, message).hint(match is_dry {
+            true => "all keys are loaded; repeat the restore to remove the rest of its fence",
+            false => "all keys were loaded, so the restore has been completed instead, and its fence is gone",
+        }));
+    }
+    let deletes = abort.effect() != AbortEffect::KeepsOldKeys;
+    Ok(match (format, is_dry, deletes) {
+        (Format::Json, ..) => json_list(
+            "RestoreAbort",
+            vec![json!({ "fence": name, "emptied": deletes, "dryRun": is_dry })],
+        ),
+        (_, true, true) => format!("would abort the restore of {name}, and delete all keys of its target"),
+        (_, true, false) => format!("would abort the restore of {name}, and keep the old keys"),
+        (_, false, true) => format!("aborted the restore of {name}; its target is now empty"),
+        (_, false, false) => format!("aborted the restore of {name}; the old keys are unchanged"),
+    })
+}
+
+/// Asks the user to type the prefix whose keys are about to be deleted. Fails if there is no terminal.
+fn confirm(target: &Scope) -> Result<(), Failure> {
+    let (keys, word) = match target {
+        Scope::All => ("all keys of all databases".to_owned(), "all".to_owned()),
+        Scope::Prefix { database, prefix } if prefix.is_empty() => {
+            (format!("all keys of database {database}"), "all".to_owned())
+        }
+        Scope::Prefix { database, prefix } => {
+            let prefix = KeyFormat::Escaped.show(prefix);
+            (
+                format!("the keys with the prefix `{prefix}` in database {database}"),
+                prefix,
+            )
+        }
+    };
+    if io::stdin().is_terminal() && io::stderr().is_terminal() {
+        let _ = write!(io::stderr(), "This deletes {keys}.\nType `{word}` to continue: ");
+        let mut answer = String::new();
+        if io::stdin().read_line(&mut answer).is_ok() && answer.trim_end_matches(['\r', '\n']) == word {
+            return Ok(());
+        }
+    }
+    Err(
+        Failure::new(Code::Conflict, format!("deleting {keys} was not confirmed"))
+            .hint("nothing was changed; use --yes to skip the confirmation"),
+    )
+}

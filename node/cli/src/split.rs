@@ -1,0 +1,254 @@
+//! `flotilla range split`: splits ranges at given keys, or splits one range into equal parts or at the keys
+//! that an automatic split would choose.
+
+use super::connect::{ConnectArguments, DEFAULT_TIMEOUT, connect, connect_to, failure, runtime};
+use super::output::{self, Align, Format, KeyFormat, json_bytes, json_list, table};
+use super::range_table::bound;
+use clap::{ArgGroup, Args, ValueEnum};
+use flotilla_client::{Client, Error, PartRow, Reason, SplitBy, SplitOrder, SplitReport};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_placement::words::size;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The timeout for a split whose range is too large to read within the default timeout.
+const LARGE_RANGE_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("method").required(true).args(["at", "parts", "by"])))]
+pub(super) struct SplitArguments {
+    /// Split only the range with this ID, as shown by `flotilla range ls`.
+    #[arg(value_name = "ID", required_unless_present = "at")]
+    range: Option<u64>,
+    /// Split at these keys. Each key becomes the first key of a range.
+    #[arg(long, value_delimiter = ',', value_name = "KEY,...")]
+    at: Vec<String>,
+    /// Split the range into N parts of about the same size.
+    #[arg(long, value_name = "N", requires = "range", conflicts_with = "at", value_parser = clap::value_parser!(u32).range(2..=256))]
+    parts: Option<u32>,
+    /// Split the range where an automatic split would.
+    ///
+    /// `size` creates parts of the same size. `load` creates two parts that each get half of the requests.
+    #[arg(long, value_enum, requires = "range", conflicts_with_all = ["at", "parts"])]
+    by: Option<By>,
+    /// Proceed only if the range still has this generation.
+    #[arg(long, value_name = "N", requires = "range")]
+    generation: Option<u64>,
+    /// Show the resulting ranges, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// The encoding of keys in the arguments and the table.
+    #[arg(long, value_enum, default_value_t)]
+    key_format: KeyFormat,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// The criterion by which the split keys are chosen.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum By {
+    Size,
+    Load,
+}
+
+pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Failure> {
+    let keys = arguments
+        .at
+        .iter()
+        .map(|key| arguments.key_format.read_stored(key));
+    let keys: Vec<Vec<u8>> = keys
+        .collect::<Result<_, _>>()
+        .map_err(|why| Failure::new(Code::Usage, why))?;
+    let order = SplitOrder {
+        range: arguments.range,
+        generation: arguments.generation,
+        keys,
+        parts: arguments.parts,
+        dry_run: arguments.dry_run,
+        by: arguments.by.map(|by| match by {
+            By::Size => SplitBy::Size,
+            By::Load => SplitBy::Load,
+        }),
+    };
+    let report = runtime()?.block_on(async {
+        let client = whom(&arguments.connection, &order).await?;
+        let attempt = async |timeout| client.with_timeout(timeout).split(&order).await;
+        let report = with_enough_time(arguments.connection.timeout, attempt).await;
+        report.map_err(|error| split_failure(error, &order))
+    })?;
+    output::print(&render(&report, arguments.dry_run, arguments.key_format, output));
+    Ok(())
+}
+
+/// Attempts the split. If `timeout` equals the default and is too short to read the range, attempts the split
+/// again with a long timeout.
+///
+/// The first attempt is short, so that other obstacles, such as a missing leader, are reported soon.
+async fn with_enough_time(
+    timeout: Duration,
+    mut attempt: impl AsyncFnMut(Duration) -> Result<SplitReport, Error>,
+) -> Result<SplitReport, Error> {
+    match attempt(timeout).await {
+        Err(Error::TimedOut) if timeout == DEFAULT_TIMEOUT => {
+            output::remark(&format!(
+                "the range is large or busy, so the split starts again with a timeout of {} s",
+                LARGE_RANGE_TIMEOUT.as_secs()
+            ));
+            attempt(LARGE_RANGE_TIMEOUT).await
+        }
+        report => report,
+    }
+}
+
+fn split_failure(error: Error, order: &SplitOrder) -> Failure {
+    // Ranges are split one after another, so an error may concern only a later range.
+    let may_be_partial = order.keys.len() > 1 && order.range.is_none() && !order.dry_run;
+    let partial = "some of the keys may already be boundaries, and it is safe to repeat the command";
+    match error {
+        Error::Refused(Reason::Overloaded) => Failure::new(
+            Code::Failed,
+            "cannot split the range, because it has open transactions that did not finish in time, or is overloaded",
+        )
+        .hint("look for an old transaction with `flotilla txn ls`, and run the command again"),
+        Error::TimedOut => {
+            let effect = if may_be_partial { partial } else { "nothing was changed" };
+            Failure::new(Code::TimedOut, "the timeout expired before the size of the range was measured")
+                .hint(format!("{effect}; try a longer timeout, such as --timeout 10m"))
+        }
+        Error::Refused(Reason::NoLeader) => failure(error),
+        Error::Refused(_) if may_be_partial => failure(error).hint(partial),
+        error => failure(error),
+    }
+}
+
+/// Connects to a node that can execute the split. Any node can, except that a split by load needs the range's
+/// leader, because only the leader knows the load.
+async fn whom(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
+    let client = connect(connection).await?;
+    let Some(id) = order.range else {
+        return Ok(client);
+    };
+    let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
+    let range = ranges.iter().find(|range| range.id == id).ok_or_else(|| {
+        Failure::new(Code::NotFound, format!("there is no range {id}"))
+            .hint("run `flotilla range ls` to list the ranges")
+    })?;
+    if order.by != Some(SplitBy::Load) {
+        return Ok(client);
+    }
+    let leader = nodes.iter().find(|node| range.leader == Some(node.id));
+    let leader = leader.ok_or_else(|| {
+        Failure::new(Code::NotHealthy, format!("range {id} currently has no leader"))
+            .hint("run `flotilla status` to see what is wrong")
+    })?;
+    connect_to(connection, leader).await
+}
+
+fn render(report: &SplitReport, dry_run: bool, key_format: KeyFormat, output: Format) -> String {
+    if output == Format::Json {
+        let rows = |rows: &[PartRow]| rows.iter().map(row_json).collect::<Vec<Value>>();
+        return json_list(
+            "RangeSplitList",
+            vec![json!({
+                "dryRun": dry_run,
+                "before": rows(&report.before),
+                "after": rows(&report.after),
+                "alreadyBoundaries": report.borders.iter().map(|key| json_bytes(key)).collect::<Vec<Value>>(),
+            })],
+        );
+    }
+    let mut lines: Vec<String> = report
+        .borders
+        .iter()
+        .map(|key| format!("{} is already a boundary", bound(Some(key), key_format)))
+        .collect();
+    if !report.before.is_empty() {
+        let after = if dry_run { "would be" } else { "after" };
+        let before = report.before.iter().map(|row| cells("before", row, key_format));
+        let after = report.after.iter().map(|row| cells(after, row, key_format));
+        let columns = [
+            ("", Align::Left),
+            ("RANGE", Align::Right),
+            ("START", Align::Left),
+            ("END", Align::Left),
+            ("GENERATION", Align::Right),
+            ("KEYS", Align::Right),
+            ("BYTES", Align::Right),
+        ];
+        lines.push(table(&columns, before.chain(after).collect()));
+    }
+    lines.join("\n")
+}
+
+fn cells(when: &str, row: &PartRow, key_format: KeyFormat) -> Vec<String> {
+    let id = match row.id {
+        0 => "new".to_owned(),
+        id => id.to_string(),
+    };
+    vec![
+        when.to_owned(),
+        id,
+        bound(Some(&row.start), key_format),
+        bound(row.end.as_deref(), key_format),
+        row.generation.to_string(),
+        row.keys.to_string(),
+        size(row.bytes),
+    ]
+}
+
+fn row_json(row: &PartRow) -> Value {
+    json!({
+        "id": (row.id > 0).then_some(row.id),
+        "start": json_bytes(&row.start),
+        "end": row.end.as_ref().map(|end| json_bytes(end)),
+        "generation": row.generation,
+        "keys": row.keys,
+        "bytes": row.bytes,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_default_timeout_is_extended_and_only_for_a_slow_read() {
+        let chosen = Duration::from_secs(2);
+        for (timeout, error, expected) in [
+            (
+                DEFAULT_TIMEOUT,
+                Error::TimedOut,
+                vec![DEFAULT_TIMEOUT, LARGE_RANGE_TIMEOUT],
+            ),
+            (
+                DEFAULT_TIMEOUT,
+                Error::Refused(Reason::NoLeader),
+                vec![DEFAULT_TIMEOUT],
+            ),
+            (DEFAULT_TIMEOUT, Error::Unknown, vec![DEFAULT_TIMEOUT]),
+            (chosen, Error::TimedOut, vec![chosen]),
+        ] {
+            let mut timeouts = Vec::new();
+            let attempt = async |timeout| {
+                timeouts.push(timeout);
+                Err(error.clone())
+            };
+            assert!(with_enough_time(timeout, attempt).await.is_err());
+            assert_eq!(timeouts, expected, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_split_at_several_keys_does_not_claim_that_nothing_changed() {
+        for error in [Error::TimedOut, Error::Refused(Reason::Stopping)] {
+            for (keys, is_unchanged) in [(1, true), (2, false)] {
+                let order = SplitOrder {
+                    keys: (0..keys).map(|key| vec![key]).collect(),
+                    ..SplitOrder::default()
+                };
+                let hint = split_failure(error.clone(), &order).hint.unwrap();
+                assert_eq!(hint.contains("nothing was changed"), is_unchanged, "{hint}");
+            }
+        }
+    }
+}

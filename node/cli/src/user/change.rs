@@ -1,0 +1,335 @@
+//! `flotilla user add`, `set`, `rotate` and `rm`, each of which changes one user.
+
+use super::password::Password;
+use super::{rules, show};
+use crate::access_client::{self, edit, may_have_applied, report, warn_of_unconfirmed};
+use crate::connect::{ConnectArguments, with_client};
+use crate::output::{self, Format, json_list};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{ArgGroup, Args};
+use flotilla_access::{Applied, Edit, Existence, Role, Setting, UserChange};
+use flotilla_client::Client;
+use flotilla_config::exit::{Code, Failure};
+use serde_json::json;
+use std::path::PathBuf;
+use transport_quic::CLIENT_PREFIX;
+
+/// The rules that remove all rights of a user, and keep its passwords.
+const RESET_RIGHTS: [&str; 4] = ["nocommands", "resetkeys", "resetchannels", "alldbs"];
+
+/// The flags that `add` and `set` share.
+#[derive(Debug, Args)]
+struct UserArguments {
+    /// The name of the user.
+    name: String,
+    /// Redis ACL rules for commands, keys and databases, such as '~app:* +@all -@dangerous'.
+    #[arg(long, value_name = "RULES", allow_hyphen_values = true)]
+    rules: Vec<String>,
+    /// The role, which permits requests about the cluster through the command line, native clients and HTTP.
+    #[arg(long, value_parser = PossibleValuesParser::new(Role::ALL.map(Role::name)).try_map(|name| name.parse::<Role>()))]
+    role: Option<Role>,
+    /// Log the user in by the certificates from `flotilla cert client --name NAME`.
+    #[arg(long, value_name = "NAME", value_parser = certificate_name)]
+    cert_name: Option<String>,
+    /// Read the user's only password from this file, or from standard input with `-`. It needs at least 16 bytes.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Give the user no password, so that only its certificate logs it in.
+    #[arg(long, conflicts_with = "password_file")]
+    no_password: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddArguments {
+    #[command(flatten)]
+    user: UserArguments,
+    /// Succeed, change nothing and print no password if the user exists.
+    #[arg(long)]
+    if_not_exists: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+#[command(group = ArgGroup::new("change").required(true).multiple(true).args([
+    "rules", "reset_rules", "role", "no_role", "cert_name", "no_cert", "password_file", "no_password", "new_password",
+]))]
+pub(crate) struct SetArguments {
+    #[command(flatten)]
+    user: UserArguments,
+    /// Replace all passwords with a generated one, and print it. `flotilla user rotate` avoids failed logins.
+    #[arg(long, conflicts_with_all = ["password_file", "no_password"])]
+    new_password: bool,
+    /// Remove the rules for commands, keys, channels and databases before --rules applies.
+    #[arg(long)]
+    reset_rules: bool,
+    /// Remove the role.
+    #[arg(long, conflicts_with = "role")]
+    no_role: bool,
+    /// Remove the certificate name. Certificates with that name are then refused.
+    #[arg(long, conflicts_with = "cert_name")]
+    no_cert: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RotateArguments {
+    /// The name of the user.
+    name: String,
+    /// Read the new password from this file, or from standard input with `-`, instead of generating it.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Remove all passwords except the newest.
+    #[arg(long, conflicts_with = "password_file")]
+    finish: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// Rejects a path, because the other flags for certificates take files, and this name would never match.
+fn certificate_name(text: &str) -> Result<String, &'static str> {
+    match text.contains('/') || [".crt", ".pem"].iter().any(|ending| text.ends_with(ending)) {
+        true => Err("expected the name that was given to `flotilla cert client --name`, not a file"),
+        false => Ok(text.to_owned()),
+    }
+}
+
+/// Warns about a name that probably matches no certificate. The intended certificate would then stay an admin.
+fn warn_if_unusual(name: &str) {
+    let usual = name
+        .strip_prefix(CLIENT_PREFIX)
+        .unwrap_or(name)
+        .to_ascii_lowercase();
+    if usual != name {
+        output::remark(&format!(
+            "warning: --cert-name {name} does not match a certificate from `flotilla cert client --name {usual}`; \
+             check it with `flotilla user whoami`"
+        ));
+    }
+}
+
+fn setting<T>(value: Option<T>, clears: bool) -> Setting<T> {
+    match value {
+        Some(value) => Setting::Set(value),
+        None if clears => Setting::Clear,
+        None => Setting::Keep,
+    }
+}
+
+pub(super) fn add(arguments: &AddArguments, format: Format) -> Result<(), Failure> {
+    let AddArguments { user, connection, .. } = arguments;
+    let given = rules::of_arguments(&user.rules)?;
+    let has_login = given
+        .iter()
+        .any(|rule| rule.starts_with('#') || rule.eq_ignore_ascii_case("nopass"));
+    let needs_password = user.password_file.is_some() || !(user.no_password || has_login);
+    let password = needs_password
+        .then(|| Password::new(user.password_file.as_deref()))
+        .transpose()?;
+    let rules = ["on".to_owned()].into_iter().chain(given);
+    let change = UserChange {
+        name: user.name.clone(),
+        existence: Existence::Absent,
+        rules: rules.chain(password.as_ref().map(Password::rule)).collect(),
+        role: setting(user.role, false),
+        certificate: setting(
+            user.cert_name.clone().inspect(|name| warn_if_unusual(name)),
+            false,
+        ),
+        keep_newest_password: false,
+    };
+    let output = Output::new(&user.name, password, format);
+    with_client(connection, async |client| {
+        match output.submit(&client, change).await {
+            Ok(applied) => output.report(&applied, &added_text(user)),
+            Err(failure) if failure.code == Code::Conflict && arguments.if_not_exists => {
+                let table = access_client::table(&client).await?.table;
+                if !table.users.contains_key(&user.name) {
+                    return Err(failure);
+                }
+                let applied = Applied {
+                    version: table.version,
+                    ..Applied::default()
+                };
+                output.report(
+                    &applied,
+                    &format!("the user {} exists already: nothing was changed", user.name),
+                )
+            }
+            Err(failure) => Err(failure),
+        }
+    })
+}
+
+fn added_text(user: &UserArguments) -> String {
+    let note = match (user.role, &user.cert_name) {
+        (None, _) if user.rules.is_empty() => {
+            "; it can do nothing until `flotilla user set` gives it --rules or --role"
+        }
+        (Some(_), None) => "; without --cert-name, its role applies only to the HTTP port",
+        _ => "",
+    };
+    format!("added the user {}{note}", user.name)
+}
+
+pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failure> {
+    let SetArguments { user, connection, .. } = arguments;
+    let given = rules::of_arguments(&user.rules)?;
+    let needs_password = arguments.new_password || user.password_file.is_some();
+    let password = needs_password
+        .then(|| Password::new(user.password_file.as_deref()))
+        .transpose()?;
+    let mut rules = Vec::new();
+    rules.extend(
+        RESET_RIGHTS
+            .map(str::to_owned)
+            .into_iter()
+            .filter(|_| arguments.reset_rules),
+    );
+    rules.extend((needs_password || user.no_password).then(|| "resetpass".to_owned()));
+    rules.extend(given.into_iter().chain(password.as_ref().map(Password::rule)));
+    let change = UserChange {
+        name: user.name.clone(),
+        existence: Existence::Present,
+        rules,
+        role: setting(user.role, arguments.no_role),
+        certificate: setting(
+            user.cert_name.clone().inspect(|name| warn_if_unusual(name)),
+            arguments.no_cert,
+        ),
+        keep_newest_password: false,
+    };
+    let output = Output::new(&user.name, password, format);
+    with_client(connection, async |client| {
+        let applied = output.submit(&client, change).await?;
+        let text = match applied.count {
+            0 => format!(
+                "the user {} is already as requested: nothing was changed",
+                user.name
+            ),
+            _ => format!("changed the user {}", user.name),
+        };
+        output.report(&applied, &text)?;
+        // The result of rules is not obvious, because they add to the old ones. The read fails if the caller has
+        // just removed its own role.
+        if format != Format::Json
+            && let Ok(copy) = access_client::table(&client).await
+            && let Some(stored) = copy.table.users.get(&user.name)
+        {
+            output.describe(&show::details(&user.name, stored));
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn rotate(arguments: &RotateArguments, format: Format) -> Result<(), Failure> {
+    let (name, file) = (&arguments.name, arguments.password_file.as_deref());
+    let password = (!arguments.finish).then(|| Password::new(file)).transpose()?;
+    let change = UserChange {
+        name: name.clone(),
+        existence: Existence::Present,
+        rules: password.iter().map(Password::rule).collect(),
+        keep_newest_password: arguments.finish,
+        ..UserChange::default()
+    };
+    let output = Output::new(name, password, format);
+    with_client(&arguments.connection, async |client| {
+        let applied = output.submit(&client, change).await?;
+        let text = match (arguments.finish, applied.count) {
+            (true, 0) => format!("the user {name} has no old password: nothing was changed"),
+            (true, _) => format!("the user {name} now has only its newest password"),
+            (false, 0) => {
+                format!("this is already the newest password of the user {name}: nothing was changed")
+            }
+            (false, _) => format!(
+                "added a password to the user {name}; when all clients use it, run `flotilla user rotate {name} --finish`"
+            ),
+        };
+        output.report(&applied, &text)
+    })
+}
+
+pub(super) fn remove(name: &str, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
+    let change = Edit::RemoveUsers(vec![name.to_owned()]);
+    let applied = with_client(connection, async |client| edit(&client, change).await)?;
+    if applied.count == 0 {
+        return Err(show::no_such_user(name));
+    }
+    report(
+        &applied,
+        &format!("removed the user {name}"),
+        json!({ "user": name }),
+        format,
+    );
+    Ok(())
+}
+
+/// The output of a command that may generate a password. If it does, standard output gets nothing but that
+/// password, so that a script can capture it.
+struct Output<'a> {
+    user: &'a str,
+    generated: Option<String>,
+    format: Format,
+}
+
+impl<'a> Output<'a> {
+    fn new(user: &'a str, password: Option<Password>, format: Format) -> Output<'a> {
+        Output {
+            user,
+            generated: password.and_then(|password| password.generated),
+            format,
+        }
+    }
+
+    /// Applies `change`. If the outcome is unknown, it prints the generated password, which may be valid now.
+    async fn submit(&self, client: &Client, change: UserChange) -> Result<Applied, Failure> {
+        let outcome = edit(client, Edit::SetUsers(vec![change])).await;
+        let (Err(failure), Some(password)) = (&outcome, &self.generated) else {
+            return outcome;
+        };
+        if !may_have_applied(failure) {
+            return outcome;
+        }
+        let item = json!({ "user": self.user, "password": password, "changed": null });
+        output::print(&match self.format {
+            Format::Json => json_list("AccessChangeList", vec![item]),
+            Format::Table | Format::Wide => password.clone(),
+        });
+        Err(failure.clone().hint(format!(
+            "keep the password on standard output; when the cluster is healthy, check with `flotilla user show {}`",
+            self.user
+        )))
+    }
+
+    /// Prints the result. Fails if a generated password was stored, but could not be written.
+    fn report(&self, applied: &Applied, text: &str) -> Result<(), Failure> {
+        let password = self.generated.as_ref().filter(|_| applied.count > 0);
+        if self.format == Format::Json {
+            report(
+                applied,
+                text,
+                json!({ "user": self.user, "password": password }),
+                self.format,
+            );
+        } else {
+            self.describe(text);
+            password.into_iter().for_each(|password| output::print(password));
+            warn_of_unconfirmed(applied);
+        }
+        if password.is_some() && output::ended().is_some() {
+            let message = "the password was stored, but could not be written to standard output";
+            let hint = format!("generate another one with `flotilla user rotate {}`", self.user);
+            return Err(Failure::new(Code::Failed, message).hint(hint));
+        }
+        Ok(())
+    }
+
+    fn describe(&self, text: &str) {
+        match self.generated {
+            Some(_) => output::remark(text),
+            None => output::print(text),
+        }
+    }
+}

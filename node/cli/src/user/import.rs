@@ -1,0 +1,298 @@
+//! `flotilla user import`, which creates the users of a file in one edit.
+
+use super::acl_file::{self, AclFile};
+use crate::access_client::{edit, report, table_with_hashes};
+use crate::connect::{ConnectArguments, with_client};
+use crate::output::Format;
+use crate::small_file;
+use clap::Args;
+use flotilla_access::{
+    Applied, DEFAULT_USER, Edit, Existence, Fingerprint, Right, Rights, Setting, Table, User, UserChange,
+};
+use flotilla_client::Client;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_placement::words::counted;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArguments {
+    /// The file, or `-` for standard input.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace the passwords and rules of users that exist. They keep their role and certificate name unless the
+    /// file has others.
+    #[arg(long)]
+    replace: bool,
+    /// Check the file and show what would be done, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
+    let (name, is_dry) = (small_file::name(&arguments.file), arguments.dry_run);
+    let file = read(arguments, &name)?;
+    with_client(&arguments.connection, async |client| {
+        let plan = Plan::prepare(&client, file, &name, arguments.replace).await?;
+        let applied = plan.apply(&client, is_dry).await?;
+        let ending = if is_dry {
+            "\ndry run: nothing was changed"
+        } else {
+            ""
+        };
+        report(&applied, &(plan.text(is_dry) + ending), plan.json(is_dry), format);
+        Ok(())
+    })
+}
+
+fn read(arguments: &ImportArguments, name: &str) -> Result<AclFile, Failure> {
+    let is_config = arguments
+        .file
+        .extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("conf"));
+    let file = acl_file::parse(&small_file::read(&arguments.file)?, is_config).map_err(|problem| {
+        Failure::new(Code::Usage, format!("{name}, {problem}"))
+            .hint("nothing was changed; docs/operating/users.md lists the rules")
+    })?;
+    if file.users.is_empty() {
+        let hints = ["nothing was changed".to_owned()].into_iter().chain(file.notes);
+        let message = format!("{name} has no line that starts with `user`");
+        return Err(Failure::new(Code::Usage, message).hint(hints.collect::<Vec<_>>().join("; ")));
+    }
+    Ok(file)
+}
+
+/// The effects of an import.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// The version of the table that the file was compared with.
+    version: u64,
+    /// The users to add or replace. Each change requires that its user still exists, or still does not.
+    changes: Vec<UserChange>,
+    /// The users that are already stored as the file defines them.
+    unchanged: Vec<String>,
+    /// The keys that the file revokes, and that the cluster has not revoked yet.
+    revoked: Vec<Fingerprint>,
+    /// Sentences about the lines that have another effect than in Redis.
+    notes: Vec<String>,
+}
+
+impl Plan {
+    /// Plans the import of the users that a backup holds as `text`.
+    pub(crate) async fn of_backup(client: &Client, text: &str, may_replace: bool) -> Result<Plan, Failure> {
+        let name = "the users of the backup";
+        let file = acl_file::parse(text.as_bytes(), false).map_err(|problem| {
+            Failure::new(Code::NewerFormat, format!("{name}, {problem}"))
+                .hint("nothing was changed; use the version of flotilla that wrote the backup")
+        })?;
+        let prepared = Plan::prepare(client, file, name, may_replace).await;
+        prepared.map_err(|failure| match failure.code {
+            Code::Conflict => {
+                failure.hint("nothing was changed; note that --replace also replaces existing keys")
+            }
+            _ => failure,
+        })
+    }
+
+    /// Compares `file`, which has `name`, with the cluster's users.
+    async fn prepare(client: &Client, file: AclFile, name: &str, may_replace: bool) -> Result<Plan, Failure> {
+        let copy = table_with_hashes(client, Right::Administer, "import users").await?;
+        Plan::new(file, &copy.table, may_replace).map_err(|problem| {
+            Failure::new(Code::Conflict, format!("{name}, {problem}")).hint("nothing was changed")
+        })
+    }
+
+    /// Revokes the keys, and then changes all users in one edit, unless this is a dry run. In the other order, a
+    /// stolen key would have its user back for a while.
+    pub(crate) async fn apply(&self, client: &Client, is_dry: bool) -> Result<Applied, Failure> {
+        match is_dry {
+            true => Ok(Applied {
+                version: self.version,
+                ..Applied::default()
+            }),
+            false => {
+                for key in &self.revoked {
+                    edit(client, Edit::Revoke(*key, "imported".to_owned())).await?;
+                }
+                edit(client, Edit::SetUsers(self.changes.clone())).await
+            }
+        }
+    }
+
+    /// Compares `file` with `table`. The error starts with the number of a line that conflicts with the table.
+    fn new(file: AclFile, table: &Table, may_replace: bool) -> Result<Plan, String> {
+        let mut plan = Plan {
+            version: table.version,
+            notes: file.notes,
+            revoked: file
+                .revoked
+                .into_iter()
+                .filter(|key| !table.revoked.contains_key(key))
+                .collect(),
+            ..Plan::default()
+        };
+        let stored = table.users.iter();
+        let mut owners: BTreeMap<String, String> = stored
+            .filter_map(|(name, user)| Some((user.certificate.clone()?, name.clone())))
+            .collect();
+        for (name, (line, mut user)) in file.users {
+            if let Some(certificate) = &user.certificate
+                && let Some(other) = owners
+                    .insert(certificate.clone(), name.clone())
+                    .filter(|other| *other != name)
+            {
+                return Err(format!(
+                    "line {line}: the certificate {certificate} belongs to the user {other}"
+                ));
+            }
+            let before = table.users.get(&name).map(|before| &**before);
+            let change = change(&name, &user, before.is_some());
+            user.role = user.role.or(before.and_then(|before| before.role));
+            user.certificate = user
+                .certificate
+                .or(before.and_then(|before| before.certificate.clone()));
+            user.logins_from = before.map_or(0, |before| before.logins_from);
+            if before == Some(&user) {
+                plan.unchanged.push(name);
+            } else if is_open_default(&name, &user) {
+                plan.notes.push(format!(
+                    "line {line}: the user default is skipped, because it has all rights and no password"
+                ));
+            } else if before.is_some() && !may_replace {
+                return Err(format!(
+                    "line {line}: the user {name} exists with other settings; pass --replace to replace it"
+                ));
+            } else {
+                plan.notes
+                    .extend(difference(&name, &user).map(|note| format!("line {line}: {note}")));
+                plan.changes.push(change);
+            }
+        }
+        Ok(plan)
+    }
+
+    fn names(&self, existence: Existence) -> Vec<String> {
+        let changes = self.changes.iter().filter(|change| change.existence == existence);
+        changes.map(|change| change.name.clone()).collect()
+    }
+
+    pub(crate) fn json(&self, is_dry: bool) -> Value {
+        json!({
+            "added": self.names(Existence::Absent),
+            "replaced": self.names(Existence::Present),
+            "unchanged": self.unchanged,
+            "revoked": self.revoked,
+            "notes": self.notes,
+            "dryRun": is_dry,
+        })
+    }
+
+    pub(crate) fn text(&self, is_dry: bool) -> String {
+        let [added, replaced, kept] = match is_dry {
+            true => ["would add", "would replace", "would keep"],
+            false => ["added", "replaced", "kept"],
+        };
+        let groups = [
+            (added, "user", self.names(Existence::Absent)),
+            (replaced, "user", self.names(Existence::Present)),
+            (kept, "identical user", self.unchanged.clone()),
+        ];
+        let groups = groups.into_iter().filter(|(.., names)| !names.is_empty());
+        let mut lines: Vec<String> = groups
+            .map(|(verb, noun, names)| format!("{verb} {}: {}", counted(names.len(), noun), names.join(", ")))
+            .collect();
+        if lines.is_empty() {
+            lines.push("there is no user to import".to_owned());
+        }
+        let verb = if is_dry { "would revoke" } else { "revoked" };
+        lines.extend(self.revoked.iter().map(|key| format!("{verb} the key {key}")));
+        lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
+        lines.join("\n")
+    }
+}
+
+/// Returns the change that makes a user equal to `user`.
+fn change(name: &str, user: &User, exists: bool) -> UserChange {
+    UserChange {
+        name: name.to_owned(),
+        existence: if exists {
+            Existence::Present
+        } else {
+            Existence::Absent
+        },
+        rules: format!("reset {}", user.rules())
+            .split(' ')
+            .map(str::to_owned)
+            .collect(),
+        role: user.role.map_or(Setting::Keep, Setting::Set),
+        certificate: user.certificate.clone().map_or(Setting::Keep, Setting::Set),
+        keep_newest_password: false,
+    }
+}
+
+/// Returns `true` for the user that every Redis lists until it is configured. Importing it would remove the password
+/// of this cluster's default user.
+fn is_open_default(name: &str, user: &User) -> bool {
+    name == DEFAULT_USER && user.enabled && user.nopass && user.rights == Rights::all()
+}
+
+/// Returns a sentence about an effect of importing `user` that the operator may not expect.
+fn difference(name: &str, user: &User) -> Option<String> {
+    if name == DEFAULT_USER {
+        Some("the user default overrides the options resp.password and resp.default_user".to_owned())
+    } else if user.enabled && user.nopass {
+        Some(format!(
+            "the user {name} has `nopass`, which works only on loopback or with a client certificate"
+        ))
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(text: &str, may_replace: bool) -> Result<Plan, String> {
+        let stored =
+            acl_file::parse(b"user ops on >a role=admin cert-name=cli\nuser app on >b", false).unwrap();
+        let users = stored
+            .users
+            .into_iter()
+            .map(|(name, (_, user))| (name, user.into()));
+        let table = Table {
+            users: users.collect(),
+            ..Table::default()
+        };
+        Plan::new(
+            acl_file::parse(text.as_bytes(), false).unwrap(),
+            &table,
+            may_replace,
+        )
+    }
+
+    #[test]
+    fn only_the_flag_replaces_a_user_and_the_open_default_is_never_imported() {
+        let text = "user default on nopass ~* &* +@all\nuser ops on >a\nuser app on >c\nuser new on nopass";
+        assert!(
+            plan(text, false)
+                .unwrap_err()
+                .starts_with("line 3: the user app exists")
+        );
+        assert_eq!(
+            plan(text, true).unwrap().text(false),
+            "added 1 user: new\nreplaced 1 user: app\nkept 1 identical user: ops\n\
+             note: line 1: the user default is skipped, because it has all rights and no password\n\
+             note: line 4: the user new has `nopass`, which works only on loopback or with a client certificate"
+        );
+    }
+
+    #[test]
+    fn a_certificate_has_one_user() {
+        let problem = plan("user new cert-name=cli", true).unwrap_err();
+        assert_eq!(problem, "line 1: the certificate cli belongs to the user ops");
+    }
+}

@@ -1,0 +1,50 @@
+//! The `--watch` flag, which repeats a command until it is interrupted or its stdout is closed.
+
+use super::output::{self, Format};
+use clap::Args;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::values;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+/// The terminal escape sequence that moves the cursor to the top left and clears the screen.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct WatchArguments {
+    /// Repeat the command at this interval until Ctrl-C. The interval is optional [default: 2s].
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s", value_parser = values::duration)]
+    watch: Option<Duration>,
+}
+
+impl WatchArguments {
+    /// Returns a copy that repeats every 2 seconds if stdout is a terminal and `--watch` was not given.
+    pub(super) fn on_terminal(&self) -> WatchArguments {
+        let usual = io::stdout().is_terminal().then_some(Duration::from_secs(2));
+        WatchArguments {
+            watch: self.watch.or(usual),
+        }
+    }
+
+    /// Calls `once` a single time, or repeatedly if `--watch` was given. While watching, a failure is printed
+    /// and the loop continues, because the failure may be transient. Only a denial ends the loop.
+    pub(super) fn run(&self, output: Format, once: impl Fn() -> Result<(), Failure>) -> Result<(), Failure> {
+        let Some(pause) = self.watch else {
+            return once();
+        };
+        loop {
+            if io::stdout().is_terminal() {
+                output::print(CLEAR);
+            }
+            match once() {
+                Ok(()) => {}
+                Err(failure) if failure.code == Code::Denied => return Err(failure),
+                Err(failure) => output::print_failure(&failure, output),
+            }
+            if let Some(ended) = output::ended() {
+                return ended;
+            }
+            std::thread::sleep(pause); // pace: This sleep implements the interval of `--watch`.
+        }
+    }
+}

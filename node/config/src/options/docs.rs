@@ -1,0 +1,107 @@
+//! Generates docs/reference/config.md and docs/reference/flotilla.toml from the option table.
+
+use super::{OptionSpec, TABLE};
+use std::fmt::Write as _;
+
+const HEAD: &str = "\
+# Configuration
+
+<!-- Generated from node/config/src/options/table.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla-config`. -->
+
+`flotilla start` accepts every option on this page as a flag, as an environment variable, and as a key in the
+TOML file named by `--config FILE` or `FLOTILLA_CONFIG`. Flags override the environment, the environment
+overrides the file, and the file overrides the defaults. [flotilla.toml](flotilla.toml) is a complete file with
+every option at its default.
+
+An unknown key in the file is an error. An unknown variable that starts with `FLOTILLA_` causes a warning in
+the log. An empty variable counts as unset. `flotilla dev` accepts the options marked `dev`, and sets the
+others itself.
+
+Values are written as follows:
+
+* Sizes look like `4096`, `64KiB`, `64MiB`, `1GiB` or `1TiB`. `64M` means `64MiB`. `KB`, `MB`, `GB` and `TB`
+  are powers of ten.
+* Durations look like `250ms`, `10s`, `5m` or `1h`.
+* A `true|false` flag without a value means `true`.
+* Lists are comma-separated text or TOML arrays.
+* In TOML, you can write `listen.quic = \"...\"`, or put `quic` under `[listen]`.
+";
+
+const TOML_HEAD: &str = "\
+# This file lists every node option with its default value. config.md describes each one in full. Options
+# without a default are commented out and show an example. Use it with `flotilla start --config FILE`.
+# Generated from node/config/src/options/table.rs by `UPDATE_GOLDENFILES=1 cargo test -p flotilla-config`.
+";
+
+/// The passwords that appear in the examples of this or an earlier release. A new node refuses them.
+pub const EXAMPLE_PASSWORDS: [&str; 2] = ["the output of `openssl rand -hex 32`", "a long secret"];
+
+/// Example values for the options that have no default.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("node_id", "1"),
+    ("advertise", "node1:7400"),
+    ("labels", "zone=a"),
+    ("join", "node2:7400,node3:7400"),
+    ("initial_cluster", "1=node1:7400,2=node2:7400,3=node3:7400"),
+    ("split_keys", "g,n,t"),
+    ("certs.cert", "./certs/node-1.crt"),
+    ("certs.key", "./certs/node-1.key"),
+    ("certs.server_cert", "/etc/ssl/flotilla/fullchain.pem"),
+    ("certs.server_key", "/etc/ssl/flotilla/key.pem"),
+    ("certs.client_ca", "/etc/ssl/flotilla/applications.crt"),
+    ("storage.log_dir", "/mnt/fast/flotilla"),
+    ("resp.password", EXAMPLE_PASSWORDS[0]),
+    ("security_log.file", "/var/log/flotilla/security.log"),
+];
+
+/// Returns the text of docs/reference/config.md.
+pub fn markdown() -> String {
+    TABLE.iter().fold(HEAD.to_string(), |mut text, spec| {
+        section(&mut text, spec).expect("writing to a String cannot fail");
+        text
+    })
+}
+
+fn section(text: &mut String, spec: &OptionSpec) -> std::fmt::Result {
+    let dev = if spec.scope == super::Scope::Any {
+        " (also `dev`)"
+    } else {
+        ""
+    };
+    writeln!(text, "\n## `{}`{dev}\n", spec.key)?;
+    writeln!(text, "{}\n", spec.doc)?;
+    writeln!(text, "* flag: `--{} {}`", spec.flag(), spec.form)?;
+    writeln!(text, "* environment: `{}`", spec.env())?;
+    match spec.default {
+        "" => writeln!(text, "* default: none"),
+        default => writeln!(text, "* default: `{default}`"),
+    }
+}
+
+/// Returns the text of docs/reference/flotilla.toml, a configuration file that lists every option.
+pub fn toml() -> String {
+    TABLE.iter().fold(TOML_HEAD.to_string(), |mut text, spec| {
+        line(&mut text, spec).expect("writing to a String cannot fail");
+        text
+    })
+}
+
+fn line(text: &mut String, spec: &OptionSpec) -> std::fmt::Result {
+    let end = spec.doc.find(". ").map_or(spec.doc.len(), |at| at + 1);
+    let (sign, value) = match spec.default {
+        "" => ("#", example(spec.key)),
+        default => ("", default),
+    };
+    let quote = if (spec.form == "N" && value != "auto") || spec.is_switch() {
+        ""
+    } else {
+        "\""
+    };
+    writeln!(text, "\n# {}", &spec.doc[..end])?;
+    writeln!(text, "{sign}{} = {quote}{value}{quote}", spec.key)
+}
+
+fn example(key: &str) -> &'static str {
+    let found = EXAMPLES.iter().find(|(of, _)| *of == key);
+    found.expect("every option without a default has an example").1
+}

@@ -1,0 +1,117 @@
+//! Detects unknown `FLOTILLA_` environment variables. A mistyped variable has no effect, so the node logs a
+//! warning about it.
+
+use super::TABLE;
+use super::table::{edits, nearest};
+use std::ffi::OsString;
+
+/// The prefix of all of Flotilla's environment variables.
+const PREFIX: &str = "FLOTILLA_";
+/// The variables, without the prefix, that the command line reads in addition to those of the option table. A
+/// test in `cli` checks this list.
+pub const OF_COMMANDS: [&str; 7] = ["CA", "CERT", "CONFIG", "ENDPOINTS", "KEY", "OUTPUT", "TIMEOUT"];
+/// The variables, without the prefix, that the project's tests read. A name that ends in `_` is a prefix.
+const OF_TESTS: [&str; 7] = [
+    "CHAOS_SEED",
+    "CHAOS_SEEDS",
+    "LEDGER",
+    "RUN_SEED",
+    "SEED",
+    "TESTS_",
+    "THOROUGH",
+];
+
+/// Returns a warning for each variable that starts with `FLOTILLA_` but is never read.
+pub fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
+    let texts = variables.map(|pair| {
+        (
+            pair.0.to_string_lossy().into_owned(),
+            pair.1.to_string_lossy().into_owned(),
+        )
+    });
+    let named = texts.filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?.to_owned(), value)));
+    let unknown = named.filter(|(name, value)| !is_known(name) && !is_of_kubernetes(name, value));
+    unknown
+        .map(|(name, _)| match meant(&name) {
+            Some(near) => format!("{PREFIX}{name} has no effect: did you mean {near}?"),
+            None => format!(
+                "{PREFIX}{name} has no effect: docs/reference/config.md lists the variables of all options"
+            ),
+        })
+        .collect()
+}
+
+fn is_known(name: &str) -> bool {
+    let is_of_tests = |known: &str| match known.ends_with('_') {
+        true => name.starts_with(known),
+        false => name == known,
+    };
+    OF_COMMANDS.contains(&name)
+        || OF_TESTS.iter().any(|known| is_of_tests(known))
+        || TABLE.iter().any(|spec| spec.env()[PREFIX.len()..] == *name)
+}
+
+/// Returns `true` for variables that Kubernetes sets if a service is named `flotilla`, such as
+/// `FLOTILLA_SERVICE_HOST` and `FLOTILLA_PORT_7400_UDP_ADDR`.
+fn is_of_kubernetes(name: &str, value: &str) -> bool {
+    let name = format!("_{name}");
+    let has_port = |rest: &str| rest.starts_with(|next: char| next.is_ascii_digit());
+    name.contains("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.split("_PORT_").skip(1).any(has_port)
+        || name.ends_with("_PORT") && value.contains("://")
+}
+
+/// Suggests the variable that the user probably meant: a command-line variable within a few edits of `name`,
+/// or else the variable of the option with the most similar key.
+fn meant(name: &str) -> Option<String> {
+    let of_commands = OF_COMMANDS.iter().map(|known| (edits(name, known), *known)).min();
+    let near = of_commands.filter(|(edits, _)| *edits <= 1 + name.len() / 8);
+    let option = || TABLE.iter().find(|spec| Some(spec.key) == nearest(name));
+    near.map(|(_, known)| format!("{PREFIX}{known}"))
+        .or_else(|| option().map(super::OptionSpec::env))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn said(name: &str, value: &str) -> Vec<String> {
+        unknown_variables(std::iter::once((name.into(), value.into())))
+    }
+
+    #[test]
+    fn a_mistyped_variable_is_named_with_what_was_meant() {
+        for (wrong, right) in [
+            ("FLOTILLA_RESP_ALLOWFLUSH", "FLOTILLA_RESP_ALLOW_FLUSH"),
+            ("FLOTILLA_DATADIR", "FLOTILLA_DATA_DIR"),
+            ("FLOTILLA_PASSWORD", "FLOTILLA_RESP_PASSWORD"),
+            ("FLOTILLA_ENDPOINT", "FLOTILLA_ENDPOINTS"),
+        ] {
+            let expected = format!("{wrong} has no effect: did you mean {right}?");
+            assert_eq!(said(wrong, "x"), [expected]);
+        }
+        assert!(said("FLOTILLA_COLOUR", "x")[0].contains("docs/reference/config.md"));
+    }
+
+    #[test]
+    fn what_somebody_reads_or_another_program_sets_is_no_mistake() {
+        for (name, value) in [
+            ("FLOTILLA_RESP_ALLOW_FLUSH", "true"),
+            ("FLOTILLA_ENDPOINTS", "a:1"),
+            ("FLOTILLA_TESTS_BINARY", "flotilla"),
+            ("HOME", "/root"),
+            ("FLOTILLA_SERVICE_HOST", "10.0.0.1"),
+            ("FLOTILLA_SERVICE_PORT_QUIC", "7400"),
+            ("FLOTILLA_RESP_PORT", "tcp://10.0.0.1:6380"),
+            ("FLOTILLA_PORT_7400_UDP_ADDR", "10.0.0.1"),
+        ] {
+            assert_eq!(said(name, value), [""; 0], "{name}");
+        }
+        assert_eq!(
+            said("FLOTILLA_RESP_PORT", "6380").len(),
+            1,
+            "somebody means a port"
+        );
+    }
+}

@@ -1,0 +1,13 @@
+//! The fuzz target for the reader of names in client certificates.
+
+/// Reads the common name of a client certificate. Returns `true` if it has one.
+pub fn common_name(data: &[u8]) -> bool {
+    super::subject::common_name(data).is_some()
+}
+
+/// Returns a certificate that has only the fields which `common_name` reads, and the name `app`.
+pub fn common_name_seeds() -> Vec<Vec<u8>> {
+    let before_subject = b"\x30\x1b\x30\x19\x02\x01\x01\x30\x00\x30\x00\x30\x00";
+    let subject = b"\x30\x0e\x31\x0c\x30\x0a\x06\x03\x55\x04\x03\x0c\x03app";
+    vec![[&before_subject[..], subject].concat()]
+}

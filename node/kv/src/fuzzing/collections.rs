@@ -1,0 +1,232 @@
+//! The fuzz target for the heads and members of collections, and for the requests that work on them.
+//!
+//! An import or a restore may store any collection that `CollectionChange::is_valid` accepts, even if its head and its
+//! members contradict each other. No request may panic on such a collection.
+
+use crate::limits::PACKED_BYTES_MAX;
+use crate::query::fetch::Members;
+use crate::record::Record;
+use crate::state::user_row;
+use crate::types::hash::HashOperation;
+use crate::types::list::{End, ListOperation};
+use crate::types::set::SetOperation;
+use crate::types::sorted_set::{AddOptions, SortedSetOperation};
+use crate::types::stream::{Attempt, GroupChange, Id, NewId, Position, Read, Reader, StreamOperation};
+use crate::{
+    Answer, Applier, Change, CollectionChange, Command, Content, Direction, Effect, Install, KeyCommand,
+    Query, Slice, Typed, TypedOperation, Watched, evaluate, head::Kind, members,
+};
+use bytes::Bytes;
+use multiraft::{Queried, Stamp};
+use std::collections::BTreeMap;
+
+type Rows = BTreeMap<Bytes, Bytes>;
+
+/// The keys that hold the input's collection.
+const KEYS: [Slice<'_>; 2] = [Slice(b"a"), Slice(b"b")];
+const NOW: Stamp = Stamp(1_000);
+/// The names of the members in the seeds. The first one is also the name of a stream's group and of its consumer.
+const NAMES: [Slice<'_>; 3] = [Slice(&[1]), Slice(b"2"), Slice(b"three")];
+/// For each variant of `TypedOperation`, the type that it works on and the number of its operations that have seeds.
+const OPERATIONS: [(Kind, u8); 8] = [
+    (Kind::Hash, 17),
+    (Kind::List, 13),
+    (Kind::SortedSet, 17),
+    (Kind::List, 1),
+    (Kind::Set, 15),
+    (Kind::Set, 3),
+    (Kind::Set, 1),
+    (Kind::Stream, 15),
+];
+
+/// Installs the collection with which `data` begins, and runs the rest as a query and twice as a command. Checks that
+/// every answer can be decoded. Returns `true` if the collection and the request are valid.
+pub fn collection(data: &[u8]) -> bool {
+    let Ok((change, request)) = postcard::take_from_bytes::<CollectionChange<'_>>(data) else {
+        return false;
+    };
+    let mut rows = Rows::new();
+    if apply(&mut rows, &install(&change, None).encode()) != Answer::Done {
+        return false;
+    }
+    if let Queried::Answer(answer) = evaluate(&rows, request, NOW) {
+        Answer::decode(answer).expect("a query answers with an answer");
+    }
+    (0..2).for_each(|_| drop(apply(&mut rows, request)));
+    Command::decode(request).is_ok() || Query::decode(request).is_ok()
+}
+
+fn apply(rows: &mut Rows, command: &[u8]) -> Answer {
+    let mut applier = Applier::begin(rows);
+    let answer = applier.command(NOW, command);
+    applier.finish();
+    Answer::decode(answer).expect("apply answers with an answer")
+}
+
+/// Returns the command that installs `change` at both keys if they have this version.
+fn install<'a>(change: &CollectionChange<'a>, version: Option<u64>) -> Command<'a> {
+    let change = |key| Change {
+        key,
+        content: Content::Collection(change.clone()),
+        deadline: None,
+    };
+    Command::Install(Install {
+        grows: true,
+        sampled: None,
+        checks: KEYS.map(|key| Watched { key, version }).into(),
+        changes: KEYS.map(change).into(),
+    })
+}
+
+/// Encodes an operation on `keys`, as a command or as a query.
+fn encode<'a>(keys: &[Slice<'a>], operation: impl Into<TypedOperation<'a>>) -> Bytes {
+    let (keys, seed, operation) = (keys.to_vec(), 0, operation.into());
+    let typed = Typed {
+        keys,
+        seed,
+        operation,
+    };
+    match typed.effect() {
+        Effect::Reads => Query::Typed(typed).encode(),
+        Effect::Shrinks | Effect::Grows => Command::Typed(typed).encode(),
+    }
+}
+
+/// Returns the operations that add a member to a collection, and that remove it again. `number` must increase.
+fn add_and_remove(kind: Kind, name: Slice<'_>, number: u32) -> [TypedOperation<'_>; 2] {
+    let (names, id) = (
+        vec![name],
+        Id {
+            ms: number.into(),
+            sequence: 1,
+        },
+    );
+    match kind {
+        Kind::Hash => [
+            HashOperation::Set(vec![(name, name)]).into(),
+            HashOperation::Delete(names).into(),
+        ],
+        Kind::Set => [
+            SetOperation::Add(names.clone()).into(),
+            SetOperation::Remove(names).into(),
+        ],
+        Kind::List => [
+            ListOperation::Push(End::Right, names).into(),
+            ListOperation::Pop(End::Right, None).into(),
+        ],
+        Kind::SortedSet => [
+            SortedSetOperation::Add(AddOptions::default(), vec![(f64::from(number).into(), name)]).into(),
+            SortedSetOperation::Remove(names).into(),
+        ],
+        Kind::Stream => {
+            let add = StreamOperation::Add {
+                id: NewId::Exactly(id),
+                fields: vec![name; 2],
+                trim: None,
+                creates: true,
+            };
+            [add.into(), StreamOperation::Delete(Ok(vec![id])).into()]
+        }
+    }
+}
+
+/// Returns the operations that give a stream a group with a consumer and pending entries.
+fn consume() -> [TypedOperation<'static>; 2] {
+    let create = GroupChange::Create {
+        after: Ok(Some(Id { ms: 0, sequence: 0 })),
+        entries_read: None,
+        creates_stream: false,
+    };
+    let read = Read {
+        positions: vec![Ok(Position::New)],
+        count: 2,
+        reader: Some(Reader {
+            group: NAMES[0],
+            consumer: NAMES[0],
+            acknowledges: false,
+        }),
+        attempt: Attempt::Only,
+    };
+    [
+        StreamOperation::ChangeGroup(NAMES[0], create).into(),
+        StreamOperation::Read(read).into(),
+    ]
+}
+
+/// Returns an encoded collection with three members. It stays large once it has had a long member.
+fn sample(kind: Kind, is_large: bool) -> Vec<u8> {
+    let (mut rows, long) = (Rows::new(), vec![7; PACKED_BYTES_MAX]);
+    let mut operations = Vec::new();
+    for (number, name) in (1..).zip(NAMES) {
+        operations.extend(add_and_remove(kind, name, number).into_iter().take(1));
+    }
+    operations.extend(
+        add_and_remove(kind, Slice(&long), 9)
+            .into_iter()
+            .filter(|_| is_large),
+    );
+    operations.extend(consume().into_iter().filter(|_| kind == Kind::Stream));
+    for operation in operations {
+        apply(&mut rows, &encode(&KEYS[..1], operation));
+    }
+    let record = Record::decode(rows[&user_row(KEYS[0].0)].clone()).expect("a key's row is a record");
+    let members = rows
+        .iter()
+        .filter_map(|(row, value)| Some((Slice(members::split(row)?.2), Some(Slice(value)))));
+    CollectionChange {
+        head: Slice(&record.value),
+        is_new: true,
+        members: members.collect(),
+    }
+    .encode()
+}
+
+/// Returns an encoded operation, given the numbers of its type and its variant. The bytes of its arguments are 1, so
+/// that they name the first member. For a stream, most are 0 instead, because 1 would mark an argument as malformed.
+fn operation(kind: Kind, numbers: [u8; 2]) -> Bytes {
+    let bytes = [&numbers[..], &[1; 2], &[u8::from(kind != Kind::Stream); 64]].concat();
+    let (operation, _) =
+        postcard::take_from_bytes::<TypedOperation<'_>>(&bytes).expect("the operation exists");
+    encode(&KEYS, operation)
+}
+
+/// Returns seed inputs with the requests of programs and with every operation, on packed and on large collections.
+pub fn collection_seeds() -> Vec<Vec<u8>> {
+    let ([key, to], list) = (KEYS, sample(Kind::List, true));
+    let members = Members {
+        key,
+        version: 1,
+        start: Slice(&[]),
+        end: Slice(&[9]),
+        direction: Direction::Backward,
+        count: 2,
+        holder: Some(7),
+    };
+    let change = CollectionChange::decode(&list).expect("it was just encoded");
+    let requests = [
+        Query::Heads {
+            keys: KEYS.into(),
+            reservation: None,
+        }
+        .encode(),
+        Query::Members(members).encode(),
+        Query::Release { key, holder: 7 }.encode(),
+        Query::Describe { key }.encode(),
+        install(&change, Some(1)).encode(),
+        KeyCommand::Rename {
+            key,
+            to,
+            absent: false,
+        }
+        .encode(),
+    ];
+    let mut seeds: Vec<Vec<u8>> = requests.map(|request| [&list[..], &request].concat()).into();
+    for (number, (kind, count)) in (0..).zip(OPERATIONS) {
+        let samples = [true, false].map(|is_large| sample(kind, is_large));
+        let variants = (0..count).zip(samples.iter().cycle());
+        seeds.extend(
+            variants.map(|(variant, sample)| [&sample[..], &operation(kind, [number, variant])].concat()),
+        );
+    }
+    seeds
+}

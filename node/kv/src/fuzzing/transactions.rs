@@ -1,0 +1,121 @@
+//! The fuzz target for the entries of transactions across ranges and their replies.
+
+use crate::txn::Place;
+use crate::txn::locks::Locks;
+use crate::txn::protocol::{Attempt, Change, Commit, Home, Lock, Message, Once, Reply, Resolve, Row};
+use crate::{Answer, Applier, Mark, Slice};
+use bytes::Bytes;
+use multiraft::Stamp;
+use std::collections::BTreeMap;
+
+const ATTEMPT: Attempt = Attempt {
+    node: 1,
+    incarnation: 2,
+    number: 3,
+};
+const KEY: Slice<'_> = Slice(b"key");
+const PLACE: Place = Place {
+    group: 2,
+    generation: 1,
+};
+const ONCE: Once<'_> = Once {
+    key: KEY,
+    mark: Mark {
+        client: 1,
+        number: 1,
+        expires: 5000,
+    },
+};
+
+/// Decodes `data` as a message and as a reply, and checks their round trips. Applies it twice to a range that
+/// has an intent, and checks the answers and that the range's rows still describe its locks.
+pub fn transaction(data: &[u8]) -> bool {
+    let (message, reply) = (Message::decode(data), Reply::decode(data));
+    if let Some(message) = &message {
+        assert_eq!(Message::decode(&message.encode()).as_ref(), Some(message));
+    }
+    if let Some(reply) = &reply {
+        assert_eq!(Reply::decode(&reply.encode()).as_ref(), Some(reply));
+    }
+    if message.is_some() {
+        let (mut rows, mut locks) = (BTreeMap::<Bytes, Bytes>::new(), Locks::default());
+        for payload in [&lock(KEY).encode(), data, data] {
+            let mut applier = Applier::begin(&mut rows);
+            let answer = applier.command_with(&mut locks, PLACE, Stamp(1000), payload);
+            applier.finish();
+            assert!(Reply::decode(&answer).is_some() || Answer::decode(answer).is_some());
+        }
+        let loaded = Locks::load(&rows);
+        assert!(loaded.intents().eq(locks.intents()) && loaded.records().eq(locks.records()));
+    }
+    message.is_some() || reply.is_some()
+}
+
+fn lock(key: Slice<'_>) -> Message<'_> {
+    Message::Lock(Lock {
+        attempt: ATTEMPT,
+        home: KEY,
+        keys: vec![(key, true)],
+        as_home: Some(Home {
+            group: PLACE.group,
+            generation: PLACE.generation,
+            once: Some(ONCE),
+        }),
+        grows: true,
+        values_max: 1000,
+        waits: true,
+        age_us: 400,
+        extent: (KEY, key),
+    })
+}
+
+/// Returns an encoding of each message and of each kind of reply that has fields.
+pub fn transaction_seeds() -> Vec<Vec<u8>> {
+    let (attempt, value) = (ATTEMPT, Slice(b"value"));
+    let changes = vec![Change {
+        key: KEY,
+        content: crate::Content::String(value),
+        deadline: Some(9000),
+    }];
+    let home = Resolve {
+        attempt,
+        key: KEY,
+        number: Some(1),
+        changes,
+    };
+    let messages = [
+        lock(Slice(b"other")),
+        Message::Resolve(home.clone()),
+        Message::Commit(Commit {
+            others: vec![home.clone()],
+            home,
+            kept: Some((ONCE, value)),
+        }),
+        Message::Abort { attempt, home: KEY },
+        Message::Forget { attempt, home: KEY },
+    ];
+    let rows = vec![
+        None,
+        Some(Row {
+            version: 4,
+            deadline: None,
+            is_collection: false,
+            length: 5,
+            value,
+        }),
+    ];
+    let replies = [
+        Reply::Granted {
+            number: 5,
+            clock: 1000,
+            rows,
+        },
+        Reply::Kept(value),
+        Reply::Committed(value),
+    ];
+    let encoded = messages
+        .iter()
+        .map(Message::encode)
+        .chain(replies.iter().map(Reply::encode));
+    encoded.map(Vec::from).collect()
+}

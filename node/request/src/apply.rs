@@ -1,0 +1,787 @@
+//! The replicated state machine that each worker of this node runs.
+//!
+//! [`Machine`] connects the key-value state machine (`flotilla_kv`) and that of the meta group
+//! (`flotilla_meta`) to the rows in the store. It adds what those crates do not know: which keys each group
+//! serves, and which time a leader gives its entries. It also publishes the figures that the metrics and the
+//! expiry of keys (`cluster/expiry.rs`) need.
+//!
+//! Consecutive ordinary entries are applied as one batch (`batch.rs`). An entry of a split, a merge, an audit
+//! or a clock repair concerns the whole range, so the batch before it is finished first, and its own
+//! submodule then applies it. Before any of this, `cached.rs` loads the rows that the entries need, so that
+//! the worker rarely waits for the disk.
+
+use crate::range_clock::{RangeClock, WallClock, shown_ahead};
+use crate::range_ops::audit::Audit;
+use crate::range_ops::capture::Capture;
+use crate::range_ops::drain::needs_drain;
+use crate::range_ops::merge::steps::Frozen;
+use crate::range_ops::merge::{self, is_merge};
+use crate::view::View;
+use batch::Batch;
+use bytes::Bytes;
+use cached::CachedRows;
+use flotilla_kv::clock_repair::Repairs;
+use flotilla_kv::pending::PendingWrites;
+use flotilla_kv::spans::protocol::{Write, is_for_span};
+use flotilla_kv::txn::Place;
+use flotilla_kv::txn::locks::Locks;
+use flotilla_kv::txn::protocol::{Message, is_message};
+use flotilla_kv::{self as kv, RangeStats, Span};
+use flotilla_meta::{self as meta, descriptor::RangeDescriptor};
+use flotilla_telemetry::metrics::Metrics;
+use flotilla_telemetry::stages::WriteTrace;
+use installs::Installs;
+use loads::Counted;
+use multiraft::host::HostClock;
+use multiraft::{
+    Clock, CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
+    ReplicaId, RestoredGroup, SplitChild, Stamp, StateMachine, Term, Unapplied,
+};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use store_redb::{ReleasedRows, WorkerState};
+
+mod audits;
+#[cfg(test)]
+mod audits_tests;
+mod batch;
+mod cached;
+#[cfg(test)]
+mod cached_tests;
+mod captures;
+mod clock_repairs;
+mod installs;
+mod loads;
+#[cfg(test)]
+mod locks_tests;
+mod merges;
+#[cfg(test)]
+mod merges_tests;
+mod samples;
+mod splits;
+#[cfg(test)]
+mod splits_tests;
+#[cfg(test)]
+mod tests;
+
+pub use audits::{Audited, Audits, Barred, Finding};
+pub use loads::{Load, Loads};
+
+/// The state machine of one worker's groups.
+pub struct Machine {
+    node: NodeId,
+    state: WorkerState,
+    groups: FxHashMap<GroupId, Box<Local>>,
+    /// The child replicas that splits created during the last `apply`.
+    born: Vec<SplitChild>,
+    watch: Watch,
+    installs: Installs,
+    /// The time at which the worker's current turn began.
+    now: Instant,
+    /// The result of `WallClock::ahead`, cached for the current turn. `None` until it is first needed.
+    wall_ahead: Option<i64>,
+}
+
+/// The shared handles through which a state machine reports to the rest of the node. Reporting does not
+/// affect any answer.
+#[derive(Clone)]
+pub struct Watch {
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
+    /// The tracer that measures the time that writes spend in each stage.
+    pub trace: Arc<WriteTrace>,
+    /// The clock and the next expiry time of each group.
+    pub expiries: Arc<Expiries>,
+    /// This node's view of all ranges.
+    pub view: View,
+    /// The size and request counters of each range.
+    pub loads: Arc<Loads>,
+    /// The results of the audits that compare a range's replicas.
+    pub audits: Arc<Audits>,
+}
+
+/// The in-memory state of one group's replica, apart from its rows.
+struct Local {
+    range: RangeDescriptor,
+    clock: Stamp,
+    expiry: Arc<AtomicU64>,
+    pace: Arc<Mutex<RangeClock>>,
+    repairs: Repairs,
+    is_repairing: Arc<AtomicBool>,
+    load: Arc<Counted>,
+    /// The average size of a key with its value, in bytes.
+    row_bytes: u64,
+    /// The state of the most recently started audit.
+    audit: Option<Box<Audit>>,
+    /// The ID and the result of the most recently completed audit.
+    audited: Option<(u64, Audited)>,
+    is_barred: bool,
+    /// Set while the range is frozen for a merge into its left neighbour. A frozen range serves no keys.
+    frozen: Option<Frozen>,
+    /// The keys that the unapplied entries write, which decide whether a read may overtake those entries. Set
+    /// when a read first tries to overtake them, and `None` once they are applied.
+    pending: Option<Box<PendingWrites>>,
+    /// The intents and commit records of transactions across ranges.
+    locks: Locks,
+    /// The version of the last change that a feed has recorded, or 0.
+    last_change: u64,
+    /// The size of the largest change that a feed has recorded lately. It decays with each batch.
+    change_bytes: u64,
+    /// Whether a restore has fenced some of the range's keys.
+    is_fenced: bool,
+    /// The term of the last applied entry.
+    applied_term: Term,
+    /// The index of the last entry that may have changed the range's bounds.
+    reshaped: Index,
+}
+
+/// The time of each group on this node, and when its next key may expire. `cluster/expiry.rs` reads this to
+/// decide when to propose a timestamp.
+#[derive(Default)]
+pub struct Expiries {
+    groups: Mutex<BTreeMap<GroupId, Timed>>,
+    /// The node's wall clock, smoothed so that it does not jump.
+    pub wall: WallClock,
+}
+
+#[derive(Clone)]
+struct Timed {
+    next: Arc<AtomicU64>,
+    /// Whether a repair of the group's clock is unfinished.
+    is_repairing: Arc<AtomicBool>,
+    pace: Arc<Mutex<RangeClock>>,
+}
+
+/// The expiry time that means that no key of the group has a deadline.
+const NEVER: u64 = u64::MAX;
+
+impl Expiries {
+    /// Starts the node's clock, which then runs at the speed of real time. In a cluster of several `nodes`,
+    /// the clock is unconfirmed until `range_clock/confirmation.rs` has compared it with the others.
+    pub fn begin(clock: &impl Clock, nodes: usize) -> Arc<Expiries> {
+        let expiries = Expiries::default();
+        if nodes > 1 {
+            expiries.wall.doubt();
+        }
+        expiries.wall.ahead(clock.now(), clock.stamp());
+        Arc::new(expiries)
+    }
+
+    /// Returns this node's time in milliseconds since 1970. It does not follow sudden changes of the system
+    /// clock.
+    pub fn time(&self, clock: HostClock) -> u64 {
+        let now = clock.now();
+        self.wall.time(now, clock.stamp()).0
+    }
+
+    /// Returns how far the time that this node would give the group as its leader is ahead of the node's own time.
+    pub fn range_ahead_ms(&self, group: GroupId, now: Instant, shown: Stamp) -> i64 {
+        let (timed, ahead) = (self.of(group), self.wall.ahead(now, shown));
+        let is_free = timed.next.load(Ordering::Relaxed) == NEVER;
+        // Use a copy of the range clock, because `stamp` changes it and no timestamp is issued here.
+        let time = { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), is_free);
+        shown_ahead(now, time) - ahead
+    }
+
+    /// Returns `true` while a repair of the group's clock is unfinished.
+    pub fn is_repairing(&self, group: GroupId) -> bool {
+        self.of(group).is_repairing.load(Ordering::Relaxed)
+    }
+
+    /// Returns the median of the clocks of this node's groups, as an offset from the monotonic clock.
+    pub fn median_clock(&self, now: Instant) -> Option<i64> {
+        let groups = lock(&self.groups);
+        let mut clocks: Vec<Stamp> = groups.values().map(|timed| lock(&timed.pace).clock()).collect();
+        clocks.sort_unstable();
+        clocks.get(clocks.len() / 2).map(|clock| shown_ahead(now, *clock))
+    }
+
+    /// Returns the groups in which a key may have expired, assuming that this node leads them. `shown` is the
+    /// current reading of the system clock.
+    pub fn due(&self, now: Instant, shown: Stamp) -> Vec<GroupId> {
+        let ahead = self.wall.ahead(now, shown);
+        let is_due = |timed: &Timed| {
+            let next = timed.next.load(Ordering::Relaxed);
+            // Use a copy of the range clock, because only the leader may issue timestamps.
+            next != NEVER && next <= { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), false).0
+        };
+        let groups = lock(&self.groups);
+        let due = groups.iter().filter(|(_, timed)| is_due(timed));
+        due.map(|(&group, _)| group).collect()
+    }
+
+    fn of(&self, group: GroupId) -> Timed {
+        let new = || Timed {
+            next: Arc::new(AtomicU64::new(NEVER)),
+            is_repairing: Arc::default(),
+            pace: Arc::new(Mutex::new(RangeClock::new(Stamp(0), Instant(0)))),
+        };
+        lock(&self.groups).entry(group).or_insert_with(new).clone()
+    }
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Machine {
+    /// Creates a state machine on top of `state`. `found` lists the groups that were restored from disk,
+    /// which the worker opens later, one by one.
+    pub fn new(node: NodeId, state: WorkerState, found: &[RestoredGroup], watch: Watch) -> Machine {
+        for found in found {
+            watch.view.settle(found.group, state.worker());
+        }
+        Machine {
+            node,
+            state,
+            groups: FxHashMap::default(),
+            born: Vec::new(),
+            watch,
+            installs: Installs::default(),
+            now: Instant(0),
+            wall_ahead: None,
+        }
+    }
+
+    /// Applies entries that contain no clock repair. `clock_repairs.rs` must already have removed the repair
+    /// count from their timestamps.
+    fn apply_entries(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        let since = std::time::Instant::now();
+        let local = self
+            .groups
+            .get_mut(&group)
+            .expect("groups are opened before they apply");
+        let (generation, before) = (local.range.generation, (local.last_change, local.is_fenced));
+        let mut left = entries;
+        while !left.is_empty() {
+            let usual = left.iter().position(is_of_the_range);
+            let (usual, rest) = left.split_at(usual.unwrap_or(left.len()));
+            let changed = local.apply(&mut self.state, usual, answers);
+            self.watch.view.interests().on_change(&changed);
+            left = rest;
+            if let Some((entry, rest)) = rest.split_first() {
+                if let Some(stamp) = local.must_drain(entry) {
+                    local.pass(stamp, &mut self.state);
+                    answers.push(kv::answer::failed(kv::Failure::Locked));
+                } else if merges::ordered(entry).is_some() {
+                    self.installs.on_new_keys(self.now);
+                    answers.push(local.merge(&mut self.state, entry, self.now));
+                    self.watch
+                        .view
+                        .freeze(group, local.frozen.map(|frozen| GroupId(frozen.into)));
+                } else if audits::ordered(entry).is_some() {
+                    answers.push(local.audit(self.node, &mut self.state, entry, &self.watch.audits));
+                } else {
+                    let here = (self.node, &self.watch.view);
+                    let (answer, born) = local.split(here, &mut self.state, entry);
+                    answers.push(answer);
+                    let pace = local.heard(std::slice::from_ref(entry), self.now);
+                    for child in &born {
+                        *lock(&self.watch.expiries.of(child.group).pace) = pace;
+                    }
+                    self.born.extend(born);
+                }
+                left = rest;
+            }
+        }
+        // A frozen range keeps its generation when its membership changes, so the generation alone does not
+        // show whether the view needs the new descriptor.
+        let is_membership = |entry: &Entry| matches!(entry.payload, Payload::Membership(_));
+        let has_other_members = local.frozen.is_some() && entries.iter().any(is_membership);
+        if local.range.generation != generation || has_other_members {
+            self.watch.view.note(&local.range);
+        }
+        if let Some(last) = entries.last() {
+            self.state.mark_applied(group, last.id);
+            local
+                .pending
+                .take_if(|pending| pending.is_obsolete(last.id.index));
+        }
+        local.heard(entries, self.now);
+        self.publish_changes(group, before);
+        self.watch.trace.applied(group, since);
+        let applied = &self.watch.metrics.raft.applied_entries;
+        applied.inc_by(entries.len() as u64);
+    }
+
+    /// Publishes the state of a replica that was just opened.
+    fn publish_opened(&self, group: GroupId, local: &Local) {
+        let view = &self.watch.view;
+        view.note(&local.range);
+        view.freeze(group, local.frozen.map(|frozen| GroupId(frozen.into)));
+        view.locks().reset(group, &local.locks);
+        view.set_fenced(group, local.is_fenced);
+        if local.last_change > 0 {
+            view.feeds().publish(group, local.last_change);
+        }
+    }
+
+    /// Publishes the changes of the group's locks. Publishes its last recorded change and whether it is fenced,
+    /// if they differ from the given values.
+    fn publish_changes(&mut self, group: GroupId, (last_change, was_fenced): (u64, bool)) {
+        let local = self.groups.get_mut(&group);
+        let local = local.expect("groups are opened before they apply");
+        let updates = local.locks.take_updates();
+        if !updates.is_empty() {
+            self.installs.note(&updates, self.now);
+            self.watch.view.locks().update(group, &updates);
+        }
+        if local.last_change != last_change {
+            self.watch.view.feeds().publish(group, local.last_change);
+        }
+        if local.is_fenced != was_fenced {
+            self.watch.view.set_fenced(group, local.is_fenced);
+        }
+    }
+}
+
+impl StateMachine for Machine {
+    fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        self.apply_stamped(group, entries, answers);
+        if let (Some(local), Some(last)) = (self.groups.get_mut(&group), entries.last()) {
+            local.applied_term = last.id.term;
+        }
+    }
+
+    fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
+        let Some(local) = self.groups.get(&group).filter(|_| self.state.may_miss()) else {
+            return Ok(());
+        };
+        let rows = CachedRows::new(&self.state, group);
+        local.prefetch(&rows, entries);
+        rows.finish()
+    }
+
+    fn split_off(&mut self) -> Vec<SplitChild> {
+        std::mem::take(&mut self.born)
+    }
+
+    fn discard_child(&mut self, child: GroupId) {
+        self.state.forget(child);
+        self.watch.view.unsettle(child);
+    }
+
+    fn can_relocate(&self) -> bool {
+        true
+    }
+
+    fn release(&mut self, group: GroupId) -> ReleasedState {
+        let local = self.groups.remove(&group);
+        let local = local.expect("groups are opened before they are released");
+        Box::new((local, self.state.release(group)))
+    }
+
+    fn adopt(&mut self, group: GroupId, state: ReleasedState) {
+        let state = state.downcast::<(Box<Local>, ReleasedRows)>();
+        let (local, rows) = *state.expect("all workers run this state machine");
+        self.state.adopt(rows);
+        self.watch.view.relocate(group, self.state.worker());
+        self.installs.on_new_keys(self.now);
+        self.groups.insert(group, local);
+    }
+
+    fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
+        let local = self
+            .groups
+            .get(&group)
+            .expect("groups are opened before they are read");
+        local.load.read(query);
+        let state = &mut self.state;
+        let queried = local.evaluate(&Rows { state, group }, query, stamp);
+        self.pin_if_captured(group, query, &queried);
+        self.installs.date(query, queried, self.now)
+    }
+
+    fn try_query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Result<Queried, LoadId> {
+        let local = self
+            .groups
+            .get(&group)
+            .expect("groups are opened before they are read");
+        let rows = CachedRows::new(&self.state, group);
+        let queried = local.evaluate(&rows, query, stamp);
+        rows.finish()?;
+        local.load.read(query);
+        self.pin_if_captured(group, query, &queried);
+        Ok(self.installs.date(query, queried, self.now))
+    }
+
+    fn try_query_ahead(
+        &mut self,
+        group: GroupId,
+        query: &Bytes,
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Result<Option<Bytes>, LoadId> {
+        let local = self.groups.get_mut(&group);
+        let local = local.expect("groups are opened before they are read");
+        let rows = CachedRows::new(&self.state, group);
+        let answer = local.evaluate_ahead(&rows, query, stamp, unapplied);
+        rows.finish()?;
+        let answer = answer.inspect(|_| local.load.read(query));
+        Ok(answer.map(|answer| self.installs.date_answer(query, answer, self.now)))
+    }
+
+    fn loaded(&mut self) -> LoadId {
+        self.state.loaded()
+    }
+
+    fn clock(&self, group: GroupId) -> Stamp {
+        let local = self.groups.get(&group);
+        local.map_or(Stamp(0), |local| local.repairs.stamp(local.clock))
+    }
+
+    fn tell_time(&mut self, now: Instant) {
+        (self.now, self.wall_ahead) = (now, None);
+        self.installs.start(now);
+        self.watch.trace.turn();
+    }
+
+    fn stamp(&mut self, group: GroupId, wall: Stamp) -> Stamp {
+        let (now, clock) = (self.now, &self.watch.expiries.wall);
+        let Some(local) = self.groups.get(&group) else {
+            return wall;
+        };
+        if clock.is_doubtful() {
+            return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
+        }
+        let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
+        // `is_free` means that nothing expires, neither a key nor the history of a feed. A frozen range never
+        // counts as free, because it publishes no expiry time even if its keys have deadlines.
+        let is_free = local.expiry.load(Ordering::Relaxed) == NEVER && local.frozen.is_none();
+        local
+            .repairs
+            .stamp(lock(&local.pace).stamp(now, (ahead, clock), is_free))
+    }
+
+    fn freeze(&mut self, cut: CutId) {
+        self.state.freeze(cut);
+    }
+
+    fn descriptor(&self, group: GroupId) -> Bytes {
+        let local = self
+            .groups
+            .get(&group)
+            .expect("groups are opened before they are described");
+        local.range.encode()
+    }
+
+    fn growth(&self, command: &[u8]) -> u64 {
+        if is_merge(command) {
+            merge::growth(command)
+        } else if is_message(command) {
+            let grows = Message::decode(command).is_some_and(|message| message.grows());
+            u64::from(grows) * command.len() as u64
+        } else if is_for_span(command) {
+            let grows = Write::decode(command).is_some_and(|write| write.grows());
+            u64::from(grows) * command.len() as u64
+        } else {
+            kv::growth(command)
+        }
+    }
+
+    fn may_split(&self, command: &[u8]) -> bool {
+        crate::range_ops::split::is_split(command)
+    }
+
+    fn may_grow_slightly(&self, command: &[u8]) -> bool {
+        kv::growth::rewrites(command) > 0
+    }
+
+    fn rewrites(&self, group: GroupId, command: &[u8]) -> u64 {
+        // Under a feed, each rewrite of one large value adds a copy of it, so the average would be far too low.
+        let row_bytes = self
+            .groups
+            .get(&group)
+            .map_or(0, |local| local.row_bytes + local.change_bytes);
+        kv::growth::rewrites(command) * row_bytes
+    }
+
+    fn bar(&mut self, group: GroupId, applied: EntryId) {
+        let local = self.groups.get_mut(&group);
+        let local = local.expect("groups are opened before they are barred");
+        local.bar(&mut self.state, applied, &self.watch.audits);
+    }
+
+    fn is_barred(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|local| local.is_barred)
+    }
+
+    fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
+        let range = RangeDescriptor::decode(descriptor)
+            .expect("descriptors were encoded by this program and their checksums verified");
+        let rows = Rows {
+            state: &mut self.state,
+            group,
+        };
+        let (barred, frozen) = (audits::load_barred(&rows), Frozen::load(&rows));
+        let Timed {
+            next: expiry,
+            is_repairing,
+            pace,
+        } = self.watch.expiries.of(group);
+        let repairs = Repairs::load(&rows);
+        is_repairing.store(repairs.is_unfinished(), Ordering::Relaxed);
+        let clock = kv::clock(&rows);
+        lock(&pace).open(clock, self.now);
+        let mut local = Local {
+            range,
+            clock,
+            expiry,
+            pace,
+            repairs,
+            is_repairing,
+            load: self.watch.loads.of(group),
+            row_bytes: 0,
+            audit: None,
+            audited: None,
+            is_barred: barred.is_some(),
+            frozen: None,
+            pending: None,
+            locks: Locks::load(&rows),
+            last_change: 0,
+            change_bytes: 0,
+            is_fenced: false,
+            applied_term: applied.term,
+            reshaped: applied.index,
+        };
+        if let Some(barred) = barred {
+            self.watch.audits.bar(group, barred);
+        }
+        local.publish(kv::range_stats(&rows));
+        local.set_frozen(frozen);
+        let is_alone = self.watch.view.settle(group, self.state.worker());
+        assert!(is_alone, "{group} lives on two workers");
+        self.publish_opened(group, &local);
+        self.installs.on_new_keys(self.now);
+        self.groups.insert(group, Box::new(local));
+    }
+
+    fn may_create(&self, group: GroupId, descriptor: &Bytes) -> bool {
+        self.fits(group, descriptor) && self.watch.view.settle(group, self.state.worker())
+    }
+
+    fn may_bury(&self, group: GroupId) -> bool {
+        self.watch.view.settle(group, self.state.worker())
+    }
+
+    fn possible_hosts(&self, group: GroupId, replica: ReplicaId) -> Vec<NodeId> {
+        let mut hosts = self.watch.view.hosts_without(group, replica);
+        hosts.retain(|host| *host != self.node);
+        hosts
+    }
+
+    fn fits(&self, group: GroupId, descriptor: &Bytes) -> bool {
+        let range = RangeDescriptor::decode(descriptor);
+        range.is_ok_and(|range| range.group == group && self.watch.view.fits(&range))
+    }
+
+    fn claim(&mut self, group: GroupId, descriptor: &Bytes) -> bool {
+        let range = RangeDescriptor::decode(descriptor);
+        range.is_ok_and(|range| range.group == group && self.watch.view.claim(&range))
+    }
+
+    fn forget(&mut self, group: GroupId) {
+        self.groups.remove(&group);
+        self.state.forget(group);
+        self.watch.view.gone(group);
+        self.watch.view.locks().remove(group);
+        self.watch.audits.forget(group);
+    }
+
+    fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
+        self.state.install(group);
+        self.open(group, descriptor, snapshot);
+    }
+}
+
+impl Local {
+    /// Evaluates a query. It has no side effects, because `rows` may lack some rows and the result is then discarded.
+    fn evaluate(&self, rows: &impl kv::State, query: &[u8], stamp: Stamp) -> Queried {
+        let group = self.range.group;
+        if is_merge(query) && group != GroupId::META {
+            return Queried::Answer(self.export(rows, query));
+        } else if self.frozen.is_some() || self.repairs.is_unfinished() {
+            return Queried::Answer(kv::answer::failed(kv::Failure::WrongRange));
+        }
+        let (time, span) = (self.repairs.time(stamp), self.range.span());
+        Queried::Answer(match Capture::decode(query) {
+            _ if group == GroupId::META => meta::evaluate(rows, query),
+            Some(capture) => self.capture(rows, &capture, time).encode(),
+            None if is_for_span(query) => kv::spans::evaluate(rows, query, time, span),
+            None => return self.locks.evaluate(rows, query, time, span),
+        })
+    }
+
+    /// Returns the timestamp of `entry` if the range's intents or commit records forbid it.
+    fn must_drain(&self, entry: &Entry) -> Option<Stamp> {
+        let Payload::Command(stamp, payload) = &entry.payload else {
+            return None;
+        };
+        (!self.locks.is_empty() && needs_drain(payload, self.range.generation)).then_some(*stamp)
+    }
+
+    /// Applies a run of ordinary entries, which contains no split, merge or audit. Returns the keys whose collections
+    /// have changed.
+    fn apply(&mut self, state: &mut WorkerState, entries: &[Entry], answers: &mut Vec<Bytes>) -> Vec<Bytes> {
+        if self.frozen.is_some() {
+            self.apply_frozen(state, entries, answers);
+            return Vec::new();
+        }
+        let group = self.range.group;
+        let mut rows = Rows { state, group };
+        let span: Span<'_> = self.range.span();
+        let mut applier = Batch::begin(group, &mut rows, span);
+        let (mut members, mut changes) = (None, 0);
+        let (mut commands, mut bytes) = (0, 0);
+        for entry in entries {
+            answers.push(match &entry.payload {
+                Payload::Command(stamp, payload) => {
+                    commands += 1;
+                    bytes += payload.len() as u64;
+                    self.clock = self.clock.max(*stamp);
+                    let place = Place {
+                        group: group.0,
+                        generation: self.range.generation + changes,
+                    };
+                    applier.command(&mut self.locks, place, *stamp, payload)
+                }
+                Payload::Noop(stamp) => {
+                    self.clock = self.clock.max(*stamp);
+                    applier.stamp(*stamp);
+                    Bytes::new()
+                }
+                Payload::Membership(membership) => {
+                    members = Some(membership);
+                    changes += 1;
+                    Bytes::new()
+                }
+            });
+        }
+        let changed = applier.take_changed_collections();
+        let range_stats = applier.finish();
+        self.load.wrote(entries, commands + range_stats.steps, bytes);
+        self.publish(range_stats);
+        if let Some(members) = members {
+            splits::save_roles(&mut rows, members);
+            self.range.replicas = members.nodes.clone();
+            self.range.generation += changes;
+        }
+        changed
+    }
+
+    /// Updates the range clock with the last nonzero timestamp in `entries`, and returns a copy of the clock.
+    fn heard(&self, entries: &[Entry], now: Instant) -> RangeClock {
+        let stamp = entries.iter().rev().find_map(|entry| match entry.payload {
+            Payload::Command(stamp, _) | Payload::Noop(stamp) => (stamp.0 > 0).then_some(stamp),
+            Payload::Membership(_) => None,
+        });
+        let mut pace = lock(&self.pace);
+        if let Some(stamp) = stamp {
+            pace.applied(stamp, now);
+        }
+        *pace
+    }
+
+    fn publish(&mut self, range_stats: RangeStats) {
+        let next = match self.repairs.is_unfinished() {
+            // An expiry time of 0 is due at once, so the leader proposes the next step of the clock repair.
+            true => 0,
+            false => range_stats.next_expiry.unwrap_or(NEVER),
+        };
+        self.expiry.store(next, Ordering::Relaxed);
+        self.load.weighs(range_stats.bytes);
+        (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
+        self.is_fenced = range_stats.is_fenced;
+        self.change_bytes = range_stats.largest_change.max(self.change_bytes * 255 / 256);
+    }
+}
+
+/// Returns `true` for an entry of a split, an audit or a merge. Such an entry concerns the whole range, so
+/// the batch of entries before it must be finished first.
+fn is_of_the_range(entry: &Entry) -> bool {
+    splits::ordered(entry).is_some() || audits::ordered(entry).is_some() || merges::ordered(entry).is_some()
+}
+
+/// One group's rows in the worker's state.
+struct Rows<'s> {
+    state: &'s mut WorkerState,
+    group: GroupId,
+}
+
+impl kv::State for Rows<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.state.get(self.group, key)
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        self.state.put(self.group, &key, value);
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        self.state.replace(self.group, key, value)
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        let head = self.state.replace_head(self.group, key, value)?;
+        Some((head.bytes, head.length))
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.state.delete(self.group, key);
+    }
+
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) {
+        let (start, end) = borders(start, end);
+        self.state
+            .scan(self.group, &start, end.as_deref(), &mut |key, value| {
+                visit(key, &Bytes::copy_from_slice(value))
+            });
+    }
+
+    fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: kv::state::Visit<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        self.state.scan_back(self.group, &start, end.as_deref(), visit);
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        let head = self.state.head(self.group, key)?;
+        Some((head.bytes, head.length))
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: kv::state::VisitHeads<'_>) {
+        let (start, end) = borders(start, end);
+        self.state
+            .scan_heads(self.group, &start, end.as_deref(), &mut |key, head| {
+                visit(key, &head.bytes, head.length)
+            });
+    }
+}
+
+/// Converts scan bounds to an inclusive start key and an optional exclusive end key.
+fn borders(start: Bound<&[u8]>, end: Bound<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>) {
+    let start = match start {
+        Bound::Included(key) => key.to_vec(),
+        Bound::Excluded(key) => after(key),
+        Bound::Unbounded => Vec::new(),
+    };
+    let end = match end {
+        Bound::Included(key) => Some(after(key)),
+        Bound::Excluded(key) => Some(key.to_vec()),
+        Bound::Unbounded => None,
+    };
+    (start, end)
+}
+
+/// Returns the smallest key that is greater than `key`.
+fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}

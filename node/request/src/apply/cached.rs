@@ -1,0 +1,203 @@
+//! Reads that never wait for the disk, for `StateMachine::prepare`, `try_query` and `try_query_ahead`.
+//!
+//! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
+//! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
+
+use super::{Local, borders, is_of_the_range};
+use crate::range_ops::audit::Step;
+use bytes::Bytes;
+use flotilla_kv::State;
+use flotilla_kv::clock_repair::Repair;
+use flotilla_kv::pending::{has_deadline, point_keys};
+use flotilla_kv::prefetch::Prefetch;
+use flotilla_kv::state::{Visit, VisitHeads};
+use multiraft::{Entry, GroupId, LoadId, Payload, Queried, Stamp, Unapplied};
+use std::cell::Cell;
+use std::ops::{Bound, ControlFlow};
+use store_redb::WorkerState;
+
+/// The maximum bytes of large values for which one pass over the cached rows queues loads. The size limit of
+/// a query or command has no effect in such a pass, because rows that are not loaded appear absent.
+const LARGE_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum bytes of the meta group's rows that are loaded before its entries are applied.
+const META_BYTES_MAX: usize = 1 << 20;
+
+/// The exclusive upper bound of a group's internal rows, such as its counters and the state of a merge.
+const OWN_ROWS_END: &[u8] = &[0x01];
+
+const READ_ONLY: &str = "cached rows are only read";
+
+/// A read-only view of those rows of one group that are in memory.
+pub(super) struct CachedRows<'s> {
+    state: &'s WorkerState,
+    group: GroupId,
+    /// The last background load that was queued for a row that is not in memory, or `None` if no row was
+    /// missing.
+    missed: Cell<Option<LoadId>>,
+    /// The bytes of large values that were requested since the first cache miss.
+    large_bytes: Cell<usize>,
+}
+
+impl<'s> CachedRows<'s> {
+    pub(super) fn new(state: &'s WorkerState, group: GroupId) -> Self {
+        CachedRows {
+            state,
+            group,
+            missed: Cell::new(None),
+            large_bytes: Cell::new(0),
+        }
+    }
+
+    /// Finishes this pass over the cached rows. If any row was not in memory, returns the ID of the last
+    /// queued load as the error.
+    pub(super) fn finish(self) -> Result<(), LoadId> {
+        self.missed.get().map_or(Ok(()), Err)
+    }
+
+    fn or_absent<T: Default>(&self, read: Result<T, LoadId>) -> T {
+        read.unwrap_or_else(|load| {
+            self.missed.set(self.missed.get().max(Some(load)));
+            T::default()
+        })
+    }
+
+    /// Reads the rows from `start` to `end`, and stops at the first row after `bytes` bytes.
+    fn prefetch(&self, start: &[u8], end: Option<&[u8]>, bytes: usize) {
+        let mut passed = 0;
+        self.or_absent(self.state.try_scan(self.group, start, end, &mut |key, value| {
+            if passed > bytes {
+                return ControlFlow::Break(());
+            }
+            passed += key.len() + value.len();
+            ControlFlow::Continue(())
+        }));
+    }
+}
+
+impl State for CachedRows<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        if self.missed.get().is_some() {
+            // Read only the first bytes of the row, which show how large its value is without loading it.
+            let (head, length) = self.head(key)?;
+            if head.len() == length {
+                return Some(head);
+            }
+            if self.large_bytes.replace(self.large_bytes.get() + length) >= LARGE_BYTES_MAX {
+                return None;
+            }
+        }
+        self.or_absent(self.state.try_get(self.group, key))
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        let head = self.or_absent(self.state.try_head(self.group, key))?;
+        Some((head.bytes, head.length))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        self.or_absent(self.state.try_scan(self.group, &start, end.as_deref(), visit));
+    }
+
+    fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        self.or_absent(
+            self.state
+                .try_scan_back(self.group, &start, end.as_deref(), visit),
+        );
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], head: &store_redb::Head| visit(key, &head.bytes, head.length);
+        self.or_absent(
+            self.state
+                .try_scan_heads(self.group, &start, end.as_deref(), visit),
+        );
+    }
+
+    fn put(&mut self, _key: Bytes, _value: Bytes) {
+        unreachable!("{READ_ONLY}");
+    }
+
+    fn replace(&mut self, _key: &[u8], _value: Bytes) -> Option<Bytes> {
+        unreachable!("{READ_ONLY}");
+    }
+
+    fn delete(&mut self, _key: &[u8]) {
+        unreachable!("{READ_ONLY}");
+    }
+}
+
+impl Local {
+    /// Answers a read if the `unapplied` entries cannot change its answer (`node/kv/src/pending.rs`).
+    pub(super) fn evaluate_ahead(
+        &mut self,
+        rows: &CachedRows<'_>,
+        query: &[u8],
+        stamp: Stamp,
+        unapplied: Unapplied<'_>,
+    ) -> Option<Bytes> {
+        if self.range.group == GroupId::META || self.frozen.is_some() || self.repairs.is_unfinished() {
+            return None;
+        }
+        let keys = point_keys(query)?;
+        if !self.pending.get_or_insert_default().spares(&keys, unapplied) {
+            return None;
+        }
+        let span = self.range.span();
+        if keys
+            .iter()
+            .any(|key| span.contains(key.0) && has_deadline(rows, *key))
+        {
+            return None;
+        }
+        match self.evaluate(rows, query, stamp) {
+            Queried::Answer(answer) => Some(answer),
+            Queried::AdvanceClock => None,
+        }
+    }
+
+    /// Reads the rows that applying `entries` will read.
+    pub(super) fn prefetch(&self, rows: &CachedRows<'_>, entries: &[Entry]) {
+        if self.range.group == GroupId::META {
+            // Load the whole meta group. It is small, and the rows that a command reads depend on other rows.
+            return rows.prefetch(&[], None, META_BYTES_MAX);
+        }
+        let span = self.range.span();
+        let mut keys = Prefetch::begin(rows, span);
+        let (mut reads_own_rows, mut repairs) = (false, self.repairs.is_unfinished());
+        let serves = self.frozen.is_none() && !repairs;
+        for entry in entries {
+            let (Payload::Command(stamp, _) | Payload::Noop(stamp)) = entry.payload else {
+                continue;
+            };
+            keys.stamp(self.repairs.time(stamp));
+            let Payload::Command(_, payload) = &entry.payload else {
+                continue;
+            };
+            if is_of_the_range(entry) {
+                reads_own_rows = true;
+                if let Some(Step::Sum { from, bytes, .. }) = Step::decode(payload) {
+                    rows.prefetch(from.0, None, bytes as usize);
+                }
+            } else if Repair::decode(payload).is_some() {
+                (reads_own_rows, repairs) = (true, true);
+            } else if serves {
+                keys.command(payload);
+            }
+        }
+        if serves {
+            keys.finish();
+        }
+        if reads_own_rows {
+            rows.prefetch(&[], Some(OWN_ROWS_END), usize::MAX);
+        }
+        if repairs {
+            self.repairs.prefetch(rows, span);
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Tests the state machine on a real store with a cold cache. The tests run the store's background steps
+//! themselves.
+
+use super::tests::{birth, watch};
+use super::*;
+use crate::range_ops::audit;
+use flotilla_kv::{Command, Condition, KeyCommand, Lifetime, MultiGet, Query, Scan, Slice, StringCommand};
+use multiraft::{
+    Completion, CompletionSink, GroupRow, GroupWrite, Life, LogBatch, Membership, RaftStorage, WriteId,
+};
+use store_redb::{ClusterId, Options, Store};
+
+const GROUP: GroupId = GroupId(7);
+const KEYS: usize = 200;
+const LARGE_BYTES: usize = 1 << 20;
+
+struct Ignore;
+
+impl CompletionSink for Ignore {
+    fn complete(&self, _completion: Completion) {}
+}
+
+/// A group whose rows are all on the disk: `KEYS` small values and the key `large`.
+struct Cold {
+    machine: Machine,
+    store: Store,
+    _directory: tempfile::TempDir,
+}
+
+fn name(number: usize) -> String {
+    format!("key {number:03}")
+}
+
+fn put(key: &str, bytes: usize) -> Bytes {
+    let (key, value) = (Slice(key.as_bytes()), Slice(&vec![7; bytes]));
+    StringCommand::Put { key, value }.encode()
+}
+
+fn entries(first: u64, commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> {
+    let entry = |(index, command)| Entry {
+        id: EntryId::new(1, index),
+        payload: Payload::Command(Stamp(1000), command),
+    };
+    (first..).zip(commands).map(entry).collect()
+}
+
+impl Cold {
+    fn new() -> Cold {
+        let directory = tempfile::tempdir().unwrap();
+        let identity = store_redb::Identity {
+            cluster: ClusterId([7; 16]),
+            node: NodeId(1),
+        };
+        let options = Options {
+            ring_bytes: 16 << 20,
+            ..Options::small(1)
+        };
+        let store = Store::open(&directory.path().join("node"), identity, options)
+            .unwrap()
+            .store;
+        store.connect(vec![Arc::new(Ignore)]);
+        let range = RangeDescriptor {
+            group: GROUP,
+            start: Bytes::new(),
+            end: None,
+            generation: 1,
+            replicas: BTreeMap::new(),
+        };
+        let puts = (0..KEYS).map(|number| put(&name(number), 500));
+        let log = entries(1, puts.chain([put("large", LARGE_BYTES)]));
+        let (group, replica, life, applied) = (GROUP, ReplicaId(1), Life(1), log[KEYS].id);
+        let write = GroupWrite {
+            group,
+            replica,
+            life,
+            write: WriteId(1),
+            hard_state: None,
+            entries: log.clone().into(),
+            commit: applied.index,
+        };
+        let mut storage = store.storage(0);
+        storage.submit(LogBatch {
+            writes: vec![write],
+            ..birth(group, range.encode())
+        });
+        store.seal();
+        assert!(store.commit_once());
+        let mut machine = Machine::new(NodeId(1), store.state(0), &[], watch());
+        machine.open(group, &range.encode(), EntryId::ZERO);
+        assert_eq!(machine.prepare(group, &log), Ok(()));
+        machine.apply(group, &log, &mut Vec::new());
+        store.want_checkpoint();
+        let cut = storage.cut_wanted().unwrap();
+        machine.freeze(cut);
+        let membership = Membership::of_voters([(replica, NodeId(1))]);
+        let row = GroupRow {
+            group,
+            replica,
+            life,
+            applied,
+            membership,
+            descriptor: range.encode(),
+        };
+        storage.freeze(cut, vec![row]);
+        assert!(store.checkpoint_once());
+        Cold {
+            machine,
+            store,
+            _directory: directory,
+        }
+    }
+
+    /// Repeats `attempt` after its loads until it succeeds. Returns its result and the number of rounds that missed.
+    fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Machine) -> Result<T, LoadId>) -> (T, u8) {
+        for round in 0..multiraft::limits::LOAD_ROUNDS_MAX {
+            match attempt(&mut self.machine) {
+                Ok(result) => return (result, round),
+                Err(load) => {
+                    assert!(self.machine.loaded() < load);
+                    while self.store.load_once() {}
+                    assert!(self.machine.loaded() >= load);
+                }
+            }
+        }
+        panic!("it never finds its rows");
+    }
+
+    /// Prepares and applies commands, and checks that applying reads nothing from the disk. Returns the
+    /// number of attempts to prepare them that missed the cache.
+    fn apply(&mut self, commands: impl IntoIterator<Item = Bytes>) -> u8 {
+        let entries = entries(KEYS as u64 + 2, commands);
+        let ((), rounds) = self.retry(|machine| machine.prepare(GROUP, &entries));
+        let before = self.store.run_stats();
+        self.machine.apply(GROUP, &entries, &mut Vec::new());
+        assert_eq!(self.store.run_stats().cache_bytes, before.cache_bytes);
+        rounds
+    }
+}
+
+#[test]
+fn one_round_loads_all_keys_of_a_batch_and_a_set_loads_no_large_value() {
+    let mut cold = Cold::new();
+    let puts = (0..KEYS).map(|number| put(&name(number), 1));
+    assert_eq!(cold.apply(puts.chain([put("large", 1)])), 1);
+    assert!(cold.store.run_stats().cache_bytes < LARGE_BYTES as u64);
+}
+
+#[test]
+fn large_values_and_the_scans_of_flushes_and_audits_are_loaded_before_they_are_applied() {
+    let sum = audit::Step::Sum {
+        audit: 0,
+        from: Slice(b""),
+        bytes: audit::PIECE_BYTES,
+    };
+    let take = Command::String(StringCommand::Take { key: Slice(b"large") });
+    for command in [take.encode(), KeyCommand::Flush.encode(), sum.encode()] {
+        assert!(Cold::new().apply([command]) > 0);
+    }
+}
+
+#[test]
+fn a_cold_query_is_answered_only_from_all_its_rows_and_counted_once() {
+    let keys = vec![
+        Slice(b"key 000"),
+        Slice(b"key 199"),
+        Slice(b"large"),
+        Slice(b"none"),
+    ];
+    let scan = Query::Scan(Scan {
+        examine: 1000,
+        values: true,
+        ..Scan::default()
+    });
+    let get = Query::Get { key: keys[2] };
+    for query in [
+        get.encode(),
+        scan.encode(),
+        MultiGet { keys, values: true }.encode(),
+    ] {
+        let mut cold = Cold::new();
+        let (answer, rounds) = cold.retry(|machine| machine.try_query(GROUP, &query, Stamp(1000)));
+        assert!(rounds > 0);
+        assert_eq!(cold.machine.groups[&GROUP].load.reads(), 1);
+        assert_eq!(answer, cold.machine.query(GROUP, &query, Stamp(1000)));
+    }
+}
+
+#[test]
+fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() {
+    let mut cold = Cold::new();
+    let [hot, written, expiring, absent] = [&b"key 000"[..], b"key 199", b"expiring", b"none"].map(Slice);
+    let set = Command::String(StringCommand::Set {
+        key: expiring,
+        value: hot,
+        condition: Condition::Always,
+        lifetime: Lifetime::After(500),
+        get: false,
+    });
+    cold.apply([set.encode()]);
+    let mut pending = entries(KEYS as u64 + 3, [put("key 199", 1), put("new", 1)]);
+    pending[1].payload = Payload::Noop(Stamp(2000));
+    let (keys, values) = (vec![hot, absent], true);
+    let overtaking = [
+        Query::Get { key: hot }.encode(),
+        Query::Get { key: absent }.encode(),
+        Query::Length { key: Slice(b"large") }.encode(),
+        Query::Exists { keys: keys.clone() }.encode(),
+        MultiGet { keys, values }.encode(),
+    ];
+    let waiting = [
+        Query::Get { key: written },
+        Query::Get { key: expiring },
+        Query::GetMany {
+            keys: vec![hot, expiring],
+        },
+        Query::Expiry { key: hot },
+        Query::Scan(Scan::default()),
+        Query::Count,
+    ];
+    let mut ask = |query: &Bytes| {
+        let unapplied = Unapplied::new(&pending);
+        cold.retry(|machine| machine.try_query_ahead(GROUP, query, Stamp(1000), unapplied))
+            .0
+    };
+    for query in waiting {
+        assert_eq!(ask(&query.encode()), None, "{query:?}");
+    }
+    let answers = overtaking.each_ref().map(|query| ask(query).unwrap());
+    assert_eq!(cold.machine.groups[&GROUP].load.reads(), 5);
+    cold.machine.apply(GROUP, &pending, &mut Vec::new());
+    assert!(cold.machine.groups[&GROUP].pending.is_none());
+    for (query, answer) in overtaking.iter().zip(answers) {
+        assert_eq!(
+            cold.machine.query(GROUP, query, Stamp(1000)),
+            Queried::Answer(answer)
+        );
+    }
+}
+
+#[test]
+fn no_read_overtakes_an_entry_of_the_range() {
+    let split = crate::range_ops::split::Split {
+        generation: 1,
+        parts: Vec::new(),
+    };
+    let sum = audit::Step::Sum {
+        audit: 0,
+        from: Slice(b""),
+        bytes: audit::PIECE_BYTES,
+    };
+    let get = Query::Get { key: Slice(b"none") }.encode();
+    let mut cold = Cold::new();
+    for entry in entries(KEYS as u64 + 2, [split.encode(), sum.encode()]) {
+        let unapplied = Unapplied::new(std::slice::from_ref(&entry));
+        let answer = cold.machine.try_query_ahead(GROUP, &get, Stamp(1000), unapplied);
+        assert_eq!(answer, Ok(None));
+    }
+}

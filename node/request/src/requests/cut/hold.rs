@@ -1,0 +1,108 @@
+//! Holds back the answers of this node's ranges while a cut is taken.
+
+use super::calls::Obstacle;
+use flotilla_client::protocol::spans::CutId;
+use multiraft::GroupId;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::requests::cut::hold";
+
+/// The number of ended cuts that a node remembers, so that a late `Hold` does not pause it for nothing.
+const ENDED_MAX: usize = 16;
+
+/// A function that delivers one answer.
+type Delivery = Box<dyn FnOnce() + Send>;
+
+/// The hold of one node. At most one cut holds a node at a time, so the pauses of several cuts cannot join.
+#[derive(Default)]
+pub(in crate::requests) struct Hold {
+    /// A copy of whether a hold is active, so that an answer usually costs one load.
+    is_active: AtomicBool,
+    state: Mutex<HoldState>,
+    /// The number of cuts that this process has begun.
+    pub(super) begun: AtomicU64,
+}
+
+#[derive(Default)]
+struct HoldState {
+    active: Option<Active>,
+    ended: VecDeque<CutId>,
+}
+
+struct Active {
+    cut: CutId,
+    since: Instant,
+    /// The held answers. Each belongs to a request in flight, so their number is limited.
+    held: Vec<Delivery>,
+    captured: Vec<GroupId>,
+}
+
+impl Hold {
+    /// Returns `true` if the answers of ranges must go through [`Hold::deliver`].
+    pub(in crate::requests) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::SeqCst)
+    }
+
+    /// Runs `delivery` when the hold ends, or at once if it has ended.
+    pub(in crate::requests) fn deliver(&self, delivery: impl FnOnce() + Send + 'static) {
+        if let Some(active) = &mut self.lock().active {
+            return active.held.push(Box::new(delivery));
+        }
+        delivery();
+    }
+
+    /// Starts to hold answers for `cut`.
+    pub(super) fn begin(&self, cut: CutId, since: Instant) -> Result<(), Obstacle> {
+        let mut state = self.lock();
+        if state.ended.contains(&cut) {
+            return Err(Obstacle::TimedOut);
+        } else if state.active.is_some() {
+            return Err(Obstacle::Busy);
+        }
+        let (held, captured) = (Vec::new(), Vec::new());
+        state.active = Some(Active {
+            cut,
+            since,
+            held,
+            captured,
+        });
+        self.is_active.store(true, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Notes the groups that were captured for `cut`, if its hold is still active.
+    pub(super) fn note_captured(&self, cut: CutId, groups: Vec<GroupId>) {
+        if let Some(active) = self.lock().active.as_mut().filter(|active| active.cut == cut) {
+            active.captured = groups;
+        }
+    }
+
+    /// Ends the hold of `cut` and delivers its answers. Returns the captured groups, or `None` if that hold is not
+    /// active.
+    pub(super) fn end(&self, cut: CutId, now: Instant) -> Option<Vec<GroupId>> {
+        let mut state = self.lock();
+        if !state.ended.contains(&cut) {
+            state.ended.truncate(ENDED_MAX - 1);
+            state.ended.push_front(cut);
+        }
+        let Active {
+            since,
+            held,
+            captured,
+            ..
+        } = state.active.take_if(|active| active.cut == cut)?;
+        self.is_active.store(false, Ordering::SeqCst);
+        drop(state);
+        tracing::debug!(target: LOG_TARGET, pause = ?(now - since), answers = held.len(), ranges = captured.len(), "held answers for a cut");
+        held.into_iter().for_each(|delivery| delivery());
+        Some(captured)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HoldState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,165 @@
+//! The types for forwarding a request to another node, and the handling of requests that were forwarded to
+//! this node.
+
+use super::fence::{self, Fence, Tenure};
+use super::limits::WHOLE_BYTES_MAX;
+use super::open::{LockWait, Place};
+use super::timing::Way;
+use super::wire::{self, CallResult, Item};
+use super::{Shared, met_lock};
+use bytes::Bytes;
+use flotilla_kv::Failure;
+use flotilla_kv::answer::{failed, is_wrong_range};
+use flotilla_kv::txn::protocol::is_lock;
+use flotilla_service::{Kind, Source};
+use flotilla_telemetry::metrics::Api;
+use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Refusal, Term, Ticket};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Instant;
+
+/// The reason why a call to another node failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallFailed {
+    /// No link to the node is up, so the call was not sent.
+    NoLink,
+    /// The queue for the node is full, so the call was not sent.
+    Full,
+    /// No response arrived. The other node may have received the call.
+    Lost,
+}
+
+/// A callback that runs once with the response to a call, or with its failure. It must not block.
+pub type Done = Box<dyn FnOnce(Result<Bytes, CallFailed>) + Send>;
+/// A function that sends a request to a node. It never blocks, and may run `Done` before it returns.
+pub type Call = Arc<dyn Fn(NodeId, Bytes, Done) + Send + Sync>;
+/// A callback that sends the response to a request from another node.
+pub type Reply = Box<dyn FnOnce(Bytes) + Send>;
+
+/// Converts the response to a call, or its failure, into a `CallResult`.
+pub(super) fn result_of(answered: Result<Bytes, CallFailed>) -> CallResult {
+    CallResult::Ended(match answered.map(wire::decode_result) {
+        Ok(Ok(result)) => return result,
+        Ok(Err(wire::Malformed)) | Err(CallFailed::Lost) => Outcome::Unknown,
+        Err(CallFailed::NoLink) => Outcome::Refused(Refusal::NotLeader(None)),
+        Err(CallFailed::Full) => Outcome::Refused(Refusal::Overloaded),
+    })
+}
+
+/// A request that another node forwarded and that is in flight on this node.
+pub(super) struct Arrived {
+    reply: Mutex<Option<Reply>>,
+    group: GroupId,
+    kind: Kind,
+    fence: Option<Fence>,
+    /// The leader's tenure, if the write was rejected because of its fence.
+    rejected: OnceLock<Tenure>,
+    payload: Bytes,
+    started: Instant,
+    /// The time at which the request met a lock. It then waits in the queue, with a ticket of its own.
+    locked_at: Option<Instant>,
+    shared: Arc<Shared>,
+}
+
+impl Arrived {
+    /// Returns a ticket that sends its outcome back to the forwarding node through `reply`.
+    pub(super) fn ticket(shared: Arc<Shared>, item: &Item, reply: Reply) -> Ticket {
+        let arrived = Arrived {
+            reply: Mutex::new(Some(reply)),
+            group: item.group,
+            kind: item.kind,
+            fence: item.fence,
+            rejected: OnceLock::new(),
+            payload: item.payload.clone(),
+            started: (shared.now)(),
+            locked_at: None,
+            shared,
+        };
+        let sink = Arc::new(arrived);
+        Ticket { sink, number: 0 }
+    }
+
+    fn take_reply(&self) -> Reply {
+        let reply = self.reply.lock().unwrap_or_else(PoisonError::into_inner).take();
+        reply.expect("a ticket is answered once")
+    }
+
+    /// Makes the request wait for the lock that it has met.
+    fn wait_for_lock(&self) {
+        let waiting = Arrived {
+            reply: Mutex::new(Some(self.take_reply())),
+            rejected: OnceLock::new(),
+            payload: self.payload.clone(),
+            locked_at: Some((self.shared.now)()),
+            shared: self.shared.clone(),
+            ..*self
+        };
+        let (sink, request) = (Arc::new(waiting), (self.group, self.kind, self.payload.clone()));
+        self.shared
+            .wait_for_lock(request, Ticket { sink, number: 0 }, None);
+    }
+
+    /// Encodes `outcome` for the forwarding node. For `WrongRange` it sends this node's routes, which the
+    /// responding replica has already updated.
+    fn encode(&self, outcome: &Outcome) -> Bytes {
+        match outcome {
+            Outcome::Answered(answer) if self.group != GroupId::META && is_wrong_range(answer) => {
+                wire::encode_moved(self.shared.view.routes().around(self.group))
+            }
+            Outcome::Answered(answer) if answer.len() > WHOLE_BYTES_MAX => self.encode_long(answer),
+            outcome => wire::encode_outcome(outcome),
+        }
+    }
+
+    fn encode_long(&self, answer: &Bytes) -> Bytes {
+        match (self.shared.post(answer), self.kind) {
+            (Some(begun), _) => wire::encode_begun(&begun),
+            // A read changes nothing and a retry would not help, so report a definite failure.
+            (None, Kind::Read) => wire::encode_outcome(&Outcome::Answered(failed(Failure::AnswerTooLong))),
+            // An empty reply makes the forwarding node treat the outcome as unknown.
+            (None, Kind::Write) => Bytes::new(),
+        }
+    }
+}
+
+impl AnswerSink for Arrived {
+    fn answer(&self, _number: u64, outcome: Outcome) {
+        if met_lock(self.group, &outcome) && self.locked_at.is_none() && !is_lock(&self.payload) {
+            return self.wait_for_lock();
+        }
+        let source = Source {
+            command: if self.kind == Kind::Read { "read" } else { "write" },
+            client: None,
+        };
+        let way = Way {
+            api: Api::Peer,
+            source: &source,
+            kind: self.kind,
+            payload: &self.payload,
+            group: self.group,
+            submitted: self.started,
+            dispatched: self.started,
+            place: Place::Here,
+            lock_wait: self.locked_at.map(LockWait::since),
+        };
+        // Keep three kinds of call out of the request metrics and the slow log: those that only ask who leads,
+        // which have no payload, and those that their sender repeats because of a fence or a lock.
+        if !self.payload.is_empty() && self.rejected.get().is_none() && !met_lock(self.group, &outcome) {
+            self.shared.note_end(&way, &outcome);
+        }
+        let response = match self.rejected.get() {
+            Some(tenure) => wire::encode_fenced(*tenure),
+            None => self.encode(&outcome),
+        };
+        let reply = self.take_reply();
+        match self.shared.hold.is_active() && self.group != GroupId::META {
+            true => self.shared.hold.deliver(move || reply(response)),
+            false => reply(response),
+        }
+    }
+
+    fn may_propose(&self, _number: u64, term: Term) -> bool {
+        let is_absorb = fence::is_absorb(&self.payload);
+        let admitted = self.shared.admit((self.group, term), self.fence, is_absorb);
+        admitted.map_err(|tenure| self.rejected.set(tenure)).is_ok()
+    }
+}

@@ -1,0 +1,158 @@
+//! The limits and timeouts of request routing and forwarding, with compile-time checks of their relations.
+
+use std::time::Duration;
+
+/// The number of shards in the table of requests in flight. Sharding keeps submitting threads and workers
+/// from contending for one lock.
+pub const SHARDS: usize = 16;
+/// The maximum number of requests in flight in one shard. Further requests are refused as overloaded.
+pub const OPEN_PER_SHARD_MAX: usize = 1 << 16;
+/// The delay before the first retry of a refused request.
+pub const BACKOFF_MIN: Duration = Duration::from_millis(2);
+/// The longest delay before a retry of a refused request.
+pub const BACKOFF_MAX: Duration = Duration::from_millis(100);
+/// How often requests are checked against their deadlines. A request times out at most this much too late.
+pub const SWEEP_INTERVAL: Duration = Duration::from_millis(25);
+/// The number of consecutive sweeps without a request in flight after which the timer thread sleeps.
+pub const IDLE_SWEEPS: u32 = 40;
+/// The number of times that a request is retried at once after `WrongRange` changed its route. Further retries use the
+/// normal backoff.
+pub const MOVES_AT_ONCE_MAX: u32 = 4;
+/// The size from which the body of a forwarded request or response stays a slice of its network buffer
+/// instead of being copied.
+pub const SLICE_BYTES_MIN: usize = 16 << 10;
+/// The longest response that is sent to another node in one message. Longer ones are fetched in chunks.
+pub const WHOLE_BYTES_MAX: usize = transport_quic::limits::CALL_BYTES_MAX - HEAD;
+/// The longest payload of a forwarded request. It leaves room for a fence and for a relay's header.
+pub const FORWARDED_BYTES_MAX: usize = WHOLE_BYTES_MAX - FENCE_BYTES - RELAY_HEAD;
+/// The size of one chunk of a long response. It bounds the delay of the messages that are queued behind it on
+/// the link.
+pub const PIECE_BYTES_MAX: usize = 4 << 20;
+/// How long a stored long response is kept while its next chunk is not fetched.
+pub const PARCEL_KEPT: Duration = Duration::from_secs(10);
+/// The maximum total size of the long responses that wait to be fetched. Beyond it, a read fails and a write
+/// gets an unknown outcome.
+pub const PARCELS_BYTES_MAX: usize = 256 << 20;
+
+const _: () = assert!(PIECE_BYTES_MAX < WHOLE_BYTES_MAX && WHOLE_BYTES_MAX < PARCELS_BYTES_MAX);
+const _: () = assert!(flotilla_service::PEER_MESSAGE_BYTES_MAX <= FORWARDED_BYTES_MAX);
+const _: () = assert!(SHARDS.is_power_of_two() && SHARDS <= 1 << SHARD_BITS);
+const _: () = assert!(OPEN_PER_SHARD_MAX <= 1 << INDEX_BITS);
+const _: () = assert!(BACKOFF_MIN.as_nanos() < BACKOFF_MAX.as_nanos());
+
+/// The time that a write waits for a former leader that still responds, once another node leads the group.
+pub const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time that a forwarded request waits before its node is pinged, and the shortest interval between two pings.
+pub const PING_AFTER: Duration = Duration::from_millis(50);
+/// The time after a ping at which a node counts as silent, if no response of any kind has arrived.
+pub const SILENT_AFTER: Duration = Duration::from_millis(250);
+/// After this long without a response from a node, a write is sent there only after the node has confirmed that it leads.
+pub const IDLE_AFTER: Duration = Duration::from_millis(250);
+/// The time that a forwarded request waits before the other replicas are asked whether they lead.
+pub const SEARCH_AFTER: Duration = Duration::from_millis(250);
+/// The interval between two searches for the new leaders of groups with overdue requests.
+pub const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+/// The maximum number of groups in one search for leaders. Further groups wait for the next search.
+pub const SEARCHES_MAX: usize = 256;
+/// The time that a read waits on a silent path before it is repeated on another path to the same node.
+pub const REROUTE_AFTER: Duration = Duration::from_secs(1);
+/// The number of times that one request may be repeated because its path became silent.
+pub const REROUTES_MAX: u8 = 2;
+/// The maximum number of relays between a gateway and a leader. The second one serves a gateway that reaches
+/// only a replica which is itself cut off from the leader.
+pub const RELAYS_MAX: u8 = 2;
+/// The number of nodes without a replica of the group that one search for a relay tries.
+pub const OTHER_RELAYS_MAX: usize = 4;
+/// The interval between pings through relays, while requests need a silent node.
+pub const RELAY_PING_INTERVAL: Duration = Duration::from_millis(100);
+/// The time for which a relay is used after it has passed on the response to a ping.
+pub const RELAY_VALID: Duration = Duration::from_millis(400);
+/// The maximum number of keys in one entry of a transaction. A worker applies an entry without interruption, and
+/// reads from the disk if its rows do not fit into the cache. Larger entries could then cause elections.
+pub const BRANCH_KEYS_MAX: usize = 1024;
+
+/// The time after which a leader returns a request that waits for a lock to its sender.
+pub const LOCK_WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// The time that a request must have left to wait for a lock once more. With less, it could time out while it
+/// is at the leader, and its outcome would be unknown.
+pub const LOCK_WAIT_NEEDED: Duration = Duration::from_millis(400);
+
+/// The time for which a split, a freeze or a repair of the clock holds back new locks before it gives up. A
+/// count stays in the queue for as long.
+pub const DRAIN_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The time that a range gets to answer a `Lock` in a transaction's first attempt. It bounds how long a range
+/// without a leader blocks the transaction's keys in other ranges.
+pub const LOCK_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The least time that a transaction waits for the outcome of its `Commit`, even beyond its deadline.
+pub const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The timeout of each message that ends a transaction, after which the recovery takes over.
+pub const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest timeout of such a message in the recovery.
+pub const FINISH_TIMEOUT_MAX: Duration = Duration::from_secs(20);
+
+/// The age from which a leader checks whether an intent or a commit record still has a coordinator, and the
+/// interval between such checks.
+pub const RECOVER_AFTER: Duration = Duration::from_millis(500);
+
+/// The time that a coordinator's node gets to confirm that it still runs an attempt.
+pub const INQUIRY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The difference between the clocks of two ranges up to which a transaction treats them as equal.
+pub const SKEW_IGNORED: Duration = Duration::from_millis(50);
+
+/// The time after a program's last read of a range at which its reservations there expire.
+pub const RESERVATION_LIFE: Duration = Duration::from_secs(1);
+/// The maximum number of requests that wait for the reservations of one range. Further ones are refused as overloaded.
+pub const RESERVATION_WAITERS_MAX: usize = 4096;
+
+/// The time that a node gives its ranges to answer the first and the last read of a cut.
+pub const CUT_READ_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The time for which the coordinator of a cut waits for the responses to those two steps.
+pub const CUT_STEP_TIMEOUT: Duration = Duration::from_millis(2200);
+
+/// The least time after which a node stops holding answers for a cut that has not released it.
+pub const CUT_HOLD_MIN: Duration = Duration::from_millis(500);
+
+/// The longest such time, which applies if the links are slow.
+pub const CUT_HOLD_MAX: Duration = Duration::from_millis(1500);
+
+// A held write must not count as lost at a former leader.
+const _: () = assert!(CUT_HOLD_MAX.as_millis() < DEPOSED_TIMEOUT.as_millis());
+const _: () = assert!(CUT_READ_TIMEOUT.as_millis() < CUT_STEP_TIMEOUT.as_millis());
+const _: () = assert!(LOCK_WAIT_MAX.as_millis() + SWEEP_INTERVAL.as_millis() < SEARCH_AFTER.as_millis());
+const _: () = assert!(
+    LOCK_WAIT_MAX.as_millis() < LOCK_WAIT_NEEDED.as_millis()
+        && LOCK_WAIT_NEEDED.as_millis() < LOCK_TIMEOUT_MIN.as_millis()
+);
+
+/// The size from which the fence's tables drop the entries of groups that no longer exist.
+pub const GROUPS_PRUNED_FROM: usize = 1024;
+
+// Even at the longest backoff, a request must be retried before its relay expires, and before a node that has
+// just responded counts as idle.
+const _: () = assert!(RELAY_PING_INTERVAL.as_millis() + BACKOFF_MAX.as_millis() < RELAY_VALID.as_millis());
+const _: () = assert!(BACKOFF_MAX.as_millis() < IDLE_AFTER.as_millis());
+
+/// The length of the header that precedes the variable part of a forwarded request or outcome.
+pub(super) const HEAD: usize = 1 + 1 + 8;
+
+/// The length of an encoded fence.
+pub(super) const FENCE_BYTES: usize = 5 * 8;
+
+/// The number of bytes that precede a request on its way to a relay.
+pub(super) const RELAY_HEAD: usize = HEAD + 8 + 1;
+
+/// The number of low bits of a request number that select the shard.
+pub(super) const SHARD_BITS: u32 = 4;
+
+/// The number of bits of a request number, above the shard bits, that select the request's position within
+/// its shard.
+pub(super) const INDEX_BITS: u32 = 28;
+
+const _: () = assert!(flotilla_kv::limits::GET_AT_ONCE_BYTES_MAX < transport_quic::limits::CALL_BYTES_MAX);

@@ -1,0 +1,118 @@
+//! Calls another node over the direct link or through a relay, and relays the calls of other nodes.
+//!
+//! A relay passes the bytes of a request and of its response on unchanged, so fences and the pieces of long answers work as on a
+//! direct link. It never retries, and never chooses another destination. A request passes at most `RELAYS_MAX` relays. The
+//! transport limits the calls in flight on each link, and a relay reports `Overloaded` at that limit.
+
+use super::limits::RELAYS_MAX;
+use super::reach::{Path, Reach};
+use super::wire::{self, Relayed};
+use super::{CallFailed, Done, Reply, Shared, refusal};
+use bytes::Bytes;
+use flotilla_kv::feature_level::FENCING_LEVEL;
+use multiraft::{GroupId, NodeId, Refusal};
+use std::sync::{MutexGuard, PoisonError};
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::requests::relay";
+
+impl Shared {
+    pub(super) fn reach(&self) -> MutexGuard<'_, Reach> {
+        self.reach.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the path for a request of `group` to the node `to`, which may be this node. Returns `None` if no path is known to
+    /// work, and then looks for one in the background.
+    pub(super) fn path_to(&self, to: NodeId, group: GroupId) -> Option<Path> {
+        let direct = Some(Path::direct(to));
+        if to == self.node || self.reach().path(to, RELAYS_MAX, (self.now)()) == direct {
+            return direct;
+        }
+        self.probe(to, group, RELAYS_MAX)
+    }
+
+    /// Sends the pings that are due for `to`, and returns the path that is currently known to work.
+    pub(super) fn probe(&self, to: NodeId, group: GroupId, relays_max: u8) -> Option<Path> {
+        let (routes, now) = (self.view.routes(), (self.now)());
+        let candidates = (routes.nodes(group), routes.nodes(GroupId::META));
+        let pings = self.reach().pings(to, candidates, relays_max, now);
+        for path in pings {
+            self.ping(path, group, relays_max);
+        }
+        self.reach().path(to, relays_max, now)
+    }
+
+    fn ping(&self, path: Path, group: GroupId, relays_max: u8) {
+        let shared = self.arc();
+        let done: Done = Box::new(move |response| {
+            let Some(via) = path.via else {
+                return shared.reach().on_ping_ended(path.to, response.is_ok());
+            };
+            let Some(relays) = response.ok().and_then(|response| wire::decode_pong(&response)) else {
+                return;
+            };
+            let is_new = shared
+                .reach()
+                .on_relayed_pong(path.to, via, relays, (shared.now)());
+            if is_new {
+                tracing::info!(
+                    target: LOG_TARGET, node = shared.node.0,
+                    peer = path.to.0,
+                    relay = via.0,
+                    "a peer does not respond on its link, so requests for it go through another node"
+                );
+            }
+        });
+        self.call_within(path, (group, relays_max), wire::encode_ping(), done);
+    }
+
+    /// Sends a request of `group` along `path`.
+    pub(super) fn call_over(&self, path: Path, group: GroupId, request: Bytes, done: Done) {
+        self.call_within(path, (group, RELAYS_MAX), request, done);
+    }
+
+    fn call_within(&self, path: Path, (group, relays_max): (GroupId, u8), request: Bytes, done: Done) {
+        let request = match path.via {
+            None => request,
+            Some(_) => wire::encode_relayed(&Relayed {
+                to: path.to,
+                group,
+                relays_left: relays_max - 1,
+                request,
+            }),
+        };
+        let (shared, next) = (self.arc(), path.via.unwrap_or(path.to));
+        let done: Done = Box::new(move |response| {
+            match response {
+                Ok(_) => shared.reach().on_response(next, (shared.now)()),
+                Err(CallFailed::NoLink) => shared.reach().on_no_link(next),
+                Err(CallFailed::Full | CallFailed::Lost) => {}
+            }
+            done(response);
+        });
+        (self.call)(next, request, done);
+    }
+
+    /// Passes a request of another node on. It is refused while the cluster has older nodes, because a relay reorders writes and
+    /// only fenced writes tolerate that.
+    pub(super) fn relay(&self, relayed: Relayed, reply: Reply) {
+        let may_relay = relayed.to != self.node && self.allows(FENCING_LEVEL);
+        let path = may_relay.then(|| self.probe(relayed.to, relayed.group, relayed.relays_left));
+        let Some(path) = path.flatten() else {
+            return reply(refusal(Refusal::NotLeader(None)));
+        };
+        let done: Done = Box::new(move |response| {
+            reply(match response {
+                Ok(response) => match wire::decode_pong(&response) {
+                    Some(relays) => wire::encode_pong(relays.saturating_add(1)),
+                    None => response,
+                },
+                Err(CallFailed::NoLink) => refusal(Refusal::NotLeader(None)),
+                Err(CallFailed::Full) => refusal(Refusal::Overloaded),
+                // An empty reply means that the outcome is unknown.
+                Err(CallFailed::Lost) => Bytes::new(),
+            });
+        });
+        self.call_within(path, (relayed.group, relayed.relays_left), relayed.request, done);
+    }
+}

@@ -1,0 +1,158 @@
+//! Runs transactions across ranges, and makes requests wait for their locks.
+//!
+//! `node/kv/src/txn.rs` describes the protocol. The ranges enforce it when they apply their logs, and this
+//! module only drives it:
+//!
+//! * `coordinator.rs` runs a request of this node's clients, and `branches.rs` divides its keys by range.
+//! * `queue.rs` holds the requests that wait for a lock in a range that this node leads, and
+//!   `claims.rs` keeps them from overtaking each other.
+//! * `recovery.rs` finishes the transactions whose coordinator has failed.
+//! * `task.rs` runs the coordinator and the recovery without a runtime, so that the simulator can run them.
+
+mod branches;
+mod claims;
+mod coordinator;
+mod queue;
+mod recovery;
+pub(super) mod task;
+#[cfg(test)]
+mod tests;
+
+pub use recovery::OpenTransaction;
+
+use super::Shared;
+use bytes::Bytes;
+use flotilla_kv::txn::protocol::{Attempt, Commit, Message, Reply, Resolve};
+use multiraft::Outcome;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use task::Response;
+
+/// The state of one node's transactions.
+pub(super) struct Transactions {
+    attempts: Mutex<Attempts>,
+    queues: Mutex<queue::Queues>,
+    tracked: Mutex<recovery::Watchlist>,
+    alarms: Mutex<task::Alarms>,
+}
+
+/// The attempts that this process coordinates.
+struct Attempts {
+    last: Attempt,
+    running: BTreeSet<Attempt>,
+}
+
+impl Transactions {
+    pub(super) fn new(node: u64, incarnation: u64) -> Transactions {
+        let last = Attempt {
+            node,
+            incarnation,
+            number: 0,
+        };
+        Transactions {
+            attempts: Mutex::new(Attempts {
+                last,
+                running: BTreeSet::new(),
+            }),
+            queues: Mutex::default(),
+            tracked: Mutex::default(),
+            alarms: Mutex::default(),
+        }
+    }
+
+    /// Returns a new attempt, which counts as running until `end`.
+    fn begin(&self) -> Attempt {
+        let mut attempts = lock(&self.attempts);
+        attempts.last.number += 1;
+        let attempt = attempts.last;
+        attempts.running.insert(attempt);
+        attempt
+    }
+
+    fn end(&self, attempt: Attempt) {
+        lock(&self.attempts).running.remove(&attempt);
+    }
+
+    /// Returns `true` if this process still works on `attempt`, so that no other node needs to.
+    pub(super) fn is_running(&self, attempt: Attempt) -> bool {
+        lock(&self.attempts).running.contains(&attempt)
+    }
+}
+
+impl Shared {
+    /// Does the periodic work of transactions. Returns `true` if there may be more.
+    pub(super) fn sweep_transactions(&self, now: Instant) -> bool {
+        self.expire_waiters(now);
+        self.recover_overdue(now);
+        self.ring_alarms(now);
+        self.has_transactions()
+    }
+
+    /// Returns `true` while `sweep_transactions` has something to watch.
+    pub(super) fn has_transactions(&self) -> bool {
+        let Transactions {
+            queues,
+            tracked,
+            alarms,
+            ..
+        } = &self.transactions;
+        if !self.view.locks().is_empty() || !lock(tracked).is_empty() {
+            return true;
+        }
+        if !lock(queues).is_empty() {
+            return true;
+        }
+        !lock(alarms).is_empty()
+    }
+
+    /// Sends a message to the range of its key.
+    fn send_message(&self, message: &Message<'_>, timeout: Duration) -> Response {
+        let key = message.routing_key().expect("a branch has a key");
+        self.send_write(Bytes::copy_from_slice(key), message.encode(), timeout)
+    }
+
+    /// Sends the `Resolve` of each of `branches` at once. Returns the responses, each with the branch's key.
+    fn send_resolves<'b>(
+        &self,
+        branches: impl Iterator<Item = &'b Resolve<'b>>,
+        timeout: Duration,
+    ) -> Vec<(Bytes, Response)> {
+        let send = |branch: &Resolve<'_>| {
+            let response = self.send_message(&Message::Resolve(branch.clone()), timeout);
+            (Bytes::copy_from_slice(branch.key.0), response)
+        };
+        branches.map(send).collect()
+    }
+
+    /// Deletes the record of `commit`, all of whose branches must have confirmed their `Resolve`.
+    async fn forget(&self, commit: &Commit<'_>, timeout: Duration) {
+        let (attempt, home) = (commit.home.attempt, commit.home.key);
+        self.send_message(&Message::Forget { attempt, home }, timeout)
+            .outcome()
+            .await;
+    }
+}
+
+/// Waits for the responses of `send_resolves`, and returns the keys of the branches that have confirmed.
+async fn confirmed(resolves: Vec<(Bytes, Response)>) -> Vec<Bytes> {
+    let mut keys = Vec::new();
+    for (key, response) in resolves {
+        if reply_of(&response.outcome().await) == Some(Reply::Done) {
+            keys.push(key);
+        }
+    }
+    keys
+}
+
+/// Returns the range's reply to a message, or `None` if the message failed or its outcome is unknown.
+fn reply_of(outcome: &Outcome) -> Option<Reply<'_>> {
+    match outcome {
+        Outcome::Answered(answer) => Reply::decode(answer),
+        Outcome::Refused(_) | Outcome::Unknown => None,
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,134 @@
+//! Divides the keys of a transaction by range, and turns the rows that the ranges return into its input.
+
+use crate::requests::limits::{BRANCH_KEYS_MAX, SKEW_IGNORED};
+use crate::view::Routes;
+use bytes::Bytes;
+use flotilla_kv::Failure;
+use flotilla_kv::limits::TRANSACTION_RANGES_MAX;
+use flotilla_kv::txn::footprint::Footprint;
+use flotilla_kv::txn::protocol::{Reply, Row};
+use flotilla_kv::txn::run::{Effects, Input, Transaction};
+use flotilla_service::{Kind, Request};
+use multiraft::GroupId;
+use std::time::{Duration, Instant};
+
+/// Up to `BRANCH_KEYS_MAX` keys of a transaction that lie in one range, according to the route table.
+pub(super) struct Branch<'t> {
+    /// The keys in ascending order, each with whether its value is needed. There is at least one.
+    pub(super) keys: &'t [(Bytes, bool)],
+    pub(super) group: GroupId,
+    pub(super) generation: u64,
+    /// The lock, while the attempt holds it.
+    pub(super) grant: Option<Grant>,
+}
+
+/// A lock that a range has granted.
+pub(super) struct Grant {
+    pub(super) number: u64,
+    /// The range's clock when it applied the `Lock`.
+    pub(super) clock: u64,
+    /// The total size of the values in the reply.
+    pub(super) value_bytes: u64,
+    /// The encoded `Reply::Granted`.
+    pub(super) reply: Bytes,
+    pub(super) sent: Instant,
+    pub(super) received: Instant,
+}
+
+impl<'t> Branch<'t> {
+    pub(super) fn first(&self) -> &'t Bytes {
+        &self.keys[0].0
+    }
+
+    pub(super) fn last(&self) -> &'t Bytes {
+        &self.keys[self.keys.len() - 1].0
+    }
+
+    fn granted(&self) -> &Grant {
+        self.grant
+            .as_ref()
+            .expect("a transaction runs with all of its locks")
+    }
+}
+
+impl Grant {
+    fn rows(&self) -> Vec<Option<Row<'_>>> {
+        match Reply::decode(&self.reply) {
+            Some(Reply::Granted { rows, .. }) => rows,
+            _ => unreachable!("the reply was decoded when it arrived"),
+        }
+    }
+
+    /// Returns the least time that the range's clock can show at `now`.
+    fn clock_at(&self, now: Instant) -> u64 {
+        self.clock
+            .saturating_add((now - self.received).as_millis() as u64)
+    }
+
+    /// Returns the time by which `clock_at` may be too low.
+    fn uncertainty(&self) -> Duration {
+        self.received - self.sent
+    }
+
+    /// Returns by how many milliseconds this range's clock is ahead of the home's, or 0 if they may agree.
+    fn skew_ms(&self, home: &Grant, now: Instant) -> i64 {
+        let skew = self.clock_at(now).wrapping_sub(home.clock_at(now)).cast_signed();
+        let noise = self.uncertainty().max(home.uncertainty()) + SKEW_IGNORED;
+        match u128::from(skew.unsigned_abs()) > noise.as_millis() {
+            true => skew,
+            false => 0,
+        }
+    }
+}
+
+/// Returns `true` if `request` must run as a transaction, because its keys lie in several ranges or are too many
+/// for one log entry.
+pub(super) fn needs_branches(request: &Request, routes: &Routes) -> bool {
+    let footprint = match request.kind {
+        Kind::Read => Footprint::of_read(&request.payload),
+        Kind::Write => Footprint::of_write(&request.payload).unwrap_or_default(),
+    };
+    let mut groups = footprint.keys().map(|key| routes.group_of(key));
+    if groups.len() > BRANCH_KEYS_MAX {
+        return true;
+    }
+    groups
+        .next()
+        .zip(groups.next_back())
+        .is_some_and(|(first, last)| first != last)
+}
+
+/// Returns the branches of `transaction` in key order, which is the order in which it may wait for them.
+pub(super) fn divide<'t>(transaction: &'t Transaction, routes: &Routes) -> Result<Vec<Branch<'t>>, Failure> {
+    let by_range = transaction
+        .keys()
+        .chunk_by(|(one, _), (next, _)| routes.group_of(one) == routes.group_of(next));
+    let by_range: Vec<_> = by_range.collect();
+    if by_range.len() > TRANSACTION_RANGES_MAX {
+        return Err(Failure::TooManyRanges);
+    }
+    let branch = |keys: &'t [(Bytes, bool)]| {
+        let (group, generation) = routes.of_key(&keys[0].0).ok_or(Failure::WrongRange)?;
+        Ok(Branch {
+            keys,
+            group,
+            generation,
+            grant: None,
+        })
+    };
+    by_range
+        .into_iter()
+        .flat_map(|keys| keys.chunks(BRANCH_KEYS_MAX))
+        .map(branch)
+        .collect()
+}
+
+/// Runs `transaction` on the rows of its `branches`, which must all be locked.
+pub(super) fn run(transaction: &Transaction, branches: &[Branch<'_>], home: usize, now: Instant) -> Effects {
+    let home = branches[home].granted();
+    let inputs = branches.iter().map(Branch::granted).flat_map(|grant| {
+        let skew_ms = grant.skew_ms(home, now);
+        grant.rows().into_iter().map(move |row| Input { row, skew_ms })
+    });
+    transaction.run(home.clock_at(now), &inputs.collect::<Vec<_>>())
+}

@@ -1,0 +1,106 @@
+//! Runs futures without a runtime, and gives them requests and timers to wait for.
+//!
+//! A task is polled by the thread that delivers the outcome that it waits for. That saves a thread switch in
+//! each step of a transaction, and makes the order of steps deterministic in the simulator.
+
+use super::lock;
+use crate::requests::Shared;
+use bytes::Bytes;
+use flotilla_service::{Kind, Request, Source, Target, oneshot_ticket};
+use flotilla_telemetry::metrics::Api;
+use multiraft::{Outcome, Ticket};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// Polls `future` now, and again whenever it is woken.
+pub(in crate::requests) fn spawn(future: impl Future<Output = ()> + Send + 'static) {
+    // The thread may be inside a Tokio task, whose budget must not suspend this future.
+    let future = Box::pin(tokio::task::unconstrained(future));
+    let task = Task {
+        future: Mutex::new(Some(future)),
+        wakes: AtomicUsize::new(0),
+    };
+    Arc::new(task).wake();
+}
+
+struct Task {
+    /// `None` once the future has completed.
+    future: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
+    /// The number of wake-ups that no finished poll has covered. The thread that raises it from 0 polls until
+    /// it is 0 again, so a wake-up during a poll neither blocks nor gets lost.
+    wakes: AtomicUsize,
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        if self.wakes.fetch_add(1, Ordering::AcqRel) > 0 {
+            return;
+        }
+        let waker = Waker::from(self.clone());
+        let mut covered = 1;
+        while covered > 0 {
+            let mut context = Context::from_waker(&waker);
+            lock(&self.future).take_if(|future| future.as_mut().poll(&mut context).is_ready());
+            covered = self.wakes.fetch_sub(covered, Ordering::AcqRel) - covered;
+        }
+    }
+}
+
+/// The outcome of a request that has already been sent. Dropping it does not cancel the request.
+pub(in crate::requests) struct Response(oneshot::Receiver<Outcome>);
+
+impl Response {
+    pub(in crate::requests) async fn outcome(self) -> Outcome {
+        self.0.await.unwrap_or(Outcome::Unknown)
+    }
+}
+
+/// The tickets that get the outcome `Unknown` at a given time, unless they have been answered before.
+pub(super) type Alarms = Vec<(Instant, Ticket)>;
+
+impl Shared {
+    /// Sends a request to the range of `key`.
+    pub(super) fn send(&self, key: Bytes, kind: Kind, payload: Bytes, timeout: Duration) -> Response {
+        let (ticket, outcome) = oneshot_ticket();
+        let target = Target::Key(key);
+        let request = Request {
+            target,
+            kind,
+            payload,
+            timeout,
+        };
+        self.submit(Api::Internal, Source::default(), request, ticket);
+        Response(outcome)
+    }
+
+    /// Proposes `payload` to the range of `key`.
+    pub(super) fn send_write(&self, key: Bytes, payload: Bytes, timeout: Duration) -> Response {
+        self.send(key, Kind::Write, payload, timeout)
+    }
+
+    /// Returns a ticket and its response. If nothing else answers the ticket, the first sweep after `timeout`
+    /// answers it with `Unknown`.
+    pub(in crate::requests) fn alarm(&self, timeout: Duration) -> (Ticket, Response) {
+        let (ticket, outcome) = oneshot_ticket();
+        lock(&self.transactions.alarms).push(((self.now)() + timeout, ticket.clone()));
+        self.deadline_timer.opened();
+        (ticket, Response(outcome))
+    }
+
+    /// Waits for the next sweep.
+    pub(super) async fn pause(&self) {
+        self.alarm(Duration::ZERO).1.outcome().await;
+    }
+
+    pub(super) fn ring_alarms(&self, now: Instant) {
+        let due: Vec<_> = lock(&self.transactions.alarms)
+            .extract_if(.., |(at, _)| *at <= now)
+            .collect();
+        due.into_iter()
+            .for_each(|(_, ticket)| ticket.answer(Outcome::Unknown));
+    }
+}

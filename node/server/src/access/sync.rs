@@ -1,0 +1,249 @@
+//! Keeps this node's table up to date, and decides when it is recent enough to serve clients.
+//!
+//! A node that was down may have missed a revocation, and a node may have lost its file. After a start, the
+//! gateways therefore wait until the meta group has confirmed or replaced the table, or a peer for which it has.
+//!
+//! The whole cluster may have restarted without a meta quorum, and must still serve. So a node whose table is one
+//! that the cluster has had (`LocalTable::is_known`) also starts to serve
+//!
+//! * once it has compared that table with all its peers;
+//! * after [`PATIENCE`], if it has compared it with any peer, or has a link to one that may be too old for that;
+//! * after [`PATIENCE`], if it knows no users and holds the only replica of a range, which needs no link.
+
+use super::LocalTable;
+use super::exchange::Exchanged;
+use crate::cluster::cluster_file::ClusterFile;
+use crate::cluster::live_peers;
+use crate::meta_client::MetaClient;
+use flotilla_access::Table;
+use flotilla_kv::feature_level::ACCESS_LEVEL;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::{Failed, StoredAccess};
+use flotilla_request::view::View;
+use multiraft::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use transport_quic::Transport;
+
+/// The interval at which a synchronized node checks for a newer table.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a node that is not synchronized asks again. Clients wait meanwhile.
+const STARTING_INTERVAL: Duration = Duration::from_millis(20);
+/// The time after a start for which a node waits for a better source than a peer that has just started too.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout for comparing the table with a peer's. It is long, so that a large table can cross a slow link.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Connects this node's table with the meta group and the other nodes.
+pub(crate) struct Synchronizer {
+    pub(crate) node: NodeId,
+    pub(crate) local: Arc<LocalTable>,
+    pub(crate) meta: MetaClient,
+    pub(crate) transport: Weak<Transport>,
+    pub(crate) cluster_file: Arc<ClusterFile>,
+    pub(crate) view: View,
+    /// Serializes the edits through this node, so that they do not conflict with each other.
+    pub(crate) editing: tokio::sync::Mutex<()>,
+}
+
+impl Synchronizer {
+    /// Synchronizes the table until the future is dropped.
+    pub(crate) async fn run(&self) {
+        tokio::select! {
+            () = self.first_from_meta() => {}
+            () = self.first_from_peers() => {}
+        }
+        self.local.guard.set_synchronized();
+        let meta_responded = Mutex::new(Instant::now());
+        tokio::join!(
+            self.poll_meta(&meta_responded),
+            self.poll_peers(&meta_responded),
+            self.keep_stored()
+        );
+    }
+
+    async fn poll_meta(&self, responded: &Mutex<Instant>) {
+        loop {
+            if self.check_meta().await.is_ok() {
+                *responded.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            }
+            // pace: An edit is sent to every node at once, so polling only covers the nodes that it missed.
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Compares the table with the peers' while the meta group does not respond.
+    async fn poll_peers(&self, meta_responded: &Mutex<Instant>) {
+        loop {
+            // pace: The peers are polled as often as the meta group would be.
+            sleep(INTERVAL).await;
+            let silence = meta_responded
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .elapsed();
+            if silence > 2 * INTERVAL {
+                self.exchange_with_all(u64::MAX, EXCHANGE_TIMEOUT).await;
+            }
+        }
+    }
+
+    /// Writes each new table to the file, and retries a write that has failed.
+    async fn keep_stored(&self) {
+        let mut changes = self.local.guard.changes();
+        loop {
+            self.local.store().await;
+            // Both a change and the timeout lead to the next attempt.
+            let _ = timeout(INTERVAL, changes.changed()).await;
+        }
+    }
+
+    /// Switches to the meta group's table if that is newer, and returns the meta group's version.
+    pub(crate) async fn read_meta(&self) -> Result<u64, Failed> {
+        let StoredAccess { version, table } = self.meta.access(self.local.guard.version()).await?;
+        if !table.is_empty() {
+            let table = Table::decode(&table).map_err(|_| Failed::NotUnderstood)?;
+            self.local.guard.install(table);
+        }
+        self.local.confirm();
+        Ok(version)
+    }
+
+    /// Reads the meta group's table, and replaces it if it is older than this node's. That happens only after
+    /// `flotilla debug recover` has rebuilt the meta group from an older replica or from none.
+    pub(super) async fn check_meta(&self) -> Result<(), Failed> {
+        // Take the table before the read, so that a concurrent edit does not look like a loss.
+        let policy = self.local.guard.policy();
+        let stored = self.read_meta().await?;
+        if stored < policy.table().version {
+            let version = policy.table().version;
+            tracing::warn!(
+                stored,
+                version,
+                "the meta group has older users than this node; replacing them"
+            );
+            let by = format!(
+                "node {}, because the meta group had an older version",
+                self.node.0
+            );
+            self.write_meta(stored, policy.table(), "restore the users".to_owned(), by)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Stores `table` in the meta group, if its table still has the version `previous`.
+    pub(super) async fn write_meta(
+        &self,
+        previous: u64,
+        table: &Table,
+        edit: String,
+        by: String,
+    ) -> Result<(), Failed> {
+        let access = StoredAccess {
+            version: table.version,
+            table: table.encode(),
+        };
+        self.meta.set_access(previous, access, edit, by).await
+    }
+
+    /// Compares the table with every peer's, and returns the results. See [`LocalTable::exchange`] for `assumed`.
+    pub(super) async fn exchange_with_all(
+        &self,
+        assumed: u64,
+        limit: Duration,
+    ) -> BTreeMap<NodeId, Exchanged> {
+        let mut calls = JoinSet::new();
+        for peer in self.peers() {
+            calls.spawn(self.exchange(peer, assumed, limit));
+        }
+        calls.join_all().await.into_iter().collect()
+    }
+
+    fn exchange(
+        &self,
+        peer: NodeId,
+        assumed: u64,
+        limit: Duration,
+    ) -> impl Future<Output = (NodeId, Exchanged)> + use<> {
+        let (local, transport) = (self.local.clone(), self.transport.upgrade());
+        async move {
+            let Some(transport) = transport else {
+                return (peer, Exchanged::Failed);
+            };
+            let exchanged = timeout(limit, local.exchange(&transport, peer, assumed)).await;
+            (peer, exchanged.unwrap_or(Exchanged::Failed))
+        }
+    }
+
+    fn peers(&self) -> Vec<NodeId> {
+        let links = self.transport.upgrade().map(|transport| transport.links());
+        links.into_iter().flatten().map(|link| link.peer).collect()
+    }
+
+    async fn first_from_meta(&self) {
+        while self.read_meta().await.is_err() {
+            // pace: The meta group has no leader yet, so wait before asking again.
+            sleep(STARTING_INTERVAL).await;
+        }
+    }
+
+    /// Returns when the responses of the peers are sufficient. Each peer is asked separately, so that a link that
+    /// hangs does not delay the others.
+    async fn first_from_peers(&self) {
+        let (started, mut calls) = (Instant::now(), JoinSet::new());
+        let mut results: BTreeMap<NodeId, Option<Exchanged>> = BTreeMap::new();
+        loop {
+            while let Some(Ok((peer, exchanged))) = calls.try_join_next() {
+                match exchanged {
+                    Exchanged::Failed => results.remove(&peer),
+                    exchanged => results.insert(peer, Some(exchanged)),
+                };
+            }
+            let peers = self.peers();
+            let responses: Vec<Exchanged> = results.values().flatten().copied().collect();
+            if responses.iter().any(|it| {
+                matches!(
+                    it,
+                    Exchanged::Compared {
+                        is_confirmed: true,
+                        ..
+                    }
+                )
+            }) {
+                return self.local.confirm();
+            }
+            let has_all = !peers.is_empty() && responses.len() >= peers.len();
+            let is_late = started.elapsed() >= PATIENCE;
+            if self.local.is_known() && (has_all || (is_late && self.may_serve(!responses.is_empty()))) {
+                return;
+            }
+            for peer in peers {
+                results.entry(peer).or_insert_with(|| {
+                    calls.spawn(self.exchange(peer, u64::MAX, EXCHANGE_TIMEOUT));
+                    None
+                });
+            }
+            // pace: Links come up at any time, so the peers that have not responded are asked again.
+            sleep(STARTING_INTERVAL).await;
+        }
+    }
+
+    /// Returns `true` if the node may serve with its own table, now that it has waited for a better one.
+    fn may_serve(&self, has_response: bool) -> bool {
+        let has_link = self
+            .transport
+            .upgrade()
+            .is_some_and(|it| !live_peers(&it).is_empty());
+        // A node that is too old to respond is admitted only as long as the cluster cannot have users.
+        let has_old_peer = has_link && self.cluster_file.needed_level() < ACCESS_LEVEL;
+        let routes = self.view.routes();
+        let is_only_here =
+            |range: &RangeDescriptor| range.replicas.len() == 1 && range.replica_on(self.node).is_some();
+        has_response
+            || has_old_peer
+            || (self.local.guard.version() == 0 && routes.descriptors().any(is_only_here))
+    }
+}

@@ -1,0 +1,226 @@
+//! Simulates concurrent edits through several nodes, against the real state machine of the meta group.
+//!
+//! The network between them delays, reorders and refuses requests, loses answers, and applies a write long after
+//! its sender was told that the outcome is unknown. A seed determines all of these faults.
+
+use super::{LocalTable, Synchronizer};
+use crate::cluster::cluster_file::ClusterFile;
+use crate::meta_client::MetaClient;
+use bytes::Bytes;
+use flotilla_access::{Actor, Edit, EditErrorKind, Existence, Port, Table, UserChange};
+use flotilla_config::options::RespOptions;
+use flotilla_meta::{self as meta, Applier, Command, Member};
+use flotilla_service::{Kind, RangeRoute, Request, Service};
+use multiraft::{GroupId, NodeId, Outcome, Refusal, Stamp, Ticket};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+const SEEDS: u64 = 200;
+const NODES: u64 = 3;
+const EDITS_PER_NODE: u64 = 4;
+
+#[derive(Default)]
+struct MetaGroup {
+    rows: Mutex<BTreeMap<Bytes, Bytes>>,
+    /// The requests in flight. A write whose outcome was reported as unknown has no ticket.
+    pending: Mutex<Vec<(Request, Option<Ticket>)>>,
+    /// The seeded bug: a write replaces any table of a lower or equal version.
+    ignores_previous: bool,
+}
+
+impl Service for MetaGroup {
+    fn submit(&self, request: Request, ticket: Ticket) {
+        self.pending.lock().unwrap().push((request, Some(ticket)));
+    }
+
+    fn group_of(&self, _key: &[u8]) -> GroupId {
+        GroupId::META
+    }
+
+    fn ranges(&self) -> Vec<RangeRoute> {
+        Vec::new()
+    }
+
+    fn layout(&self) -> u64 {
+        0
+    }
+
+    fn allows(&self, _level: u16) -> bool {
+        true
+    }
+}
+
+impl MetaGroup {
+    fn execute(&self, kind: Kind, payload: &[u8]) -> Bytes {
+        let stored = self.ignores_previous.then(|| self.table().version);
+        let rows = &mut *self.rows.lock().unwrap();
+        if kind == Kind::Read {
+            return meta::evaluate(rows, payload);
+        }
+        let mut command = Command::decode(payload).unwrap();
+        if let (Command::SetAccess { previous, access, .. }, Some(stored)) = (&mut command, stored) {
+            let mut table = Table::decode(&access.table).unwrap();
+            table.version = stored + 1;
+            (*previous, access.version, access.table) = (stored, table.version, table.encode());
+        }
+        let mut applier = Applier::begin(rows);
+        let answer = applier.command(Stamp(1), &command.encode());
+        applier.finish();
+        answer
+    }
+
+    /// Handles one of the requests in flight, as `random` determines. Returns `false` if there is none.
+    fn step(&self, random: u64) -> bool {
+        let mut pending = self.pending.lock().unwrap();
+        let Some(at) = (random as usize).checked_rem(pending.len()) else {
+            return false;
+        };
+        let (request, ticket) = pending.swap_remove(at);
+        let outcome = match ((random >> 32) % 16, request.kind, &ticket) {
+            (0, _, Some(_)) => Outcome::Refused(Refusal::NotLeader(None)),
+            (1..=3, Kind::Write, Some(_)) => {
+                pending.push((request, None));
+                Outcome::Unknown
+            }
+            (4, Kind::Write, _) => Outcome::Unknown,
+            _ => Outcome::Answered(self.execute(request.kind, &request.payload)),
+        };
+        ticket
+            .into_iter()
+            .for_each(|ticket| ticket.answer(outcome.clone()));
+        true
+    }
+
+    fn table(&self) -> Table {
+        let query = meta::Query::Access { known_version: 0 }.encode();
+        match meta::Answer::decode(&meta::evaluate(&*self.rows.lock().unwrap(), &query)) {
+            Ok(meta::Answer::Access(stored)) => Table::decode(&stored.table).unwrap_or_default(),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn founded(ignores_previous: bool) -> Arc<MetaGroup> {
+    let group = MetaGroup {
+        ignores_previous,
+        ..MetaGroup::default()
+    };
+    let range = meta::descriptor::RangeDescriptor {
+        group: GroupId::META,
+        start: Bytes::new(),
+        end: Some(Bytes::new()),
+        generation: 1,
+        replicas: [(multiraft::ReplicaId(1), NodeId(1))].into(),
+    };
+    let bootstrap = Command::Bootstrap {
+        nodes: vec![Member::expected(NodeId(1), "a:1")],
+        ranges: vec![meta::encoding::Described(range)],
+    };
+    assert_eq!(
+        group.execute(Kind::Write, &bootstrap.encode()),
+        meta::Answer::Done.encode()
+    );
+    Arc::new(group)
+}
+
+fn synchronizer(node: u64, group: &Arc<MetaGroup>) -> Arc<Synchronizer> {
+    let options = RespOptions {
+        default_user: true,
+        ..RespOptions::default()
+    };
+    Arc::new(Synchronizer {
+        node: NodeId(node),
+        local: Arc::new(LocalTable::open("/nonexistent".as_ref(), &options, 1, false)),
+        meta: MetaClient::new(group.clone(), Duration::from_secs(5)),
+        transport: Weak::new(),
+        cluster_file: Arc::new(ClusterFile::open("/nonexistent".as_ref(), NodeId(node)).unwrap()),
+        view: flotilla_request::view::View::default(),
+        editing: tokio::sync::Mutex::default(),
+    })
+}
+
+/// Adds the user `id`, which fails if it is applied twice. Returns whether the user must exist afterwards, or
+/// `None` if the outcome is unknown.
+async fn add_user(node: Arc<Synchronizer>, id: u64) -> (u64, Option<bool>) {
+    let actor = Actor {
+        port: Port::Redis,
+        address: ([127, 0, 0, 1], 1).into(),
+        user: "default".to_owned(),
+        certificate: None,
+    };
+    let edit = Edit::SetUsers(vec![UserChange {
+        name: id.to_string(),
+        existence: Existence::Absent,
+        ..UserChange::default()
+    }]);
+    let committed = node.commit(&actor, id, &edit, &mut false).await;
+    match committed.map_err(|error| error.kind) {
+        Ok(_) => (id, Some(true)),
+        Err(EditErrorKind::Unknown) => (id, None),
+        Err(_) => (id, Some(false)),
+    }
+}
+
+/// Runs one seed. Returns the reported outcomes, or the ID of an edit whose outcome was reported wrongly.
+async fn simulate(seed: u64, ignores_previous: bool) -> Result<Vec<Option<bool>>, u64> {
+    let (group, mut edits) = (founded(ignores_previous), tokio::task::JoinSet::new());
+    for node in 0..NODES {
+        let synchronizer = synchronizer(node, &group);
+        for id in node * EDITS_PER_NODE..(node + 1) * EDITS_PER_NODE {
+            edits.spawn(add_user(synchronizer.clone(), id));
+        }
+    }
+    let mut outcomes = Vec::new();
+    for step in 0_u64.. {
+        tokio::task::yield_now().await;
+        outcomes.extend(std::iter::from_fn(|| edits.try_join_next()).map(Result::unwrap));
+        if !group.step(xxhash_rust::xxh3::xxh3_64_with_seed(&step.to_le_bytes(), seed)) && edits.is_empty() {
+            break;
+        }
+    }
+    let table = group.table();
+    let check = |(id, outcome): (u64, Option<bool>)| match outcome {
+        Some(exists) if exists != table.users.contains_key(&id.to_string()) => Err(id),
+        _ => Ok(outcome),
+    };
+    outcomes.into_iter().map(check).collect()
+}
+
+#[tokio::test]
+async fn every_edit_has_the_outcome_that_was_reported() {
+    let mut outcomes = Vec::new();
+    for seed in 0..SEEDS {
+        outcomes.extend(
+            simulate(seed, false)
+                .await
+                .unwrap_or_else(|id| panic!("seed {seed}, edit {id}")),
+        );
+    }
+    for outcome in [Some(true), Some(false), None] {
+        assert!(outcomes.contains(&outcome), "no edit ended with {outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_simulation_finds_a_meta_group_that_does_not_compare_versions() {
+    assert!(simulate(0, true).await.is_err());
+}
+
+#[tokio::test]
+async fn a_node_gives_a_rebuilt_meta_group_its_table_back() {
+    let group = founded(false);
+    let node = synchronizer(1, &group);
+    let table = Table {
+        version: 7,
+        strict: true,
+        ..Table::default()
+    };
+    node.local.guard.install(table.clone());
+    let checked = tokio::spawn(async move { node.check_meta().await });
+    while !checked.is_finished() {
+        tokio::task::yield_now().await;
+        group.step(u64::MAX);
+    }
+    assert_eq!((checked.await.unwrap(), group.table()), (Ok(()), table));
+}

@@ -1,0 +1,450 @@
+//! Reports the state of this node and of the cluster to the command line, the status page and the metrics. It
+//! also handles admin requests, split requests, join requests, and the requests of feeds, backups and restores.
+
+mod access;
+pub mod backups;
+pub mod exposures;
+mod heat;
+pub(crate) mod history;
+pub mod inquiry;
+mod leaders;
+pub mod legacy_report;
+pub(crate) mod monitor;
+pub(crate) mod orders;
+mod page;
+pub(crate) mod refresh;
+mod replica_row;
+mod report;
+pub(crate) mod spans;
+pub mod stats;
+mod survey;
+mod traffic;
+pub mod transactions;
+pub mod warnings;
+
+use crate::access::Synchronizer;
+use crate::cluster::clocks::Clocks;
+use crate::cluster::cluster_file::ClusterFile;
+use crate::cluster::join::{self, Reception};
+use crate::gateway::native::{Admin, Done, Ordered, Principal};
+use crate::meta_client::{Ids, MetaClient};
+use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use crate::ranges::split::{At, Order};
+use crate::ranges::split_auto::AutoSplit;
+use crate::ranges::split_journal::Reason;
+use crate::scheduler::gather::Gatherer;
+use bytes::Bytes;
+use flotilla_access::{Actor, EventKind, Guard, Right};
+use flotilla_client::protocol::spans::SpanRequest;
+use flotilla_client::protocol::{
+    AuditRow, AuditVerdict, ClockRow, LoadRow, Malformed, NodeRow, RangeRow, Reason as Refusal, Rejection,
+    Response, RouteRow, Routes, SplitBy, SplitOrder, Status,
+};
+use flotilla_config::options::NodeOptions;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::{Command, Failed, LastBackup, Member, NodeList, NodeState, Placement, Refused};
+use flotilla_request::apply::{Audits, Load, Loads};
+use flotilla_request::range_ops::audit::Verdict;
+use flotilla_request::requests::Requests;
+use flotilla_request::view::View;
+use flotilla_service::slow::SlowLog;
+use flotilla_service::top::Top;
+use flotilla_telemetry::checks::{Health, Kind};
+use flotilla_telemetry::metrics::Metrics;
+use history::History;
+use inquiry::Question;
+use multiraft::host::Rafts;
+use multiraft::{GroupId, NodeId};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+use store_redb::Store;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use transport_quic::Transport;
+
+/// The handles to all parts of this node that administration needs. Implements `Admin` for the native
+/// gateway.
+pub(crate) struct Overview {
+    pub(crate) node: NodeId,
+    pub(crate) cluster: String,
+    /// The checksum that identifies the cluster in the hello of every node.
+    pub(crate) origin: u32,
+    /// The node's `cluster.json`, which holds the last known addresses of the nodes.
+    pub(crate) cluster_file: Arc<ClusterFile>,
+    pub(crate) meta: MetaClient,
+    /// The latest node list from the meta group.
+    pub(crate) node_list: watch::Receiver<NodeList>,
+    /// The latest running operations and placement rules from the meta group.
+    pub(crate) placement: watch::Receiver<Option<Placement>>,
+    /// The last backup of each repository, or `None` until the meta group has responded.
+    pub(crate) backups: watch::Receiver<Option<Vec<LastBackup>>>,
+    /// This node's exclusive supply of IDs for new groups and replicas.
+    pub(crate) ids: Arc<Ids>,
+    pub(crate) rafts: Rafts,
+    pub(crate) requests: Requests,
+    pub(crate) loads: Arc<Loads>,
+    pub(crate) auto_split: Arc<AutoSplit>,
+    pub(crate) audits: Arc<Audits>,
+    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) gatherer: Arc<Gatherer>,
+    pub(crate) orders: Arc<orders::OrderState>,
+    /// The users, as the gateways check them.
+    pub(crate) guard: Arc<Guard>,
+    pub(crate) access: Arc<Synchronizer>,
+    pub(crate) view: View,
+    pub(crate) transport: Weak<Transport>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) monitor: Arc<monitor::Monitor>,
+    pub(crate) store: Weak<Store>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) slow: Arc<SlowLog>,
+    pub(crate) top: Arc<Top>,
+    pub(crate) options: NodeOptions,
+    pub(crate) history: Mutex<History>,
+    pub(crate) started: Instant,
+    /// The runtime on which slow admin work is spawned.
+    pub(crate) runtime: Handle,
+}
+
+impl Overview {
+    /// Returns the row that describes `range` in a list of ranges. Fields that only the range's worker knows
+    /// keep their default values.
+    fn range_row(&self, range: &RangeDescriptor) -> RangeRow {
+        RangeRow {
+            id: range.group.0,
+            start: range.start.to_vec(),
+            end: range.end.as_ref().map(|end| end.to_vec()),
+            leader: self.leader(range).map(|node| node.0),
+            voters: range.replicas.values().map(|node| node.0).collect(),
+            generation: range.generation,
+            ..RangeRow::default()
+        }
+    }
+
+    /// Returns all ranges that this node knows, in key order.
+    fn known_ranges(&self) -> Vec<RangeDescriptor> {
+        self.view.routes().descriptors().cloned().collect()
+    }
+
+    /// Returns every node that has not left. Until the meta group has responded, only their IDs and addresses
+    /// are known.
+    fn members(&self) -> Vec<Member> {
+        if let Some(news) = &self.node_list.borrow().news {
+            let there = news.nodes.iter().filter(|node| node.state != NodeState::Left);
+            return there.map(|node| node.member.clone()).collect();
+        }
+        let known = self.cluster_file.nodes();
+        known
+            .iter()
+            .map(|(&node, address)| Member::expected(node, address))
+            .collect()
+    }
+
+    /// Returns the leader of `range`. Without a local replica, this node knows only the last reported leader,
+    /// and returns that node only if it is reachable.
+    fn leader(&self, range: &RangeDescriptor) -> Option<NodeId> {
+        let is_here = range.replica_on(self.node).is_some();
+        let leader = self.view.leader(range.group);
+        leader.filter(|leader| is_here || self.is_live(*leader))
+    }
+
+    fn is_live(&self, node: NodeId) -> bool {
+        let transport = self.transport.upgrade();
+        node == self.node || transport.is_some_and(|transport| transport.is_up(node))
+    }
+}
+
+impl Admin for Overview {
+    fn clock(&self) -> u64 {
+        self.clocks.time()
+    }
+
+    fn status(&self) -> Status {
+        let (nodes, routes) = (self.members(), self.view.routes());
+        let known = |range: &&RangeDescriptor| self.leader(range).is_some();
+        let here = |range: &&RangeDescriptor| self.view.leads(range.group).is_some();
+        let live = nodes.iter().filter(|member| self.is_live(member.node));
+        Status {
+            cluster_id: self.cluster.clone(),
+            node: self.node.0,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            ready: self.health.report(Kind::Ready).passed,
+            nodes: nodes.len() as u64,
+            nodes_live: live.count() as u64,
+            ranges: routes.descriptors().count() as u64,
+            ranges_led: routes.descriptors().filter(known).count() as u64,
+            leads: routes.descriptors().filter(here).count() as u64,
+            uptime_seconds: self.started.elapsed().as_secs(),
+            ids_left: self.ids.left(),
+            origin: self.origin,
+        }
+    }
+
+    fn ranges(&self, done: Done) {
+        let barred = self.audits.barred();
+        // Request all statuses before waiting for the first one.
+        let ranges = self.known_ranges();
+        let asked = ranges.iter().map(|range| {
+            let here = range
+                .replica_on(self.node)
+                .filter(|_| !barred.contains_key(&range.group))
+                .map(|_| self.rafts.of(range.group).metrics());
+            (self.range_row(range), here)
+        });
+        let asked: Vec<_> = asked.collect();
+        let until = Instant::now() + STATUS_TIMEOUT;
+        self.runtime.spawn(async move {
+            let mut rows = Vec::with_capacity(asked.len());
+            for (row, here) in asked {
+                rows.push(match told(here, until).await {
+                    Some(status) => replica_row::known_here(row, &status),
+                    None => row,
+                });
+            }
+            done(Response::Ranges(rows));
+        });
+    }
+
+    fn replica(&self, range: GroupId, done: Done) {
+        let is_barred = self.audits.barred().contains_key(&range);
+        let known = self.view.of(range).filter(|_| !is_barred);
+        let state = known.as_ref().map(|_| self.rafts.of(range).metrics());
+        let until = Instant::now() + STATUS_TIMEOUT;
+        let generation = known.map_or(0, |known| known.generation);
+        self.runtime.spawn(async move {
+            let status = told(state, until).await;
+            let row = status.map(|status| replica_row::row(&status, generation));
+            done(Response::Replica(row));
+        });
+    }
+
+    /// Returns the routes without querying any worker, because every pooled client requests them once a
+    /// second.
+    fn routes(&self, with_ranges: bool) -> Routes {
+        let row = |range: &RangeDescriptor| RouteRow {
+            start: range.start.to_vec(),
+            leader: self.view.leader(range.group).map(|node| node.0),
+        };
+        let ranges = if with_ranges {
+            self.view.routes().descriptors().map(row).collect()
+        } else {
+            Vec::new()
+        };
+        Routes {
+            node: self.node.0,
+            ranges,
+        }
+    }
+
+    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done) {
+        let (meta, origin, transport) = (self.meta.clone(), self.origin, self.transport.clone());
+        let (node, cluster_file) = (self.node, self.cluster_file.clone());
+        self.runtime.spawn(async move {
+            let reception = join::receive(&meta, &cluster_file, (node, origin), caller, &newcomer).await;
+            if let (Reception::Welcome(welcome), Some(transport)) = (&reception, transport.upgrade()) {
+                // Add the joining node to the transport at once. The other nodes learn of it from the meta
+                // group.
+                let newcomer = welcome.nodes.iter().find(|node| Some(node.member.node) == caller);
+                newcomer.into_iter().for_each(|node| {
+                    transport.set_peer(node.member.node, node.member.addresses.quic.clone())
+                });
+            }
+            done(Response::Received(reception.encode().to_vec()));
+        });
+    }
+
+    fn loads(&self) -> Vec<LoadRow> {
+        let rates = self.loads.rates();
+        let led = self.view.led_here().into_iter();
+        let led = led.filter(|group| *group != GroupId::META);
+        let row = |group: GroupId| LoadRow {
+            unsplit: self.auto_split.obstacle(group),
+            ..load_row(group, rates.get(&group).copied().unwrap_or_default())
+        };
+        led.map(row).collect()
+    }
+
+    fn clocks(&self) -> Vec<ClockRow> {
+        self.clocks.rows()
+    }
+
+    fn order(self: Arc<Self>, actor: Actor, command: Command, timeout: Duration, done: Ordered) {
+        self.runtime.clone().spawn(async move {
+            let outcome = tokio::time::timeout(timeout, self.check_and_order(actor, command)).await;
+            done(outcome.unwrap_or(multiraft::Outcome::Unknown));
+        });
+    }
+
+    fn cluster_state(&self, client: Option<SocketAddr>, done: Done) {
+        let (gatherer, orders) = (self.gatherer.clone(), self.orders.clone());
+        self.runtime.spawn(async move {
+            done(match gatherer.cluster_state().await {
+                Ok(cluster_state) => {
+                    client
+                        .into_iter()
+                        .for_each(|client| orders.remember(client, &cluster_state));
+                    Response::Picture(cluster_state.encode())
+                }
+                Err(Failed::Refused(Refused::Undecodable)) => {
+                    let why = "the leader of the meta group runs an older version; upgrade all nodes first";
+                    Response::Rejected(Rejection::BadRequest(why.to_owned()))
+                }
+                Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
+            });
+        });
+    }
+
+    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: Done) {
+        let Ok(question) = serde_json::from_slice::<Question>(&question) else {
+            return done(Response::Rejected(Rejection::BadRequest(
+                Malformed::Garbage.to_string(),
+            )));
+        };
+        let (right, action) = question.need();
+        if let Err(denied) = principal.require(right, action) {
+            return done(Response::Rejected(denied));
+        }
+        if right == Right::Operate {
+            if self.is_table_missing() {
+                return done(Response::Rejected(Rejection::Refused(Refusal::NoLeader)));
+            }
+            principal.record(EventKind::Order, action);
+        }
+        self.runtime.clone().spawn(async move {
+            let told = match question {
+                Question::Access { request } => Ok(self.serve_access(&principal, request).await.encode()),
+                question => self.inquiry_json(&question).await,
+            };
+            done(Response::Inquired(
+                told.expect("plain data always has a JSON form"),
+            ));
+        });
+    }
+
+    fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>) {
+        self.runtime
+            .clone()
+            .spawn(async move { done(self.serve_span(request, timeout).await) });
+    }
+
+    fn audits(&self) -> Vec<AuditRow> {
+        let barred = self.audits.barred();
+        let ended = self.audits.ended().into_iter();
+        let ended = ended.filter(|(group, _)| !barred.contains_key(group));
+        let ended = ended.map(|(group, audited)| {
+            let verdict = match audited.verdict {
+                Verdict::Same => AuditVerdict::Same,
+                Verdict::Differs { .. } => AuditVerdict::Barred,
+                Verdict::Unclear => AuditVerdict::Unclear,
+            };
+            audit_row(group, audited.at, verdict)
+        });
+        let barred = barred
+            .iter()
+            .map(|(group, barred)| audit_row(*group, barred.at, AuditVerdict::Barred));
+        let mut rows: Vec<AuditRow> = ended.chain(barred).collect();
+        rows.sort_by_key(|row| row.range);
+        rows
+    }
+
+    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: Done) {
+        let part_bytes = self.auto_split.part_bytes();
+        let order = match order_of(order, &actor.user, part_bytes, timeout) {
+            Ok(order) => order,
+            Err(rejection) => return done(Response::Rejected(rejection)),
+        };
+        let auto_split = self.auto_split.clone();
+        self.runtime.spawn(async move {
+            done(match auto_split.obey(order).await {
+                Ok(report) => Response::Split(report),
+                Err(rejection) => Response::Rejected(rejection),
+            });
+        });
+    }
+
+    fn nodes(&self) -> Vec<NodeRow> {
+        let (mut replicas, mut leads) = (BTreeMap::new(), BTreeMap::new());
+        for range in self.view.routes().descriptors() {
+            range
+                .replicas
+                .values()
+                .for_each(|home| *replicas.entry(*home).or_default() += 1);
+            *leads.entry(self.view.leader(range.group)).or_default() += 1;
+        }
+        // The command line connects to the reported addresses. So a node that runs on a copied data directory
+        // (`flotilla debug isolate`) must report the addresses of the copies, not those of the original
+        // nodes.
+        let copies = self.cluster_file.isolated();
+        let row = |member: Member| NodeRow {
+            id: member.node.0,
+            live: self.is_live(member.node),
+            replicas: replicas.get(&member.node).copied().unwrap_or_default(),
+            leads: leads.get(&Some(member.node)).copied().unwrap_or_default(),
+            address: match &copies {
+                Some(copies) => copies.get(&member.node).cloned().unwrap_or_default(),
+                None => member.addresses.quic,
+            },
+            version: member.version,
+            labels: member.labels.into_iter().collect(),
+        };
+        self.members().into_iter().map(row).collect()
+    }
+}
+
+/// Converts an operator's split request into an `Order`. Rejects it if its arguments do not describe a split.
+fn order_of(order: SplitOrder, user: &str, part_bytes: u64, timeout: Duration) -> Result<Order, Rejection> {
+    let SplitOrder {
+        range,
+        generation,
+        keys,
+        parts,
+        dry_run,
+        by,
+    } = order;
+    let (at, inputs) = match (parts, by, range) {
+        (None, None, _) if !keys.is_empty() => {
+            let keys = keys.into_iter().map(Bytes::from).collect();
+            (At::Keys(keys), "at keys")
+        }
+        (Some(parts @ 2..=256), None, Some(_)) if keys.is_empty() => {
+            (At::Parts(u64::from(parts)), "into parts of the same size")
+        }
+        (None, Some(SplitBy::Size), Some(_)) if keys.is_empty() => (At::Bytes(part_bytes), "by size"),
+        (None, Some(SplitBy::Load), Some(_)) if keys.is_empty() => (At::Load, "by load"),
+        _ => {
+            let why = "invalid split request: give either keys, or a range with a number of parts (2 to \
+                 256) or a criterion (size or load)";
+            return Err(Rejection::BadRequest(why.to_owned()));
+        }
+    };
+    Ok(Order {
+        range: range.map(GroupId),
+        generation,
+        at,
+        is_dry: dry_run,
+        timeout,
+        until: Instant::now() + timeout,
+        reason: Reason::by_hand(inputs, user),
+    })
+}
+
+fn audit_row(group: GroupId, at: u64, verdict: AuditVerdict) -> AuditRow {
+    AuditRow {
+        range: group.0,
+        at,
+        verdict,
+    }
+}
+
+fn load_row(group: GroupId, load: Load) -> LoadRow {
+    LoadRow {
+        range: group.0,
+        reads: load.reads.round() as u64,
+        writes: load.writes.round() as u64,
+        written: load.written.round() as u64,
+        bytes: load.bytes,
+        unsplit: String::new(),
+    }
+}

@@ -1,0 +1,228 @@
+//! Periodically samples the statistics that need a history: request rates and latencies, follower lag, the load
+//! on each part of the key space, and changes of leadership.
+
+use super::Overview;
+use super::heat::{Heat, Span};
+use super::inquiry::{IDLE, Question, Used};
+use super::leaders::Leaders;
+use super::stats::Mark;
+use super::traffic::{Curve, TrafficMeter};
+use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_request::time::{every, wall_clock};
+use flotilla_telemetry::checks::Kind;
+use multiraft::{GroupId, Status};
+use rustix::fs::StatVfs;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::admin::past";
+
+/// The interval between two samples. `MARKS` samples cover one minute.
+const LOOK: Duration = Duration::from_secs(5);
+const MARKS: usize = 12;
+/// The maximum number of groups whose follower progress is queried in one sample.
+const ASKED_MAX: usize = 512;
+
+/// The statistics that this node samples periodically.
+pub(crate) struct History {
+    /// The counter snapshots of the last minute, oldest first.
+    pub(super) marks: VecDeque<Mark>,
+    /// For each other node, the largest number of entries that it lacks in any range that this node leads.
+    pub(super) behind: BTreeMap<u64, u64>,
+    /// The size of the file system that holds the state file, or 0 if it is unknown.
+    pub(super) disk_bytes: u64,
+    /// The failures of the `/readyz` check of the data files.
+    pub(super) failed_checks: Vec<String>,
+    /// The heat map of the last 15 minutes. `hours` covers the last six hours.
+    pub(super) minutes: Heat,
+    pub(super) hours: Heat,
+    /// The cluster's traffic in the last 15 minutes. `hours_curve` covers the last six hours.
+    pub(super) minutes_curve: Curve,
+    pub(super) hours_curve: Curve,
+    /// The meter for this node's own traffic.
+    pub(super) meter: TrafficMeter,
+}
+
+impl Default for History {
+    fn default() -> History {
+        History {
+            marks: VecDeque::new(),
+            behind: BTreeMap::new(),
+            disk_bytes: 0,
+            failed_checks: Vec::new(),
+            minutes: Heat::new(10),
+            hours: Heat::new(240),
+            minutes_curve: Curve::new(10),
+            hours_curve: Curve::new(240),
+            meter: TrafficMeter::default(),
+        }
+    }
+}
+
+impl Overview {
+    /// Runs all periodic sampling until the future is dropped.
+    pub(crate) async fn keep_history(self: Arc<Self>) {
+        tokio::join!(
+            self.each_second(),
+            self.each_look(),
+            self.look_at_files(),
+            self.sample_traffic()
+        );
+    }
+
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn each_second(&self) {
+        let (mut interval, mut leaders) = (every(Duration::from_secs(1)), Leaders::default());
+        loop {
+            interval.tick().await;
+            self.top.tick(Instant::now());
+            leaders.look(self.view.led(), Instant::now()).tell(self.node);
+        }
+    }
+
+    async fn each_look(self: &Arc<Self>) {
+        let (mut interval, mut lagging) = (every(LOOK), BTreeSet::new());
+        loop {
+            interval.tick().await;
+            let mark = self.mark();
+            let (behind, used) = tokio::join!(self.behind(&mut lagging), self.all_used(false));
+            let this = self.clone();
+            // The result is ignored, because the blocking task fails only if the node is stopping.
+            let _ = tokio::task::spawn_blocking(move || this.remember(mark, behind, &used)).await;
+        }
+    }
+
+    async fn sample_traffic(self: &Arc<Self>) {
+        let mut interval = every(LOOK);
+        loop {
+            interval.tick().await;
+            self.history().meter.sample(Instant::now(), self.metrics.tally());
+            let traffic = self.cluster_traffic().await;
+            let mut history = self.history();
+            history.minutes_curve.add(wall_clock(), traffic);
+            history.hours_curve.add(wall_clock(), traffic);
+        }
+    }
+
+    /// Adds one sample to the history. Every node stores the load of all ranges, so that its history does not
+    /// change when another node is lost.
+    fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, Used>) {
+        let hottest = self.top.hottest(Instant::now());
+        let hottest = [hottest.keys, hottest.tags, hottest.clients];
+        for (gauge, hottest) in self.metrics.own.hottest.iter().zip(hottest) {
+            gauge.set(hottest.first().map_or(0.0, |hot| hot.requests()));
+        }
+        let span = |range: &RangeDescriptor| {
+            Some(Span {
+                rates: used.get(&range.group.0)?.1,
+                start: range.start.clone(),
+                end: range.end.clone(),
+            })
+        };
+        let spans: Vec<Span> = self.view.routes().descriptors().filter_map(span).collect();
+        let mut history = self.history();
+        if history.marks.len() == MARKS {
+            history.marks.pop_front();
+        }
+        history.marks.push_back(mark);
+        history.behind = behind;
+        history.minutes.add(wall_clock(), &spans);
+        history.hours.add(wall_clock(), &spans);
+    }
+
+    /// Periodically checks the disk size and the data files. A file system may hang, so only one check runs
+    /// at a time and requests never trigger one.
+    async fn look_at_files(self: &Arc<Self>) {
+        let mut interval = every(LOOK);
+        loop {
+            interval.tick().await;
+            let this = self.clone();
+            let look = move || {
+                let disk = rustix::fs::statvfs(&this.options.data_dir);
+                let failures = this.health.report(Kind::Ready).failures;
+                let failed = failures.iter().filter(|(name, _)| *name == "data");
+                let mut history = this.history();
+                // Exclude reserved blocks, so that the usage matches `df`.
+                let blocks = |disk: &StatVfs| {
+                    disk.f_blocks
+                        .saturating_sub(disk.f_bfree)
+                        .saturating_add(disk.f_bavail)
+                };
+                history.disk_bytes = disk.map_or(0, |disk| blocks(&disk).saturating_mul(disk.f_frsize));
+                let before = std::mem::replace(
+                    &mut history.failed_checks,
+                    failed
+                        .map(|(name, why)| format!("{name} failed: {why}"))
+                        .collect(),
+                );
+                let new = history
+                    .failed_checks
+                    .iter()
+                    .filter(|check| !before.contains(check));
+                new.for_each(|check| tracing::error!(target: LOG_TARGET, node = this.node.0, "{check}"));
+            };
+            // The result is ignored, because the blocking task fails only if the node is stopping.
+            let _ = tokio::task::spawn_blocking(look).await;
+        }
+    }
+
+    /// Returns the largest lag of each follower node, in entries. Samples the ranges that were `lagging` last
+    /// time and those with the most writes, and updates `lagging`.
+    async fn behind(&self, lagging: &mut BTreeSet<GroupId>) -> BTreeMap<u64, u64> {
+        let mut written = self.used(false);
+        written
+            .retain(|(id, [_, writes, _], _)| f64::from(*writes) >= IDLE && !lagging.contains(&GroupId(*id)));
+        written.sort_by(|(_, one, _), (_, other, _)| other[1].total_cmp(&one[1]));
+        let written = written.into_iter().map(|(id, ..)| GroupId(id));
+        let before = std::mem::take(lagging).into_iter().take(ASKED_MAX / 2);
+        let asked = before.chain(written).take(ASKED_MAX);
+        let asked: Vec<_> = asked
+            .map(|group| (group, self.rafts.of(group).metrics()))
+            .collect();
+        let (mut behind, until) = (BTreeMap::new(), Instant::now() + STATUS_TIMEOUT);
+        for (group, state) in asked {
+            for (node, entries) in told(Some(state), until).await.iter().flat_map(lacking) {
+                let most: &mut u64 = behind.entry(node).or_default();
+                *most = entries.max(*most);
+                lagging.extend((entries > 0).then_some(group));
+            }
+        }
+        behind
+    }
+
+    /// Collects the load of each range from its leader, by range ID. Idle ranges are included only if `idle`
+    /// is set.
+    pub(super) async fn all_used(self: &Arc<Self>, idle: bool) -> BTreeMap<u64, Used> {
+        let told = self.ask_all::<Vec<Used>>(&Question::Loads { idle }).await;
+        let used = told.into_values().flatten().flatten();
+        used.map(|used| (used.0, used)).collect()
+    }
+}
+
+/// Returns the node ID of each other voter with the number of committed entries that it lacks. Learners are
+/// skipped, because they are expected to lag.
+fn lacking(status: &Status) -> impl Iterator<Item = (u64, u64)> {
+    let voters = status
+        .peers
+        .iter()
+        .filter(|peer| status.membership.voters.contains(&peer.id));
+    voters.filter_map(|peer| {
+        // The progress of a follower is unknown until it responds to this leader. Assume that such a follower
+        // has all entries that the leader has truncated, and none after them.
+        let has = if peer.matched.0 == 0 {
+            status.truncated
+        } else {
+            peer.matched
+        };
+        Some((
+            status.membership.nodes.get(&peer.id)?.0,
+            status.commit.0.saturating_sub(has.0),
+        ))
+    })
+}

@@ -1,0 +1,253 @@
+//! Admin queries that every node answers about itself.
+//!
+//! The node that receives a query sends it to all other nodes over its links, so a client needs to reach only
+//! one node. Queries and responses are JSON, so nodes of different versions can skip fields that they do not
+//! know.
+
+use super::Overview;
+use crate::cluster::ANSWER_TIMEOUT;
+use bytes::Bytes;
+use flotilla_access::{Right, protocol};
+use flotilla_telemetry::log;
+use multiraft::{GroupId, NodeId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use transport_quic::CallError;
+
+/// The first byte of an admin query between nodes, and of its response. A node that does not know the query
+/// responds with no bytes.
+pub(crate) const INQUIRY: u8 = 5;
+/// The request rate per second below which a range counts as idle. A threshold is needed because rates decay
+/// but never reach 0.
+pub(super) const IDLE: f64 = 0.01;
+
+/// An admin query. Each variant names the type of its response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "ask", rename_all = "camelCase")]
+pub enum Question {
+    /// Requests the node's key figures as `Stats`.
+    Stats,
+    /// Requests the cluster's health as `Facts`. Only the receiving node responds, after it has surveyed the
+    /// others. Without `fresh`, the survey may be a few seconds old.
+    Health { fresh: bool },
+    /// Requests a `NodeReport` that was begun at most `max_age_ms` milliseconds ago.
+    Report { max_age_ms: u64 },
+    /// Requests the slow log as `Vec<Slow>`, and clears it if `reset` is set.
+    Slow { reset: bool },
+    /// Requests the busiest keys, tags and clients as `Hottest`.
+    Top,
+    /// Requests the node's latest request rate and latency as `Traffic`.
+    Traffic,
+    /// Requests the clocks of the ranges that the node leads as `RangeClocks`. The node also starts to repair
+    /// those that are listed in `repair`.
+    RangeClocks { repair: Vec<u64> },
+    /// Requests the node's options as `Vec<Setting>`.
+    Options,
+    /// Requests the load of the ranges that the node leads as `Vec<Used>`. Idle ranges are included only if
+    /// `idle` is set.
+    Loads { idle: bool },
+    /// Requests the node's frozen ranges and removed replicas as `view::Stuck`.
+    Stuck,
+    /// Requests the `limit` oldest intents and commit records of the ranges that the node leads, as
+    /// `TransactionList`.
+    Transactions { limit: usize },
+    /// Requests the log level. With a `filter`, first sets the level on `node`, or on all nodes if `node` is
+    /// `None`.
+    LogLevel {
+        filter: Option<String>,
+        node: Option<u64>,
+    },
+    /// Reads or edits the users. Only the receiving node responds, with a `flotilla_access::protocol::Response`.
+    Access { request: protocol::Request },
+    /// Requests the version of the node's users as `NodeAccess`.
+    NodeAccess,
+}
+
+impl Question {
+    /// Returns the right that a client needs for this query, and the action that a denial names.
+    pub(super) fn need(&self) -> (Right, &'static str) {
+        match self {
+            Question::Access {
+                request: request @ protocol::Request::Edit { .. },
+            } => (request.right(), "change access"),
+            Question::Access { request } => (request.right(), "list the users"),
+            Question::Slow { reset: true } => (Right::Operate, "clear the slow log"),
+            Question::LogLevel { filter: Some(_), .. } => (Right::Operate, "set the log level"),
+            Question::RangeClocks { repair } if !repair.is_empty() => {
+                (Right::Operate, "repair the clocks of ranges")
+            }
+            Question::Stats
+            | Question::Health { .. }
+            | Question::Report { .. }
+            | Question::Slow { reset: false }
+            | Question::Top
+            | Question::Traffic
+            | Question::RangeClocks { .. }
+            | Question::Options
+            | Question::Loads { .. }
+            | Question::Stuck
+            | Question::Transactions { .. }
+            | Question::LogLevel { filter: None, .. }
+            | Question::NodeAccess => (Right::Inspect, "inspect the cluster"),
+        }
+    }
+}
+
+/// The load of one range: its ID, its reads, writes and bytes written per second, and its size in bytes if
+/// known.
+pub type Used = (u64, [f32; 3], Option<u64>);
+
+/// The reason why a node did not respond to an admin query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "camelCase")]
+pub enum Silence {
+    #[error("cannot be reached")]
+    Unreachable,
+    #[error("does not answer")]
+    NoAnswer,
+    #[error("runs an older version or is starting")]
+    #[serde(other)]
+    NotUnderstood,
+}
+
+/// The response of each node to an admin query, by node ID.
+pub type Responses<T> = BTreeMap<u64, Result<T, Silence>>;
+
+impl Overview {
+    /// Answers a client's question with the JSON form of a [`Responses`].
+    pub(super) async fn inquiry_json(self: &Arc<Self>, question: &Question) -> serde_json::Result<Vec<u8>> {
+        let verdict = match question {
+            Question::Health { fresh: true } => self.survey(Duration::ZERO, true).await,
+            Question::Health { fresh: false } => self.monitor.recent().await,
+            _ => return serde_json::to_vec(&self.ask_all::<serde_json::Value>(question).await),
+        };
+        serde_json::to_vec(&Responses::from([(self.node.0, Ok(&verdict.facts))]))
+    }
+
+    /// Sends `question` to all nodes and waits up to one second. Responses may be long, so they are built and
+    /// decoded in Tokio's blocking pool.
+    pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        question: &Question,
+    ) -> Responses<T> {
+        self.ask_within(question, ANSWER_TIMEOUT).await
+    }
+
+    /// Asks all nodes, and waits up to `timeout` for their answers.
+    pub(super) async fn ask_within<T: DeserializeOwned + Send + 'static>(
+        self: &Arc<Self>,
+        question: &Question,
+        timeout: Duration,
+    ) -> Responses<T> {
+        let mut asked = JoinSet::new();
+        for member in self.members() {
+            let (answer, node) = (self.clone().ask(member.node, encode(question)), member.node);
+            asked.spawn(async move {
+                let answer = tokio::time::timeout(timeout, answer).await;
+                (node.0, answer.unwrap_or(Err(Silence::NoAnswer)))
+            });
+        }
+        let mut told = Responses::new();
+        while let Some(answer) = asked.join_next().await {
+            told.extend(answer);
+        }
+        let read =
+            |(node, answer): (u64, Result<Bytes, Silence>)| (node, answer.and_then(|answer| decode(&answer)));
+        let read = tokio::task::spawn_blocking(move || told.into_iter().map(read).collect());
+        read.await.unwrap_or_default()
+    }
+
+    /// Answers an encoded admin query from another node or from this one, and passes the response to `reply`.
+    pub(crate) fn respond(self: Arc<Self>, question: Bytes, reply: impl FnOnce(Bytes) + Send + 'static) {
+        if let Ok(Question::Report { max_age_ms }) = decode(&question) {
+            let runtime = self.runtime.clone();
+            runtime
+                .spawn(async move { reply(encode(&*self.report(Duration::from_millis(max_age_ms)).await)) });
+            return;
+        }
+        let answer = move |this: Arc<Self>| decode(&question).map(|question| this.answer(&question));
+        self.runtime
+            .clone()
+            .spawn_blocking(move || reply(answer(self).unwrap_or_default()));
+    }
+
+    async fn ask(self: Arc<Self>, node: NodeId, question: Bytes) -> Result<Bytes, Silence> {
+        let (waiter, answer) = oneshot::channel();
+        if node == self.node {
+            self.clone()
+                .respond(question, |answer| drop(waiter.send(Ok(answer))));
+        } else {
+            let transport = self.transport.upgrade().ok_or(Silence::Unreachable)?;
+            transport.call(node, question, |answer| drop(waiter.send(answer)));
+        }
+        match answer.await {
+            Ok(Ok(answer)) => Ok(answer),
+            _ if !self.is_live(node) => Err(Silence::Unreachable),
+            // A node that does not know the query sends an empty response, which the transport reports as
+            // `LinkLost`.
+            Ok(Err(CallError::LinkLost)) => Err(Silence::NotUnderstood),
+            _ => Err(Silence::NoAnswer),
+        }
+    }
+
+    fn answer(&self, question: &Question) -> Bytes {
+        match question {
+            Question::Stats => encode(&self.stats()),
+            // These queries must wait for other nodes, so `inquiry_json`, `respond` and `serve_access` answer them
+            // instead.
+            Question::Health { .. } | Question::Report { .. } | Question::Access { .. } => Bytes::new(),
+            Question::NodeAccess => encode(&self.node_access()),
+            Question::Slow { reset: false } => encode(&self.slow.requests()),
+            Question::Slow { reset: true } => encode(&self.slow.take()),
+            Question::Top => encode(&self.top.hottest(Instant::now())),
+            Question::Traffic => encode(&self.history().meter.latest),
+            Question::RangeClocks { repair } => encode(&self.clocks.repair_ranges(repair)),
+            Question::Options => encode(&self.options.settings),
+            Question::Loads { idle } => encode(&self.used(*idle)),
+            Question::Stuck => encode(&self.view.stuck(self.node)),
+            Question::Transactions { limit } => encode(&self.transactions(*limit)),
+            Question::LogLevel { filter, node } => {
+                let is_meant = node.is_none_or(|node| node == self.node.0);
+                filter
+                    .iter()
+                    .filter(|_| is_meant)
+                    .for_each(|filter| log::set_level(filter));
+                encode(&log::level())
+            }
+        }
+    }
+
+    /// Returns the load of the ranges that this node leads. Idle ranges are included only if `idle` is set.
+    pub(super) fn used(&self, idle: bool) -> Vec<Used> {
+        let rates = self.loads.rates().into_iter();
+        let rates = rates.filter(|(_, load)| idle || load.reads + load.writes >= IDLE);
+        let led = rates.filter(|(group, _)| *group != GroupId::META && self.view.leads(*group).is_some());
+        let rate = |rate: f64| if rate < IDLE { 0.0 } else { rate as f32 };
+        led.map(|(group, load)| {
+            (
+                group.0,
+                [load.reads, load.writes, load.written].map(rate),
+                load.bytes,
+            )
+        })
+        .collect()
+    }
+}
+
+fn encode(said: &impl Serialize) -> Bytes {
+    let mut bytes = vec![INQUIRY];
+    serde_json::to_writer(&mut bytes, said).expect("plain data always has a JSON form");
+    bytes.into()
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Silence> {
+    let said = bytes
+        .strip_prefix(&[INQUIRY])
+        .and_then(|said| serde_json::from_slice(said).ok());
+    said.ok_or(Silence::NotUnderstood)
+}

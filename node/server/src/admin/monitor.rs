@@ -1,0 +1,283 @@
+//! Keeps a recent verdict on the cluster's health for `/readyz`, the metrics and the page, which must answer without delay.
+
+use super::Overview;
+use flotilla_meta::NodeState;
+use flotilla_placement::health::readiness::{Readiness, Stage};
+use flotilla_placement::health::settling::{self, Circumstances};
+use flotilla_placement::health::{Facts, NodeReport, Service, Verdict, judge};
+use flotilla_placement::pace::survey_pause;
+use flotilla_telemetry::checks::{Check, Kind};
+use multiraft::GroupId;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, OnceCell, watch};
+
+/// The interval between two health surveys while the node is ready, the cluster is healthy and no request
+/// needs a newer verdict.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The age up to which a verdict or a report counts as recent.
+const RECENT: Duration = Duration::from_secs(1);
+/// The shortest pause between two health surveys while this node is not ready. The pause grows with the
+/// uptime, up to `RECENT`.
+const STARTING_PAUSE: Duration = Duration::from_millis(50);
+/// The time that each range adds to the pause between surveys while the node is not ready.
+const PAUSE_PER_RANGE: Duration = Duration::from_micros(500);
+/// Surveys are postponed while more than this many groups have no leader.
+const MANY_ELECTIONS: usize = 200;
+/// The time for which an HTTP request waits for a recent verdict before it uses the previous one.
+const WAIT: Duration = Duration::from_millis(400);
+/// How long after its start a node stays in [`Stage::Connecting`], in which other nodes may still be
+/// starting.
+const CONNECTING: Duration = Duration::from_secs(10);
+
+/// The reason why a node that fails another readiness check has not settled.
+const NOT_READY: &str = "this node is not ready yet";
+
+/// The latest verdict and the latest report of this node.
+pub(crate) struct Monitor {
+    latest: watch::Sender<Latest>,
+    report: Mutex<Option<Arc<SharedReport>>>,
+    wanted: Notify,
+}
+
+/// A report that is finished or still being made.
+struct SharedReport {
+    begun: Instant,
+    result: OnceCell<Arc<NodeReport>>,
+}
+
+struct Latest {
+    /// The start and the end of the survey. `None` before the first one.
+    surveyed: Option<(Instant, Instant)>,
+    verdict: Arc<Verdict>,
+    readiness: Readiness,
+    has_been_ready: bool,
+    /// The result of the check `settled`. Once it has passed, it is not evaluated again.
+    settled: Result<(), String>,
+}
+
+impl Latest {
+    /// Returns the shortest pause before the next survey. A node that is not ready may survey more often, so that it
+    /// becomes ready soon.
+    fn least_pause(&self) -> Duration {
+        match self.readiness.is_ready() {
+            true => survey_pause(&self.verdict),
+            false => Duration::ZERO,
+        }
+    }
+}
+
+impl Default for Monitor {
+    fn default() -> Monitor {
+        let verdict = judge(Facts::default());
+        Monitor {
+            latest: watch::Sender::new(Latest {
+                surveyed: None,
+                readiness: Readiness::of(&verdict, Stage::Connecting),
+                verdict: Arc::new(verdict),
+                has_been_ready: false,
+                settled: Err(NOT_READY.to_owned()),
+            }),
+            report: Mutex::default(),
+            wanted: Notify::new(),
+        }
+    }
+}
+
+impl Monitor {
+    /// Returns the latest verdict.
+    pub(super) fn verdict(&self) -> Arc<Verdict> {
+        self.latest.borrow().verdict.clone()
+    }
+
+    /// Returns a report that was begun at most `max_age` ago, and runs `make` if there is none. Callers share an unfinished report too,
+    /// because a report takes a second while a replica lags, and all nodes then ask for one every second.
+    pub(super) async fn report(
+        &self,
+        max_age: Duration,
+        make: impl Future<Output = NodeReport>,
+    ) -> Arc<NodeReport> {
+        let shared = {
+            let mut latest = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+            latest.take_if(|shared| shared.begun.elapsed() >= max_age);
+            let begin = || {
+                Arc::new(SharedReport {
+                    begun: Instant::now(),
+                    result: OnceCell::new(),
+                })
+            };
+            latest.get_or_insert_with(begin).clone()
+        };
+        shared
+            .result
+            .get_or_init(|| async { Arc::new(make.await) })
+            .await
+            .clone()
+    }
+
+    /// Stores the verdict of a survey that began at `begun`, unless a later survey has finished first. The
+    /// placement rules keep replicas off the nodes in `excluded`.
+    pub(super) fn publish(
+        &self,
+        begun: Instant,
+        verdict: &Arc<Verdict>,
+        uptime: Duration,
+        excluded: BTreeSet<u64>,
+    ) {
+        let stage = match self.latest.borrow().has_been_ready {
+            true => Stage::Running,
+            false if uptime < CONNECTING => Stage::Connecting,
+            false => Stage::Starting,
+        };
+        let readiness = Readiness::of(verdict, stage);
+        let circumstances = Circumstances {
+            is_connecting: uptime < CONNECTING,
+            excluded,
+        };
+        self.latest.send_modify(|latest| {
+            if latest.surveyed.is_none_or(|(other, _)| other < begun) {
+                latest.has_been_ready |= readiness.is_ready();
+                if latest.settled.is_err() {
+                    latest.settled = match readiness.is_ready() {
+                        true => settling::check(verdict, &circumstances),
+                        false => Err(NOT_READY.to_owned()),
+                    };
+                }
+                latest.surveyed = Some((begun, Instant::now()));
+                (latest.verdict, latest.readiness) = (verdict.clone(), readiness);
+            }
+        });
+    }
+
+    /// Returns a verdict that is about a second old at most, or as old as the [`survey_pause`] of a large cluster. If a survey takes long
+    /// because a node hangs, it returns the previous one.
+    pub(crate) async fn recent(&self) -> Arc<Verdict> {
+        let is_recent = |latest: &Latest| {
+            let max_age = RECENT.max(latest.least_pause());
+            latest
+                .surveyed
+                .is_some_and(|(_, ended)| ended.elapsed() < max_age)
+        };
+        if !is_recent(&self.latest.borrow()) {
+            self.wanted.notify_one();
+            let _ = tokio::time::timeout(WAIT, self.latest.subscribe().wait_for(is_recent)).await;
+        }
+        self.verdict()
+    }
+
+    /// Returns `true` if this node is drained according to the latest verdict.
+    pub(crate) fn is_drained(&self) -> bool {
+        let verdict = self.verdict();
+        let own = verdict.facts.nodes.get(&verdict.facts.observer);
+        own.is_some_and(|node| node.state == NodeState::Draining)
+    }
+
+    /// Returns the checks of `/readyz` that follow from the verdict.
+    pub(crate) fn checks(self: &Arc<Self>) -> [Check; 4] {
+        let monitor = self.clone();
+        let settled = Check {
+            kind: Kind::Settled,
+            name: "settled",
+            ask: Box::new(move || monitor.latest.borrow().settled.clone()),
+        };
+        let check = |name, result: fn(&Readiness) -> &Result<(), String>| {
+            let monitor = self.clone();
+            Check {
+                kind: Kind::Ready,
+                name,
+                ask: Box::new(move || result(&monitor.latest.borrow().readiness).clone()),
+            }
+        };
+        [
+            check("member", |readiness| &readiness.member),
+            check("leaders", |readiness| &readiness.leaders),
+            check("caught_up", |readiness| &readiness.caught_up),
+            settled,
+        ]
+    }
+}
+
+impl Overview {
+    /// Surveys the cluster periodically, and when a recent verdict is wanted. Runs until it is dropped.
+    pub(crate) async fn monitor_health(self: Arc<Self>) {
+        let is_ready = || self.monitor.latest.borrow().readiness.is_ready();
+        loop {
+            let verdict = match is_ready() {
+                true => self.survey(RECENT, true).await,
+                // Problems are expected during startup, so do not wait to confirm them or to reach the meta
+                // group.
+                false => self.survey(STARTING_PAUSE, false).await,
+            };
+            self.forget_lost_leaders(&verdict);
+            let pause = match is_ready() {
+                true if verdict.is_healthy() => INTERVAL,
+                true => RECENT,
+                // Pause longer if there are many ranges, because frequent surveys would take CPU time from
+                // the first elections of those ranges.
+                false => {
+                    let ranges = u32::try_from(self.view.routes().descriptors().count()).unwrap_or(u32::MAX);
+                    (self.started.elapsed() / 10 + PAUSE_PER_RANGE * ranges).clamp(STARTING_PAUSE, RECENT)
+                }
+            };
+            let least = self.monitor.latest.borrow().least_pause();
+            let wanted = tokio::time::timeout(pause, self.monitor.wanted.notified());
+            // pace: A survey of a large cluster takes so much CPU time that the surveys must keep a distance.
+            let _ = tokio::join!(wanted, tokio::time::sleep(least));
+            self.yield_to_elections().await;
+        }
+    }
+
+    /// Waits, for `INTERVAL` at most, while hundreds of this node's groups have no leader. On a machine that is short of CPU, surveys would
+    /// delay their elections.
+    async fn yield_to_elections(&self) {
+        let begun = Instant::now();
+        let leaderless = || {
+            let (known, groups) = self.view.known_leaders();
+            groups - known
+        };
+        while begun.elapsed() < INTERVAL && leaderless() > MANY_ELECTIONS {
+            // pace: The number of leaderless groups is polled, so wait before counting them again.
+            tokio::time::sleep(RECENT / 2).await;
+        }
+    }
+
+    /// Removes the leader from the route table for each remote range that has lost its majority, because such
+    /// a leader notifies no other node. `ranges/upkeep.rs` then looks for the new leader.
+    fn forget_lost_leaders(&self, verdict: &Verdict) {
+        let routes = self.view.routes();
+        let lost = verdict
+            .ranges
+            .iter()
+            .filter(|range| range.service == Service::NoMajority);
+        let elsewhere = lost.filter(|range| !range.states.contains_key(&self.node.0));
+        for id in elsewhere.flat_map(|range| &range.ids) {
+            routes.learn_leader(GroupId(*id), None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_unfinished_report_is_shared_unless_a_fresh_one_is_wanted() {
+        let monitor = Monitor::default();
+        let make = |number: u64| async move {
+            tokio::task::yield_now().await;
+            NodeReport {
+                links: [number].into(),
+                ..NodeReport::default()
+            }
+        };
+        let (first, second, fresh) = tokio::join!(
+            biased;
+            monitor.report(Duration::MAX, make(1)),
+            monitor.report(Duration::MAX, make(2)),
+            monitor.report(Duration::ZERO, make(3))
+        );
+        let numbers = [first, second, fresh].map(|report| report.links.first().copied());
+        assert_eq!(numbers, [Some(1), Some(1), Some(3)]);
+    }
+}

@@ -1,0 +1,213 @@
+//! Builds the JSON documents of the status page.
+//!
+//! The meta group is needed only for the list of completed operations, so the page works without it.
+//! Iterating over thousands of ranges takes milliseconds, so that work runs off the gateways' thread.
+
+use super::heat::rounded;
+use super::inquiry::{Question, Responses};
+use super::stats::Stats;
+use super::warnings::warnings;
+use super::{Overview, backups};
+use crate::cluster::ANSWER_TIMEOUT;
+use crate::gateway::native::Admin;
+use crate::gateway::page::{PageSource, PendingJson};
+use flotilla_client::NodeRow;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::{LastBackup, NodeState, Operation, OperationKind, OperationState};
+use flotilla_placement::health::{TROUBLES, Verdict};
+use flotilla_request::time::wall_clock;
+use flotilla_service::slow::escape_key;
+use multiraft::NodeId;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// The number of finished operations that the page shows.
+const ENDED: usize = 20;
+/// The maximum number of leader transfers among the finished operations on the page. Transfers are so
+/// frequent that they would hide everything else.
+const ENDED_TRANSFERS: usize = 3;
+
+impl Overview {
+    pub(crate) async fn cluster_json(self: Arc<Self>) -> Option<String> {
+        let (told, operations, verdict) = tokio::join!(
+            self.ask_all(&Question::Stats),
+            self.operations(),
+            self.monitor.recent()
+        );
+        let write = move || self.cluster_of(&told, &operations, &verdict).to_string();
+        tokio::task::spawn_blocking(write).await.ok()
+    }
+
+    fn cluster_of(&self, told: &Responses<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
+        let now = wall_clock();
+        let last_backups = self.backups.borrow().clone();
+        let late = backups::warnings(last_backups.as_deref().unwrap_or_default(), now).collect();
+        let node = |node: NodeRow| {
+            let facts = verdict.facts.nodes.get(&node.id);
+            let stats = told.get(&node.id).and_then(|stats| stats.clone().ok());
+            json!({
+                "id": node.id,
+                "address": node.address,
+                "http": facts.map(|facts| &facts.http),
+                "live": facts.map_or(node.live, |_| verdict.facts.report(node.id).is_some()),
+                "mayStop": verdict.may_stop(node.id),
+                "replacedInSeconds": facts.and_then(|facts| facts.replaced_in_seconds),
+                "member": self.state_of(NodeId(node.id)).map(|state| state.to_string()),
+                "labels": node.labels.into_iter().collect::<BTreeMap<_, _>>(),
+                "replicas": node.replicas,
+                "leads": node.leads,
+                "stats": stats.map(|stats| stats.judged(node.id, verdict)),
+            })
+        };
+        json!({
+            "clusterId": self.cluster,
+            "node": self.node.0,
+            "now": now,
+            "healthy": verdict.is_healthy(),
+            "problems": ([verdict.problems.clone(), warnings(told, now), late].concat()),
+            "notes": verdict.notes,
+            "replicas": verdict.replicas_text(),
+            "zones": verdict.zones_text(),
+            "backups": last_backups.map(|all| backup_notes(&all, now)).unwrap_or_default(),
+            "ranges": verdict.counts(),
+            "nodes": self.nodes().into_iter().map(node).collect::<Vec<_>>(),
+            "operations": operations.iter().map(operation).collect::<Vec<_>>(),
+        })
+    }
+
+    pub(crate) async fn ranges_json(self: Arc<Self>) -> Option<String> {
+        let (used, verdict) = tokio::join!(self.all_used(true), self.monitor.recent());
+        let write = move || {
+            let range = |range: &RangeDescriptor| {
+                let (_, rates, bytes) = used.get(&range.group.0).copied().unwrap_or_default();
+                let [reads, writes, written] = rates.map(|rate| rounded(rate.into()));
+                let id = range.group.0;
+                // A range that was split off after the survey is not in the verdict yet.
+                let leader = match verdict.range(id) {
+                    Some(_) => verdict.leader(id),
+                    None => self.leader(range).map(|node| node.0),
+                };
+                let troubles = TROUBLES.into_iter().zip(verdict.troubles(id));
+                let homes: BTreeSet<u64> = range.replicas.values().map(|node| node.0).collect();
+                json!({
+                    "id": range.group.0,
+                    "start": escape_key(&range.start),
+                    "end": range.end.as_deref().map(escape_key),
+                    "leader": leader,
+                    "homes": homes,
+                    "replicas": replicas(&verdict, id),
+                    "bytes": bytes,
+                    "reads": reads,
+                    "writes": writes,
+                    "written": written,
+                    "troubles": troubles.filter_map(|(name, is_so)| is_so.then_some(name)).collect::<Vec<_>>(),
+                })
+            };
+            let ranges: Vec<Value> = self.view.routes().descriptors().map(range).collect();
+            json!({ "ranges": ranges }).to_string()
+        };
+        tokio::task::spawn_blocking(write).await.ok()
+    }
+
+    pub(crate) fn heat_json(&self, of_hours: bool) -> Value {
+        let (ranges, history) = (self.known_ranges(), self.history());
+        (if of_hours {
+            &history.hours
+        } else {
+            &history.minutes
+        })
+        .json(&ranges)
+    }
+
+    pub(super) fn state_of(&self, node: NodeId) -> Option<NodeState> {
+        let node_list = self.node_list.borrow();
+        let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
+        records
+            .find(|record| record.member.node == node)
+            .map(|record| record.state)
+    }
+
+    /// Returns the running and recently finished operations. If the meta group does not respond, returns
+    /// those that were last known to be running.
+    async fn operations(&self) -> Vec<Operation> {
+        let Ok(Ok(mut all)) = tokio::time::timeout(ANSWER_TIMEOUT, self.meta.operations()).await else {
+            let placement = self.placement.borrow();
+            return placement
+                .iter()
+                .flat_map(|placement| placement.running.clone())
+                .collect();
+        };
+        let mut transfers = 0;
+        all.retain(|operation| {
+            let has_ended = operation.state != OperationState::Running;
+            let is_counted = has_ended && operation.planned.kind == OperationKind::TransferLeader;
+            transfers += usize::from(is_counted);
+            !is_counted || transfers <= ENDED_TRANSFERS
+        });
+        let running = all
+            .iter()
+            .filter(|operation| operation.state == OperationState::Running);
+        all.truncate(running.count() + ENDED);
+        all
+    }
+}
+
+fn backup_notes(all: &[LastBackup], now: u64) -> Vec<String> {
+    match all {
+        [] => vec!["no backup is recorded".to_owned()],
+        _ => all
+            .iter()
+            .map(|backup| format!("last backup {}", backups::summary(backup, now)))
+            .collect(),
+    }
+}
+
+fn replicas(verdict: &Verdict, id: u64) -> Vec<Value> {
+    let Some(range) = verdict.range(id) else {
+        return Vec::new();
+    };
+    let states = range.states.iter();
+    states
+        .map(|(node, state)| json!({ "node": node, "votes": range.votes(*node), "state": state }))
+        .collect()
+}
+
+fn operation(operation: &Operation) -> Value {
+    let planned = &operation.planned;
+    json!({
+        "id": operation.id,
+        "kind": planned.kind.to_string(),
+        "range": planned.group.0,
+        "node": planned.node.0,
+        "state": operation.state.to_string(),
+        "step": operation.step_text(),
+        "reason": planned.reason,
+        "inputs": planned.inputs,
+        "begun": operation.begun,
+        "changed": operation.changed,
+    })
+}
+
+impl PageSource for Overview {
+    fn cluster(self: Arc<Self>) -> PendingJson {
+        Box::pin(self.cluster_json())
+    }
+
+    fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(async move { drop(self.monitor.recent().await) })
+    }
+
+    fn ranges(self: Arc<Self>) -> PendingJson {
+        Box::pin(self.ranges_json())
+    }
+
+    fn requests(self: Arc<Self>) -> PendingJson {
+        Box::pin(async { Some(self.requests_json().await) })
+    }
+
+    fn heat(&self, of_hours: bool) -> String {
+        self.heat_json(of_hours).to_string()
+    }
+}

@@ -1,0 +1,221 @@
+//! Serves the native protocol's requests for spans of keys: feeds, fences and cuts.
+//!
+//! Most of them are one read or one log entry of a range (`node/kv/src/spans.rs`), and `gateway/native/spans.rs`
+//! translates those. Waiting for a change and reading a pinned cut need one particular node, which `peers.rs` calls.
+
+pub(crate) mod peers;
+
+use super::Overview;
+use crate::gateway::native::spans as convert;
+use crate::rejection::refused;
+use bytes::Bytes;
+use flotilla_client::limits::RESPONSE_BYTES_MAX;
+use flotilla_client::protocol::spans::{CutId, KeySpan, SpanRefusal, SpanRequest, SpanResponse};
+use flotilla_client::protocol::{Reason, Rejection, Response, Version};
+use flotilla_kv::StringCommand;
+use flotilla_kv::spans::protocol::{Body, Reply};
+use flotilla_service::{self as service, Kind, Request, Target};
+use flotilla_telemetry::metrics::Api;
+use multiraft::{NodeId, Outcome};
+use peers::PeerCall;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+/// The longest time for which a request waits for a change. It also bounds the delay of a change whose reader
+/// waits at a leader that was deposed and does not know it.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The longest time for which a pinned cut waits for the checkpoints that precede it.
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(1);
+
+impl Overview {
+    /// Serves a request that the gateway has checked, and returns the encoded response.
+    pub(super) async fn serve_span(self: &Arc<Self>, request: SpanRequest, timeout: Duration) -> Bytes {
+        let deadline = Instant::now() + timeout;
+        let served = match request {
+            SpanRequest::Cut { span, pin } => return self.cut(&span, pin).await,
+            SpanRequest::KeepCut(cut) => {
+                self.requests.keep_cut(cut);
+                self.ask_for_cut(cut.node, &PeerCall::Describe(cut), timeout)
+                    .await
+            }
+            SpanRequest::ReadCut {
+                cut,
+                node,
+                span,
+                from,
+            } => {
+                let call = match &from {
+                    Some(from) if !from.is_empty() => {
+                        PeerCall::Continue(cut, convert::owned(&span), from.to_vec())
+                    }
+                    _ => PeerCall::Read(cut, convert::owned(&span)),
+                };
+                let page = self.ask_for_cut(node, &call, timeout).await;
+                if from.is_some() {
+                    page
+                } else {
+                    page.and_then(without_collections)
+                }
+            }
+            SpanRequest::ReleaseCut(cut) => Ok(self.release_cut(cut)),
+            request @ SpanRequest::Changes { .. } => self
+                .changes(request, deadline)
+                .await
+                .map(|response| response.encode()),
+            request => self
+                .ask_range(&request, deadline)
+                .await
+                .map(|response| response.encode()),
+        };
+        served.unwrap_or_else(|rejection| Response::Rejected(rejection).encode_in(Version::Two))
+    }
+
+    /// Sends a request to the range of its first key. If the range must first rebuild the index of its history, this
+    /// proposes the upkeep entries, so that the reader need not wait for the periodic task.
+    async fn ask_range(&self, request: &SpanRequest, deadline: Instant) -> Result<SpanResponse, Rejection> {
+        let (key, kind, payload) = convert::request(request).ok_or_else(convert::malformed)?;
+        loop {
+            let answer = self.submit(&key, kind, payload.clone(), deadline).await?;
+            match Reply::decode(&answer) {
+                Some(Reply {
+                    body: Body::Indexing, ..
+                }) => {}
+                Some(reply) => return convert::response(reply).ok_or(Rejection::Unknown),
+                None => return Err(convert::rejection(answer)),
+            }
+            let upkeep = StringCommand::Batch {
+                operations: Vec::new(),
+            }
+            .encode();
+            if Instant::now() >= deadline || self.submit(&key, Kind::Write, upkeep, deadline).await.is_err() {
+                return Err(Rejection::Refused(Reason::TimedOut));
+            }
+        }
+    }
+
+    async fn submit(
+        &self,
+        key: &Bytes,
+        kind: Kind,
+        payload: Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, Rejection> {
+        let (target, timeout) = (
+            Target::Key(key.clone()),
+            deadline.saturating_duration_since(Instant::now()),
+        );
+        match service::ask(
+            &self.requests.service(Api::Native),
+            Request {
+                target,
+                kind,
+                payload,
+                timeout,
+            },
+        )
+        .await
+        {
+            Some(Outcome::Answered(answer)) => Ok(answer),
+            Some(Outcome::Refused(refusal)) => Err(refused(refusal)),
+            Some(Outcome::Unknown) | None => Err(Rejection::Unknown),
+        }
+    }
+
+    /// Reads changes. If there are none, waits at the range's leader and then reads once more.
+    async fn changes(
+        self: &Arc<Self>,
+        request: SpanRequest,
+        deadline: Instant,
+    ) -> Result<SpanResponse, Rejection> {
+        let first = self.ask_range(&request, deadline).await?;
+        let (SpanRequest::Changes { mut after, wait_ms }, SpanResponse::Changes(changes)) = (request, &first)
+        else {
+            return Ok(first);
+        };
+        let covers_all = after.last().is_some_and(|last| last.span.end == changes.end);
+        let left = deadline.saturating_duration_since(Instant::now());
+        let wait = Duration::from_millis(wait_ms.into())
+            .min(WAIT_MAX)
+            .min(left * 3 / 4);
+        if wait.is_zero() || !covers_all || !changes.is_current || !changes.events.is_empty() {
+            return Ok(first);
+        }
+        after.truncate(1);
+        (after[0].span.end, after[0].version) = (changes.end.clone(), changes.version);
+        if !self.wait_for_change(&after[0], wait).await {
+            return Ok(first);
+        }
+        self.ask_range(&SpanRequest::Changes { after, wait_ms: 0 }, deadline)
+            .await
+    }
+
+    async fn cut(self: &Arc<Self>, span: &KeySpan, pin: bool) -> Bytes {
+        if pin {
+            self.checkpoint_all().await;
+        }
+        let (done, taken) = oneshot::channel();
+        self.requests
+            .cut(convert::owned(span), pin, self.clocks.time(), |cut| {
+                drop(done.send(cut))
+            });
+        let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();
+        match taken.await {
+            Ok(Ok(cut)) => {
+                let (id, response) = (cut.id, SpanResponse::Cut(cut).encode());
+                if response.len() <= RESPONSE_BYTES_MAX {
+                    return response;
+                }
+                self.requests.release_cut(id);
+                failed("its ranges and unfinished transactions do not fit into one response")
+            }
+            Ok(Err(refusal)) => SpanResponse::Refused(refusal).encode(),
+            Err(_) => failed("the node is stopping"),
+        }
+    }
+
+    /// Makes all nodes flush their memtables. A pin copies the rows that are in memory, so this shortens the pause
+    /// and saves that memory.
+    async fn checkpoint_all(self: &Arc<Self>) {
+        let mut calls = JoinSet::new();
+        for member in self.members() {
+            let this = self.clone();
+            calls.spawn(async move {
+                this.call_peer(member.node, &PeerCall::Checkpoint, CHECKPOINT_WAIT_MAX)
+                    .await
+            });
+        }
+        calls.join_all().await;
+    }
+
+    fn release_cut(&self, cut: CutId) -> Bytes {
+        self.requests.release_cut(cut);
+        SpanResponse::Done { end: None }.encode()
+    }
+
+    /// Sends a call about a pinned cut to `node`, whose response is already encoded for the client.
+    async fn ask_for_cut(
+        self: &Arc<Self>,
+        node: u64,
+        call: &PeerCall,
+        timeout: Duration,
+    ) -> Result<Bytes, Rejection> {
+        let response = self.call_peer(NodeId(node), call, timeout).await;
+        let response = response.filter(|response| response.first() == Some(&(Version::Two as u8)));
+        response.ok_or(Rejection::Refused(Reason::TimedOut))
+    }
+}
+
+/// Rejects a page that has a collection, because an older reader would store its head as a string.
+fn without_collections(page: Bytes) -> Result<Bytes, Rejection> {
+    match SpanResponse::read(&page) {
+        Some(SpanResponse::Listing(listing))
+            if listing.records.iter().any(|record| record.collection.is_some()) =>
+        {
+            let why = "some keys hold collections, which this client cannot read: upgrade the client";
+            Err(Rejection::BadRequest(why.to_owned()))
+        }
+        _ => Ok(page),
+    }
+}

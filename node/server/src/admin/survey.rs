@@ -1,0 +1,409 @@
+//! Collects the facts for a verdict on the cluster's health: asks every node for its report, and adds the members and ranges that this node
+//! knows. It works without the meta group.
+
+use super::Overview;
+use super::inquiry::{Question, Silence};
+use super::stats::Stats;
+use crate::admin::legacy_report::{self, LegacyRange};
+use crate::cluster::{ANSWER_TIMEOUT, gossip, route_repair, usage};
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::{Failed, NodeList, NodeRecord, NodeState, Settings};
+use flotilla_placement::health::{
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
+};
+use flotilla_placement::pace::survey_pause;
+use flotilla_placement::usage::{Usage, Used};
+use flotilla_request::time::wall_clock;
+use multiraft::{GroupId, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// The timeout for a node's report. A node needs up to a second, because it waits for its peers and its
+/// followers.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1600);
+/// The pause before a survey is repeated to confirm a new problem. No repetition starts later than
+/// `CONFIRM_WITHIN` after the first survey began. A large cluster adds the time of about two surveys.
+const CONFIRM_PAUSE: Duration = Duration::from_millis(150);
+const CONFIRM_WITHIN: Duration = Duration::from_millis(1200);
+/// How long a survey waits for the meta group to list the announced maintenance windows. The timeout is short
+/// because the windows only add notes to the verdict.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_millis(300);
+/// For this many milliseconds after its join, a node may still lack links.
+const JOINING_MS: u64 = 15_000;
+
+/// The node list and the placement rules, or `None` if the meta group has not provided them.
+type Membership = Option<(NodeList, Settings)>;
+
+impl Overview {
+    /// Surveys the cluster, and accepts reports that are up to `max_age` old. With an age of zero, the meta group is asked too.
+    ///
+    /// The nodes do not answer at the same instant, so a range that is being split or handed over may have no leader in any report. A problem
+    /// that the previous verdict did not have is therefore only believed if it persists for about a second.
+    pub(super) async fn survey(self: &Arc<Self>, max_age: Duration, confirm: bool) -> Arc<Verdict> {
+        let (begun, previous) = (Instant::now(), self.monitor.verdict());
+        let list = || self.listed_ids();
+        let collect =
+            |listed: BTreeSet<u64>| async move { judged(self.collect(max_age, None, &listed).await).await };
+        let (mut verdict, listed) = match max_age.is_zero() {
+            true => judge_all_listed(list, collect).await,
+            false => {
+                let listed = list();
+                (collect(listed.clone()).await, listed)
+            }
+        };
+        while confirm
+            && !verdict.is_healthy()
+            && verdict.problems != previous.problems
+            && begun.elapsed() < CONFIRM_WITHIN + survey_pause(&verdict) / 10
+        {
+            // pace: An election or a leadership transfer normally completes within this pause.
+            tokio::time::sleep(CONFIRM_PAUSE).await;
+            // All nodes repeat their background surveys after a failure. They share the reports that were begun during the
+            // pause, because each new report calls every node.
+            let max_age = max_age.min(CONFIRM_PAUSE);
+            let mut facts = self.collect(max_age, Some(&verdict), &listed).await;
+            keep_leaders(&mut facts, &verdict);
+            verdict = judged(facts).await;
+        }
+        unreported(&verdict).for_each(|group| self.view.miss(group));
+        let verdict = Arc::new(verdict);
+        self.monitor
+            .publish(begun, &verdict, self.started.elapsed(), self.excluded_nodes());
+        verdict
+    }
+
+    /// Returns the nodes that lack a label that the placement rules require.
+    fn excluded_nodes(&self) -> BTreeSet<u64> {
+        let required = self
+            .placement
+            .borrow()
+            .as_ref()
+            .map(|it| it.settings.require.clone());
+        let (required, node_list) = (required.unwrap_or_default(), self.node_list.borrow());
+        let members = node_list
+            .news
+            .iter()
+            .flat_map(|news| &news.nodes)
+            .map(|record| &record.member);
+        let excluded = members.filter(|member| {
+            required
+                .iter()
+                .any(|(name, value)| member.labels.get(name) != Some(value))
+        });
+        excluded.map(|member| member.node.0).collect()
+    }
+
+    /// Collects the facts for one verdict. A range without a leader is included only if it is in `listed`,
+    /// because the others were split off during the survey. `doubted` is the verdict that a repetition checks.
+    async fn collect(
+        self: &Arc<Self>,
+        max_age: Duration,
+        doubted: Option<&Verdict>,
+        listed: &BTreeSet<u64>,
+    ) -> Facts {
+        let (mut responses, confirmed) =
+            tokio::join!(self.responses(max_age), self.membership(max_age, doubted));
+        let is_confirmed = confirmed.is_some();
+        let (node_list, settings) = confirmed.unwrap_or_else(|| {
+            let settings = self.placement.borrow().as_ref().map(|it| it.settings.clone());
+            (self.node_list.borrow().clone(), settings.unwrap_or_default())
+        });
+        let maintenance = self.maintenance(&node_list, is_confirmed).await;
+        let mut nodes = BTreeMap::new();
+        for record in node_list.news.iter().flat_map(|news| &news.nodes) {
+            let id = record.member.node.0;
+            let response = responses.remove(&id).unwrap_or(Response::Unreachable);
+            let mut node = self.node_facts(record, &settings, response);
+            if let Some(seconds) = maintenance.get(&id) {
+                (node.maintenance_seconds, node.replaced_in_seconds) = (Some(*seconds), None);
+            }
+            nodes.insert(id, node);
+        }
+        // Until the meta group has responded, only the addresses of the nodes are known.
+        for (id, response) in responses {
+            let node = NodeFacts {
+                response,
+                ..NodeFacts::default()
+            };
+            nodes.insert(id, node);
+        }
+        let ranges = self.listed_ranges().into_iter();
+        Facts {
+            observer: self.node.0,
+            nodes,
+            ranges: RangeHomes::group(ranges.filter(|(id, _)| listed.contains(id) || listed.is_empty())),
+            replicas: settings.replicas,
+            is_paused: settings.is_paused,
+            is_confirmed,
+        }
+    }
+
+    fn node_facts(&self, record: &NodeRecord, settings: &Settings, response: Response) -> NodeFacts {
+        let heard = self
+            .gatherer
+            .heartbeats
+            .borrow()
+            .get(&record.member.node)
+            .map(|it| it.asked);
+        let silent = heard.unwrap_or(self.started).elapsed();
+        let is_down = !matches!(response, Response::Report(_));
+        let has_just_joined =
+            record.state == NodeState::Joined && wall_clock().abs_diff(record.since) < JOINING_MS;
+        NodeFacts {
+            state: record.state,
+            zone: zone_of(&record.member.labels, settings),
+            http: record.member.addresses.http.clone(),
+            // A node that has answered a heartbeat before and is silent now has failed, however new it is.
+            is_new: has_just_joined && !(is_down && heard.is_some()),
+            replaced_in_seconds: is_down.then(|| self.gatherer.dead_after.saturating_sub(silent).as_secs()),
+            maintenance_seconds: None,
+            response,
+        }
+    }
+
+    /// Returns the seconds that are left of each announced maintenance. Only a drained node can have one.
+    async fn maintenance(&self, node_list: &NodeList, may_ask: bool) -> BTreeMap<u64, u64> {
+        let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
+        if !records.any(|record| record.state == NodeState::Draining) {
+            return BTreeMap::new();
+        }
+        let read = async { tokio::try_join!(self.meta.maintenance(), self.meta.clock()) };
+        if may_ask && let Ok(Ok((ends, clock))) = tokio::time::timeout(MAINTENANCE_TIMEOUT, read).await {
+            let left = |(id, end): (u64, u64)| (id, end.saturating_sub(clock).div_ceil(1000));
+            return ends.into_iter().map(left).collect();
+        }
+        let previous = self.monitor.verdict();
+        let members = previous.facts.members();
+        members
+            .filter_map(|(id, node)| Some((id, node.maintenance_seconds?)))
+            .collect()
+    }
+
+    /// Returns the keys of [`Overview::listed_ranges`].
+    fn listed_ids(&self) -> BTreeSet<u64> {
+        let routes = self.view.routes();
+        let meta = (!routes.nodes(GroupId::META).is_empty()).then_some(GroupId::META.0);
+        routes
+            .descriptors()
+            .map(|range| range.group.0)
+            .chain(meta)
+            .collect()
+    }
+
+    /// Returns the nodes of each range in the route table, and of the meta group.
+    fn listed_ranges(&self) -> BTreeMap<u64, BTreeSet<u64>> {
+        let routes = self.view.routes();
+        let homes = |range: &RangeDescriptor| range.replicas.values().map(|node| node.0).collect();
+        let meta: BTreeSet<u64> = routes.nodes(GroupId::META).iter().map(|node| node.0).collect();
+        let meta = (!meta.is_empty()).then_some((GroupId::META.0, meta));
+        routes
+            .descriptors()
+            .map(|range| (range.group.0, homes(range)))
+            .chain(meta)
+            .collect()
+    }
+
+    /// Reads the node list and the placement rules from the meta group, so that a recent admin request is not
+    /// missed. A survey that accepts older reports uses the copy that this node refreshes every second, unless it
+    /// checks a `doubted` verdict.
+    async fn membership(&self, max_age: Duration, doubted: Option<&Verdict>) -> Membership {
+        if !max_age.is_zero() && doubted.is_none() {
+            let settings = self.placement.borrow().as_ref()?.settings.clone();
+            return Some((self.node_list.borrow().clone(), settings));
+        }
+        let read = async {
+            let (node_list, placement) = tokio::join!(self.meta.node_list(0), self.meta.placement());
+            let node_list = node_list.ok().filter(|node_list| node_list.news.is_some())?;
+            // After a merge, the route table may still list the range that was absorbed.
+            let is_outdated = node_list.ranges != self.view.routes().descriptors().count() as u64;
+            match doubted {
+                _ if is_outdated && max_age.is_zero() => self.learn_map().await.ok()?,
+                Some(doubted) => self.refresh_unreported(doubted).await.ok()?,
+                None => {}
+            }
+            // If the query for the placement rules failed, use the last known rules. A meta group leader of
+            // an older version refuses that query, and places replicas by the default rules.
+            let known = || self.placement.borrow().as_ref().map(|it| it.settings.clone());
+            Some((node_list, placement.ok().map(|it| it.settings).or_else(known)?))
+        };
+        tokio::time::timeout(REPORT_TIMEOUT, read).await.ok()?
+    }
+
+    /// Adds the whole range map to the route table. It does so in one step, because each change copies the table.
+    async fn learn_map(&self) -> Result<(), Failed> {
+        let map = self.meta.map().await?.into_iter();
+        self.view
+            .learn(&map.map(|known| known.range.0).collect::<Vec<_>>());
+        Ok(())
+    }
+
+    /// Checks the routes of the ranges that no node reports leading, because they may have been merged away.
+    async fn refresh_unreported(&self, verdict: &Verdict) -> Result<(), Failed> {
+        let groups: Vec<GroupId> = unreported(verdict).collect();
+        route_repair::refresh(&self.meta, &self.view, &groups).await
+    }
+
+    async fn responses(self: &Arc<Self>, max_age: Duration) -> BTreeMap<u64, Response> {
+        let max_age_ms = u64::try_from(max_age.as_millis()).unwrap_or(u64::MAX);
+        let answers = self
+            .ask_within::<NodeReport>(&Question::Report { max_age_ms }, REPORT_TIMEOUT)
+            .await;
+        let older = answers
+            .iter()
+            .filter(|(_, answer)| **answer == Err(Silence::NotUnderstood));
+        let mut older = self.legacy_reports(older.map(|(id, _)| *id).collect()).await;
+        let response = |(id, answer): (u64, Result<NodeReport, Silence>)| match answer
+            .or_else(|why| older.remove(&id).ok_or(why))
+        {
+            Ok(report) => (id, Response::Report(report)),
+            Err(Silence::Unreachable) => (id, Response::Unreachable),
+            Err(Silence::NoAnswer | Silence::NotUnderstood) => (id, Response::NoAnswer),
+        };
+        answers.into_iter().map(response).collect()
+    }
+
+    /// Builds the reports of nodes that run an older version from the questions that they do answer.
+    async fn legacy_reports(self: &Arc<Self>, nodes: Vec<u64>) -> BTreeMap<u64, NodeReport> {
+        let Some(transport) = self.transport.upgrade().filter(|_| !nodes.is_empty()) else {
+            return BTreeMap::new();
+        };
+        let asked = nodes.into_iter().map(|id| {
+            let transport = transport.clone();
+            async move {
+                let links = gossip::ask(&transport, NodeId(id), u64::MAX);
+                let (links, usage) = tokio::join!(links, usage::ask(&transport, NodeId(id)));
+                Some((id, links?, usage))
+            }
+        });
+        let stats = self.ask_within::<Stats>(&Question::Stats, ANSWER_TIMEOUT);
+        let loads = self.ask_all(&Question::Loads { idle: false });
+        let (answers, stats, loads) = tokio::join!(asked.collect::<JoinSet<_>>().join_all(), stats, loads);
+        let stats: BTreeMap<u64, Stats> = stats
+            .into_iter()
+            .filter_map(|(id, it)| Some((id, it.ok()?)))
+            .collect();
+        let (homes, members) = (self.listed_ranges(), self.members());
+        let report = |(id, gossip, usage): (u64, gossip::Gossip, Option<Usage>)| {
+            let usage = usage.unwrap_or_else(|| self.presumed_usage(NodeId(id), &homes));
+            let led = usage.led.into_iter().filter_map(|used| {
+                Some(LegacyRange {
+                    id: used.range,
+                    homes: homes.get(&used.range)?.clone(),
+                    learners: used.learners.into_iter().collect(),
+                })
+            });
+            let linked = members
+                .iter()
+                .filter(|member| gossip.reaches([&member.node].into_iter()));
+            let report = NodeReport {
+                links: linked.map(|member| member.node.0).collect(),
+                barred: usage.barred.into_iter().collect(),
+                ..legacy_report::report(id, led.collect(), &stats, &loads)
+            };
+            (id, report)
+        };
+        answers.into_iter().flatten().map(report).collect()
+    }
+
+    /// Returns a usage report that lists the ranges that `node` leads according to this node's view. It is
+    /// used for a node whose version is too old to list them itself.
+    fn presumed_usage(&self, node: NodeId, homes: &BTreeMap<u64, BTreeSet<u64>>) -> Usage {
+        let led = homes
+            .keys()
+            .filter(|id| self.view.leader(GroupId(**id)) == Some(node));
+        let led = led.map(|id| Used {
+            range: *id,
+            ..Used::default()
+        });
+        Usage {
+            led: led.collect(),
+            ..Usage::default()
+        }
+    }
+}
+
+/// Returns the ranges that no node reports leading.
+fn unreported(verdict: &Verdict) -> impl Iterator<Item = GroupId> {
+    let ranges = verdict.ranges.iter().filter(|range| range.leader.is_none());
+    ranges.flat_map(|range| &range.ids).map(|id| GroupId(*id))
+}
+
+/// Surveys the ranges that `list` returns, and returns the verdict and those ranges. A fresh survey also
+/// reads the meta group's range map. If the map adds a range for which no leader has reported, as on a node
+/// that has just started, the survey is repeated once with the longer list.
+async fn judge_all_listed<F: Future<Output = Verdict>>(
+    list: impl Fn() -> BTreeSet<u64>,
+    survey: impl Fn(BTreeSet<u64>) -> F,
+) -> (Verdict, BTreeSet<u64>) {
+    let before = list();
+    let verdict = survey(before.clone()).await;
+    let after = list();
+    match after.iter().all(|id| verdict.range(*id).is_some()) {
+        true => (verdict, before),
+        false => (survey(after.clone()).await, after),
+    }
+}
+
+/// Computes the verdict in Tokio's blocking pool, because thousands of ranges take milliseconds.
+async fn judged(facts: Facts) -> Verdict {
+    // The blocking task is cancelled only when the node stops. The default verdict is safe then, because it
+    // permits no action.
+    tokio::task::spawn_blocking(move || judge(facts))
+        .await
+        .unwrap_or_default()
+}
+
+/// Copies the leaders from the `previous` verdict for ranges that have none in `facts`. While many
+/// leaderships are being transferred, every repetition of a survey would otherwise find some range between
+/// two leaders.
+fn keep_leaders(facts: &mut Facts, previous: &Verdict) {
+    let led = facts
+        .nodes
+        .keys()
+        .filter_map(|id| facts.report(*id))
+        .flat_map(|report| &report.led);
+    let led: BTreeSet<u64> = led.flat_map(|led| &led.ranges).map(|(id, _)| *id).collect();
+    let listed: BTreeSet<u64> = facts
+        .ranges
+        .iter()
+        .flat_map(|homes| &homes.ids)
+        .copied()
+        .collect();
+    for (id, node) in &mut facts.nodes {
+        if let (Response::Report(report), Some(before)) = (&mut node.response, previous.facts.report(*id)) {
+            let kept = before.led.iter().map(|before| {
+                let ranges = before
+                    .ranges
+                    .iter()
+                    .filter(|(id, _)| listed.contains(id) && !led.contains(id));
+                LedRanges {
+                    replicas: before.replicas.clone(),
+                    ranges: ranges.copied().collect(),
+                }
+            });
+            report.led.extend(kept.filter(|kept| !kept.ranges.is_empty()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_placement::testing::Cluster;
+    use std::cell::RefCell;
+
+    #[tokio::test]
+    async fn a_range_without_a_leader_counts_if_the_survey_itself_learns_of_it() {
+        let routes = RefCell::new(BTreeSet::from([1, 2]));
+        let survey = |listed: BTreeSet<u64>| {
+            routes.borrow_mut().insert(3);
+            let mut facts = Cluster::new(3, &[&[1, 2, 3]]).verdict().facts;
+            facts.ranges = RangeHomes::group(listed.into_iter().map(|id| (id, [1, 2, 3].into())));
+            std::future::ready(judge(facts))
+        };
+        let (verdict, listed) = judge_all_listed(|| routes.borrow().clone(), survey).await;
+        assert!(listed.contains(&3) && !verdict.is_healthy() && !verdict.may_stop(1));
+    }
+}

@@ -1,0 +1,134 @@
+//! Derives warnings from the statistics of the nodes. A warning needs attention, but does not make the
+//! cluster unhealthy. `flotilla status` and the status page show warnings after the problems of the verdict.
+
+use super::inquiry::Responses;
+use super::stats::Stats;
+
+/// The number of days before a certificate expires from which a warning is shown.
+const DAYS: u64 = 21;
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// Returns the warnings, a sentence each. `now` is in milliseconds since 1970.
+pub fn warnings(told: &Responses<Stats>, now: u64) -> Vec<String> {
+    let answered = || {
+        told.iter()
+            .filter_map(|(node, stats)| Some((*node, stats.as_ref().ok()?)))
+    };
+    let mut warnings = Vec::new();
+    for (node, stats) in answered() {
+        let all = of_node(stats, now).into_iter();
+        warnings.extend(all.map(|warning| format!("node {node}: {warning}")));
+    }
+    if let Some(ends) = answered()
+        .filter_map(|(_, stats)| ends_soon(stats.ca_ends, now))
+        .next()
+    {
+        warnings.push(format!("the CA's certificate {ends}"));
+    }
+    if has_fence(told) {
+        warnings.push("a restore has not finished, so clients get LOADING for its keys".to_owned());
+    }
+    warnings
+}
+
+/// Returns `true` if a restore has fenced keys on any node.
+pub fn has_fence(told: &Responses<Stats>) -> bool {
+    told.values().flatten().any(|stats| stats.fenced > 0)
+}
+
+/// Returns the largest number of entries that `node` lacks in any range, according to the leaders.
+pub fn behind(told: &Responses<Stats>, node: u64) -> u64 {
+    let each = told
+        .values()
+        .flatten()
+        .filter_map(|stats| stats.behind.get(&node));
+    each.max().copied().unwrap_or_default()
+}
+
+fn of_node(stats: &Stats, now: u64) -> Vec<String> {
+    let is_full = |used: u64, all: u64| all > 0 && used > all / 10 * 9;
+    let disk_used = stats.disk_bytes.saturating_sub(stats.disk_free_bytes);
+    let disk = match stats.room_bytes {
+        Some(room) => (room < stats.disk_bytes / 10)
+            .then(|| format!("its disk has {} MiB left before writes are refused", room >> 20)),
+        None => {
+            is_full(disk_used, stats.disk_bytes).then(|| "less than a tenth of its disk is free".to_owned())
+        }
+    };
+    let warnings = [
+        (!stats.unfit.is_empty()).then(|| stats.unfit.clone()),
+        refusals(stats),
+        (stats.scrub_errors > 0).then(|| "its scrubber has found corrupt data".to_owned()),
+        disk,
+        is_full(stats.memory_bytes, stats.memory_limit_bytes)
+            .then(|| "less than a tenth of its memory is left".to_owned()),
+        ends_soon(stats.certificate_ends, now).map(|ends| format!("its certificate {ends}")),
+    ];
+    let checks = stats
+        .failed_checks
+        .iter()
+        .map(|check| format!("not ready, {check}"));
+    checks.chain(warnings.into_iter().flatten()).collect()
+}
+
+fn refusals(stats: &Stats) -> Option<String> {
+    let why = |code: &str| match code {
+        "not_leader" => Some("because no leader was found"),
+        "overloaded" => Some("because of overload"),
+        "no_space" => Some("for lack of disk space"),
+        "unknown" => Some("with an unknown outcome"),
+        "unavailable" => Some("because no replica was available"),
+        _ => None, // the client caused the failure
+    };
+    let each = stats
+        .refused
+        .iter()
+        .filter_map(|(code, count)| Some(format!("{count} {}", why(code)?)));
+    let each: Vec<String> = each.collect();
+    (!each.is_empty()).then(|| format!("requests failed in the last minute: {}", each.join(", ")))
+}
+
+/// Returns the text of a warning if the expiry time `ends` is near or has passed. `ends` is 0 if it is
+/// unknown.
+fn ends_soon(ends: u64, now: u64) -> Option<String> {
+    match ends.checked_sub(now).map(|left| left / DAY_MS) {
+        _ if ends == 0 => None,
+        None => Some("has expired".to_owned()),
+        Some(0) => Some("expires within a day".to_owned()),
+        Some(days @ ..DAYS) => Some(format!("expires within {} days", days + 1)),
+        Some(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_only_mentioned_if_it_needs_attention() {
+        let well = Stats {
+            certificate_ends: 100 * DAY_MS,
+            ca_ends: 900 * DAY_MS,
+            refused: [("invalid".to_owned(), 7)].into(),
+            disk_bytes: 220 << 20,
+            disk_free_bytes: 120 << 20,
+            room_bytes: Some(30 << 20),
+            ..Stats::default()
+        };
+        let mut told = Responses::from([(1, Ok(well.clone())), (2, Ok(well.clone()))]);
+        assert_eq!(warnings(&told, 0), [""; 0]);
+        let first = Stats {
+            refused: [("no_space".to_owned(), 12)].into(),
+            certificate_ends: 3 * DAY_MS - 1,
+            room_bytes: Some(5 << 20),
+            ..well
+        };
+        told.insert(1, Ok(first));
+        let expected = [
+            "node 1: requests failed in the last minute: 12 for lack of disk space",
+            "node 1: its disk has 5 MiB left before writes are refused",
+            "node 1: its certificate expires within 3 days",
+        ];
+        assert_eq!(warnings(&told, 0), expected);
+    }
+}

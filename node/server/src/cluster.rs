@@ -1,0 +1,45 @@
+//! Cluster membership from the point of view of one node.
+//!
+//! These modules found a cluster (`founder`, `bootstrap`), join one (`join`), and decide which process is
+//! accepted as which node (`admission`, `disk_history`). They also hold the exchanges between nodes that must
+//! work without the meta group (`heartbeats`, `gossip`, `usage`, `catch_up`) and the comparison of wall
+//! clocks (`clocks`). `cluster_file` stores the results in `cluster.json`. `route_repair` corrects single
+//! routes.
+
+mod addresses;
+pub(crate) mod admission;
+mod advertise;
+pub(crate) mod bootstrap;
+pub(crate) mod catch_up;
+pub(crate) mod clocks;
+pub mod cluster_file;
+pub(crate) mod departure;
+pub(crate) mod disk_history;
+pub(crate) mod fitness;
+pub(crate) mod founder;
+pub(crate) mod gossip;
+pub(crate) mod heartbeats;
+pub(crate) mod join;
+pub(crate) mod messages;
+pub mod placement;
+pub mod range_clocks;
+pub mod recovery;
+pub(crate) mod route_repair;
+pub(crate) mod usage;
+
+use multiraft::NodeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use transport_quic::{LinkState, Transport};
+
+/// The timeout for a call that another node can answer without significant work.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the nodes whose link to this node is currently up.
+pub(crate) fn live_peers(transport: &Transport) -> BTreeSet<NodeId> {
+    let links = transport.links().into_iter();
+    links
+        .filter(|link| matches!(link.state, LinkState::Up { .. }))
+        .map(|link| link.peer)
+        .collect()
+}

@@ -1,0 +1,940 @@
+//! Reads and writes `cluster.json`, in which a node records its cluster's initial layout and its peers.
+//!
+//! The file is small and is replaced atomically, so a crash leaves either the old or the new contents. The
+//! membership of each Raft group is kept in the store, not here.
+
+use crate::cluster::disk_history::short;
+use crate::cluster::messages::Welcome;
+use crate::cluster::placement::Placement;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::NodeOptions;
+use flotilla_config::options::values::{hex, unhex};
+use flotilla_kv::feature_level::{CURRENT_LEVEL, FENCING_LEVEL};
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::record::is_declared_lost;
+use flotilla_meta::{News, NodeRecord, NodeState};
+use multiraft::disk_history::{STARTS_MAX, Start};
+use multiraft::{GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The name of the file in the data directory.
+const FILE: &str = "cluster.json";
+/// The file format while the logs contain only commands that 0.1.0 understands.
+const FORMAT: u32 = 1;
+/// The file format once a newer feature level is in use. The layout is unchanged, but 0.1.0 rejects this
+/// number, which keeps it from skipping commands that it does not know.
+const FORMAT_WITH_LEVEL: u32 = 2;
+/// The pause before the node retries recording a newer feature level after the write failed, as on a full
+/// disk.
+const RULES_PAUSE: Duration = Duration::from_secs(10);
+/// A node that has not connected during this much uptime is presumed gone, and stops blocking a newer feature
+/// level. If it returns with an older level, it is rejected until it is upgraded.
+const GONE_AFTER: Duration = Duration::from_secs(3600);
+/// The incarnation that marks a node as declared lost. No disk reaches it, so older versions reject the node
+/// too. It is the largest integer that all JSON tools read exactly.
+const LOST: u64 = (1 << 53) - 1;
+/// The maximum number of rejected disk copies that are remembered for each peer.
+const COPIES_MAX: usize = 16;
+/// The hint for a node that founded a new cluster by mistake.
+const EMPTY_IT: &str = "the old cluster rejects this node's ID permanently. Create a certificate with an \
+     unused ID, empty the data directory, and start with --join HOST:PORT (see docs/operating/nodes.md)";
+
+/// The contents of `cluster.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notes {
+    format: u32,
+    /// The cluster's initial nodes and ranges, or `None` if this node is not one of the founders.
+    founding: Option<FoundingText>,
+    /// The origin checksum of the cluster, if this node joined it after it was founded.
+    #[serde(default)]
+    joined: Option<u32>,
+    /// The last known descriptor of the meta group, in hexadecimal.
+    #[serde(default)]
+    meta: Option<String>,
+    /// The known nodes of the cluster, by node ID.
+    #[serde(default)]
+    met: BTreeMap<u64, KnownPeer>,
+    /// The feature level that the commands in the logs require. Nodes with a lower level are rejected.
+    #[serde(default)]
+    rules: u16,
+    /// The most recent process starts of this node.
+    #[serde(default)]
+    starts: Vec<Start>,
+    /// Whether the node splits a range early if that range holds most of the data. This is `false` if the
+    /// node entered its cluster with an older version, so that existing clusters keep their ranges.
+    #[serde(default)]
+    spreads: bool,
+    /// The reason why the cluster that this node founded must not be used, if it was abandoned.
+    #[serde(default)]
+    given_up: Option<String>,
+    /// The longest lease promise that a replica on this node may ever have made, in milliseconds. During such
+    /// a promise, the replica supports no other leader.
+    #[serde(default)]
+    pledge_ms: u64,
+    /// The nodes that have left the cluster permanently.
+    #[serde(default)]
+    left: BTreeSet<u64>,
+    /// The part of a recovery that the meta group has not confirmed yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovery: Option<Unfinished>,
+    /// Set by `flotilla debug isolate` in a copy of a data directory: the only nodes to connect to, and their addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    isolated: Option<BTreeMap<u64, String>>,
+}
+
+/// The record of a peer that has sent a hello or that the meta group has listed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownPeer {
+    /// The UUID of the peer's state file, in hexadecimal. It never changes, because a new state file requires
+    /// a new node ID.
+    pub file: String,
+    /// The highest incarnation that the peer has presented.
+    pub incarnation: u64,
+    /// The peer's address according to the meta group, or empty if it is not known yet.
+    #[serde(default)]
+    pub address: String,
+    /// The feature level that the peer supported at its last hello, or 0 if it never sent one.
+    #[serde(default)]
+    pub rules: u16,
+    /// The recent process starts that the peer listed in its last hello.
+    #[serde(default)]
+    pub starts: Vec<Start>,
+    /// The newest log record that the peer has reported as durable. It is written to the file periodically.
+    #[serde(default)]
+    pub record: u64,
+    /// The random IDs of processes that ran on a copied or rolled-back disk of the peer.
+    #[serde(default)]
+    pub copies: Vec<u64>,
+}
+
+/// The nodes and ranges with which the cluster was founded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Founding {
+    /// The founding nodes and their addresses.
+    pub nodes: BTreeMap<NodeId, String>,
+    /// The initial ranges and the placement of their replicas.
+    pub placement: Placement,
+}
+
+impl Founding {
+    /// Returns the initial layout of a new cluster with these options. Without `--initial-cluster`, this node
+    /// is the only member.
+    pub fn of(options: &NodeOptions) -> Founding {
+        let mut nodes: BTreeMap<NodeId, String> = options.initial_cluster.iter().cloned().collect();
+        if nodes.is_empty() {
+            nodes.insert(options.node_id, options.advertise.clone());
+        }
+        let ids = nodes.keys().copied().collect();
+        let mut placement = Placement::of_new_cluster(&ids, &options.boundaries());
+        if options.has_auto_id {
+            placement.renumber_replicas();
+        }
+        Founding { nodes, placement }
+    }
+}
+
+/// A [`Founding`] in the form that is stored in `cluster.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FoundingText {
+    nodes: BTreeMap<u64, String>,
+    /// The descriptor of every initial group in hexadecimal, starting with the meta group's.
+    groups: Vec<String>,
+    /// Whether a checkpoint holds this node's initial replicas. Once it does, a replica that is missing from
+    /// the store was removed.
+    born: bool,
+}
+
+impl Notes {
+    fn belongs(&self) -> bool {
+        self.founding.is_some() || self.joined.is_some()
+    }
+
+    fn is_lost(&self, node: u64) -> bool {
+        self.met.get(&node).is_some_and(|met| met.incarnation == LOST)
+    }
+
+    fn declare_lost(&mut self, node: u64) {
+        let met = self.met.entry(node).or_insert_with(|| KnownPeer::of(0, 0));
+        (met.incarnation, met.rules) = (LOST, CURRENT_LEVEL);
+        met.starts.clear();
+    }
+
+    /// Merges the meta group's record of a node. The UUID of its state file is stored only once, whereas its
+    /// address is updated.
+    fn hear(&mut self, node: &NodeRecord) {
+        if node.state == NodeState::Left {
+            self.left.insert(node.member.node.0);
+        }
+        if is_declared_lost(node.state, &node.member.labels) {
+            self.declare_lost(node.member.node.0);
+        }
+        let Some(file) = node.file else { return };
+        let met = self
+            .met
+            .entry(node.member.node.0)
+            .or_insert_with(|| KnownPeer::of(file, 0));
+        met.address.clone_from(&node.member.addresses.quic);
+    }
+}
+
+impl KnownPeer {
+    /// Creates the record of a peer that has the state file `file` and has been seen with at most this
+    /// incarnation.
+    pub(crate) fn of(file: u128, incarnation: u64) -> KnownPeer {
+        KnownPeer {
+            file: hex(&file.to_be_bytes()),
+            incarnation,
+            address: String::new(),
+            rules: 0,
+            starts: Vec::new(),
+            record: 0,
+            copies: Vec::new(),
+        }
+    }
+}
+
+/// A handle to `cluster.json`, with its contents cached in memory.
+pub struct ClusterFile {
+    path: PathBuf,
+    /// The ID of the node that owns the file.
+    node: NodeId,
+    notes: Mutex<Notes>,
+    /// Serializes writes of the file. It is separate from `notes` so that readers do not wait for the disk.
+    writing: Mutex<()>,
+    /// A copy of the required feature level in `notes`. It is atomic because it is read for every command.
+    rules: AtomicU16,
+    /// The time of the last failed attempt to record a newer feature level. It delays the next attempt.
+    unwritten: Mutex<Option<Instant>>,
+    heard: Mutex<Heard>,
+}
+
+/// The information from peers that this process keeps in memory.
+struct Heard {
+    /// The newest durable log record that each peer has reported.
+    records: BTreeMap<u64, u64>,
+    has_grown: bool,
+    /// The peers that have sent a hello to this process, which started at `since`.
+    met: BTreeSet<u64>,
+    since: Instant,
+}
+
+impl Default for Heard {
+    fn default() -> Heard {
+        Heard {
+            records: BTreeMap::new(),
+            has_grown: false,
+            met: BTreeSet::new(),
+            since: Instant::now(),
+        }
+    }
+}
+
+impl ClusterFile {
+    /// Reads `cluster.json` from `directory`. A missing file is treated as empty.
+    pub fn open(directory: &Path, node: NodeId) -> Result<ClusterFile, Failure> {
+        let path = directory.join(FILE);
+        let notes = match std::fs::read(&path) {
+            Ok(text) => understand(&text).map_err(|why| unreadable(&path, &why))?,
+            Err(error) if error.kind() == ErrorKind::NotFound => Notes {
+                format: FORMAT,
+                founding: None,
+                joined: None,
+                meta: None,
+                met: BTreeMap::new(),
+                rules: 0,
+                starts: Vec::new(),
+                spreads: false,
+                given_up: None,
+                pledge_ms: 0,
+                left: BTreeSet::new(),
+                recovery: None,
+                isolated: None,
+            },
+            Err(error) => {
+                let message = format!("cannot read {}: {error}", path.display());
+                return Err(Failure::new(Code::of_unusable(&error), message));
+            }
+        };
+        Ok(ClusterFile {
+            path,
+            node,
+            rules: notes.rules.into(),
+            unwritten: Mutex::default(),
+            notes: Mutex::new(notes),
+            writing: Mutex::default(),
+            heard: Mutex::default(),
+        })
+    }
+
+    /// Records a process start at which the store's log ends at `record`. Returns the most recent starts,
+    /// including this one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is older than `cluster.json`, if the cluster was abandoned, or if the logs require
+    /// a newer feature level.
+    pub fn begin(&self, incarnation: u64, record: u64) -> Result<Vec<Start>, Failure> {
+        let notes = self.lock().clone();
+        if let Some(why) = notes.given_up {
+            return Err(Failure::new(Code::Identity, why).hint(EMPTY_IT));
+        }
+        if notes.rules > CURRENT_LEVEL {
+            let message = "a newer version of flotilla has used this data directory, and its logs contain \
+                 commands that this version does not support";
+            return Err(Failure::new(Code::NewerFormat, message).hint("start the newer version"));
+        }
+        let start = Start {
+            incarnation,
+            process: short(RandomState::new().hash_one(incarnation)),
+            record,
+        };
+        if let Some(last) = notes.starts.last()
+            && !start.may_follow(last)
+        {
+            let message = format!(
+                "the store was copied or rolled back, and has lost acknowledged state: {} records \
+                 incarnation {} with log record {}, but the store would start incarnation {incarnation} \
+                 with record {record}",
+                self.path.display(),
+                last.incarnation,
+                last.record
+            );
+            return Err(Failure::new(Code::Identity, message).hint(
+                "restore the complete, newest data directory, or replace this node (see \
+                 docs/operating/disks.md)",
+            ));
+        }
+        let mut starts = notes.starts;
+        starts.push(start);
+        starts.drain(..starts.len().saturating_sub(STARTS_MAX));
+        // A node with a full disk must still start and serve reads. A start that is missing from the file
+        // does no harm.
+        if let Err(error) = self.change(|notes| notes.starts.clone_from(&starts)) {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record this start of the node");
+        }
+        Ok(starts)
+    }
+
+    /// Marks the cluster that this node founded as abandoned, so that every later start fails with the
+    /// message `why`.
+    pub(crate) fn give_up(&self, why: &str) {
+        if let Err(error) = self.change(|notes| notes.given_up = Some(why.to_owned())) {
+            tracing::error!(%error, path = %self.path.display(), "cannot record that this cluster is abandoned");
+        }
+    }
+
+    fn unwritten(&self, error: &io::Error) -> Failure {
+        let message = format!("cannot write {}: {error}", self.path.display());
+        flotilla_config::exit::directory::refused(&self.path, message, error)
+    }
+
+    /// Returns `true` if commands of feature level `rules` may be proposed, which requires that all known
+    /// nodes support it.
+    ///
+    /// The first success durably records the level as in use, and nodes with a lower level are rejected from
+    /// then on. Later calls are cheap.
+    pub fn use_level(&self, rules: u16) -> bool {
+        if self.needed_level() >= rules {
+            return true;
+        }
+        let unwritten = *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
+        if unwritten.is_some_and(|at| at.elapsed() < RULES_PAUSE) {
+            return false;
+        }
+        let uptime = self.heard().since.elapsed();
+        // Fences are used within seconds after an upgrade, so they take the later levels along. A node that joins
+        // afterwards learns those from the others, even if it cannot meet one of them.
+        let highest = if rules == FENCING_LEVEL {
+            CURRENT_LEVEL
+        } else {
+            rules
+        };
+        let level = [highest, rules]
+            .into_iter()
+            .find(|level| self.all_have(*level, uptime));
+        level.is_some_and(|level| self.need_rules(level))
+    }
+
+    /// Returns `true` if every other node supports the feature level `rules` or is gone.
+    fn all_have(&self, rules: u16, uptime: Duration) -> bool {
+        let (heard, notes) = (self.heard(), self.lock());
+        let begun = notes.founding.iter().flat_map(|founding| founding.nodes.keys());
+        let mut others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
+        others.all(|node| {
+            let known = notes.met.get(node).map_or(0, |met| met.rules);
+            // The cluster refuses a node that has left or was declared lost, so its version does not matter.
+            let is_refused = notes.left.contains(node) || notes.is_lost(*node);
+            known >= rules || is_refused || (uptime >= GONE_AFTER && !heard.met.contains(node))
+        })
+    }
+
+    /// Returns the feature level that is in use, or 0 if the cluster still uses the original commands only.
+    pub fn needed_level(&self) -> u16 {
+        self.rules.load(Ordering::Relaxed)
+    }
+
+    /// Records that the cluster uses the feature level `rules`. Returns `false` if the file cannot be
+    /// written.
+    pub(crate) fn need_rules(&self, rules: u16) -> bool {
+        if self.needed_level() >= rules {
+            return true;
+        }
+        let written = self.change(|notes| {
+            notes.rules = notes.rules.max(rules);
+            notes.format = FORMAT_WITH_LEVEL;
+        });
+        if let Err(error) = &written {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the new feature level, so newer commands are not used yet");
+            *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            return false;
+        }
+        self.rules.fetch_max(rules, Ordering::Relaxed);
+        true
+    }
+
+    /// Returns `true` if `node` lacks the feature level in use. Such a node was admitted before the level was
+    /// raised.
+    pub fn is_outdated(&self, node: NodeId) -> bool {
+        let needed = self.needed_level();
+        needed > 0 && self.lock().met.get(&node.0).is_some_and(|met| met.rules < needed)
+    }
+
+    /// Returns the reason to reject a node that supports only the feature level `rules`, or `None` if that
+    /// level suffices.
+    pub(crate) fn too_old(&self, rules: u16) -> Option<String> {
+        let needed = self.needed_level();
+        let says = || {
+            format!(
+                "runs an older version of flotilla that does not support all commands in this cluster's \
+                 logs (it has feature level {rules}, but the cluster uses {needed}). Upgrade it to the \
+                 version of the other nodes"
+            )
+        };
+        (rules < needed).then(says)
+    }
+
+    /// Records that replicas may make lease promises of up to the duration `of`, because a restarted node
+    /// must know how long an earlier promise can last. Returns `false` if the file cannot be written.
+    pub(crate) fn allow_pledges(&self, of: Duration) -> bool {
+        let wanted = u64::try_from(of.as_millis())
+            .unwrap_or(u64::MAX)
+            .saturating_add(1);
+        if self.lock().pledge_ms >= wanted {
+            return true;
+        }
+        let written = self.change(|notes| notes.pledge_ms = wanted);
+        if let Err(error) = &written {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the lease duration, so leases are disabled");
+        }
+        written.is_ok()
+    }
+
+    /// Returns the longest lease promise that a replica on this node may ever have made.
+    pub(crate) fn pledge_max(&self) -> Duration {
+        Duration::from_millis(self.lock().pledge_ms)
+    }
+
+    /// Returns the cluster's initial layout, and whether a checkpoint holds this node's initial replicas.
+    /// Returns `None` unless this node is a founder.
+    pub(crate) fn founding(&self) -> Option<(Founding, bool)> {
+        let text = self.lock().founding.clone()?;
+        let groups = text.groups.iter().map(|text| descriptor(text));
+        let mut groups = groups.map(|group| group.expect("checked when it was read"));
+        let founding = Founding {
+            nodes: text
+                .nodes
+                .into_iter()
+                .map(|(node, address)| (NodeId(node), address))
+                .collect(),
+            placement: Placement {
+                meta: groups.next()?,
+                ranges: groups.collect(),
+            },
+        };
+        Some((founding, text.born))
+    }
+
+    /// Returns `true` if this node knows at least one other member of its cluster.
+    pub(crate) fn knows_members(&self) -> bool {
+        self.lock().met.keys().any(|node| *node != self.node.0)
+    }
+
+    /// Returns `true` if this node has founded or joined a cluster.
+    pub fn belongs(&self) -> bool {
+        self.lock().belongs()
+    }
+
+    /// Returns `true` if this node splits a range early when that range holds most of the data.
+    pub(crate) fn spreads(&self) -> bool {
+        self.lock().spreads
+    }
+
+    /// Returns the origin checksum of the cluster that this node joined, or `None` if it has not joined one.
+    pub(crate) fn joined(&self) -> Option<u32> {
+        self.lock().joined
+    }
+
+    /// Returns the last known descriptor of the meta group.
+    pub fn meta(&self) -> Option<RangeDescriptor> {
+        let notes = self.lock();
+        let meta = notes.meta.as_deref().map(descriptor);
+        meta.map(|meta| meta.expect("checked when it was read"))
+    }
+
+    /// Returns the node addresses that the meta group last reported.
+    pub fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let notes = self.lock();
+        let known = notes.met.iter().filter(|(_, met)| !met.address.is_empty());
+        known
+            .map(|(&node, met)| (NodeId(node), met.address.clone()))
+            .collect()
+    }
+
+    /// Returns the address of every node that was ever known. In an isolated copy, returns only the other
+    /// copies.
+    pub fn nodes(&self) -> BTreeMap<NodeId, String> {
+        if let Some(copies) = self.isolated() {
+            return copies;
+        }
+        let begun = self.founding().map(|(founding, _)| founding.nodes);
+        begun.into_iter().flatten().chain(self.addresses()).collect()
+    }
+
+    /// Durably records that this node has joined a cluster, so that a restart does not have to join again.
+    pub(crate) fn join(&self, welcome: &Welcome) -> Result<(), Failure> {
+        self.write(|notes| {
+            notes.joined = Some(welcome.origin);
+            notes.meta = Some(hex(&welcome.meta.encode()));
+            for node in &welcome.nodes {
+                notes.hear(node);
+            }
+        })
+    }
+
+    /// Returns `true` if `node` has left the cluster permanently.
+    pub(crate) fn has_left(&self, node: NodeId) -> bool {
+        self.lock().left.contains(&node.0)
+    }
+
+    /// Returns the nodes that have left the cluster.
+    pub fn left(&self) -> BTreeSet<u64> {
+        self.lock().left.clone()
+    }
+
+    /// Returns `true` if a recovery has declared the node lost.
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.lock().is_lost(node.0)
+    }
+
+    /// Returns the nodes that recoveries have declared lost.
+    pub fn lost(&self) -> BTreeSet<u64> {
+        let notes = self.lock();
+        let known = notes.met.keys().copied();
+        known.filter(|node| notes.is_lost(*node)).collect()
+    }
+
+    /// Durably declares `nodes` lost, so that their connections are rejected from now on. Returns `false` if
+    /// all of them were already declared lost.
+    pub fn declare_lost(&self, nodes: &BTreeSet<u64>) -> Result<bool, Failure> {
+        if nodes.is_subset(&self.lost()) {
+            return Ok(false);
+        }
+        let written = self.change(|notes| nodes.iter().for_each(|node| notes.declare_lost(*node)));
+        written.map(|()| true).map_err(|error| self.unwritten(&error))
+    }
+
+    /// Records the work that a recovery leaves to the running node, and the meta group's new descriptor if it has one.
+    pub fn begin_recovery(
+        &self,
+        mut work: Unfinished,
+        meta: Option<&RangeDescriptor>,
+    ) -> Result<(), Failure> {
+        let written = self.change(|notes| {
+            if let Some(earlier) = notes.recovery.take() {
+                work.next_id = work.next_id.max(earlier.next_id);
+                work.removed.extend(earlier.removed);
+            }
+            notes.recovery = Some(work);
+            if let Some(meta) = meta {
+                notes.meta = Some(hex(&meta.encode()));
+            }
+        });
+        written.map_err(|error| self.unwritten(&error))
+    }
+
+    /// Returns the part of a recovery that the meta group has not confirmed yet.
+    pub fn recovery(&self) -> Option<Unfinished> {
+        self.lock().recovery.clone()
+    }
+
+    /// Records that the recovery is complete. If the write fails, the next start repeats the work, which is harmless.
+    pub(crate) fn end_recovery(&self) {
+        if let Err(error) = self.change(|notes| notes.recovery = None) {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record that the recovery is complete");
+        }
+    }
+
+    /// Marks this data directory as a copy that connects only to these nodes.
+    pub fn isolate(&self, copies: &[(NodeId, String)]) -> Result<(), Failure> {
+        let copies = copies.iter().map(|(node, address)| (node.0, address.clone()));
+        let written = self.change(|notes| notes.isolated = Some(copies.collect()));
+        written.map_err(|error| self.unwritten(&error))
+    }
+
+    /// Returns the only nodes to connect to if this data directory is an isolated copy.
+    pub fn isolated(&self) -> Option<BTreeMap<NodeId, String>> {
+        let copies = self.lock().isolated.clone()?.into_iter();
+        Some(copies.map(|(node, address)| (NodeId(node), address)).collect())
+    }
+
+    /// Returns the origin checksum, which identifies the cluster in hellos. Copies made with
+    /// `flotilla debug isolate` use a different one than `of_cluster`, so that they and the original nodes
+    /// reject each other.
+    pub fn origin(&self, of_cluster: u32) -> u32 {
+        let copies = self.lock().isolated.as_ref().map(serde_json::to_vec);
+        copies.map_or(of_cluster, |text| {
+            of_cluster ^ crc32fast::hash(&text.expect("plain data always has a text"))
+        })
+    }
+
+    /// Records the nodes and the meta group's descriptor from `news`. Writes the file only if something
+    /// changed.
+    pub(crate) fn hear(&self, news: &News) {
+        let before = self.lock().clone();
+        let mut after = before.clone();
+        news.nodes.iter().for_each(|node| after.hear(node));
+        if let Some(meta) = &news.meta {
+            after.meta = Some(hex(&meta.encode()));
+        }
+        if after == before {
+            return;
+        }
+        let heard = self.change(|notes| {
+            news.nodes.iter().for_each(|node| notes.hear(node));
+            notes.meta = after.meta;
+        });
+        if let Err(error) = heard {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the addresses of the nodes");
+        }
+    }
+
+    /// Durably founds a cluster with this layout. Later starts use it regardless of their options.
+    pub fn found(&self, founding: &Founding) -> Result<(), Failure> {
+        let nodes = founding.nodes.iter();
+        let groups = founding.placement.groups();
+        let text = FoundingText {
+            nodes: nodes.map(|(node, address)| (node.0, address.clone())).collect(),
+            groups: groups.map(|range| hex(&range.encode())).collect(),
+            born: false,
+        };
+        self.write(|notes| notes.founding = Some(text))
+    }
+
+    /// Applies `change`, which makes this node a member of a cluster. Fails without effect if the node
+    /// already is a member or the file cannot be written.
+    fn write(&self, change: impl FnOnce(&mut Notes)) -> Result<(), Failure> {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notes = self.lock();
+        if notes.belongs() {
+            return Err(Failure::new(
+                Code::Conflict,
+                "this node already belongs to a cluster",
+            ));
+        }
+        let mut new = notes.clone();
+        new.spreads = true;
+        change(&mut new);
+        save(&self.path, &new).map_err(|error| self.unwritten(&error))?;
+        *notes = new;
+        Ok(())
+    }
+
+    /// Records that a checkpoint holds this node's initial replicas.
+    pub fn born(&self) -> io::Result<()> {
+        self.change(|notes| {
+            if let Some(founding) = &mut notes.founding {
+                founding.born = true;
+            }
+        })
+    }
+
+    /// Returns the record of the peer `node`, including a reported log position that is not in the file yet.
+    pub(crate) fn met(&self, node: NodeId) -> Option<KnownPeer> {
+        let mut met = self.lock().met.get(&node.0).cloned()?;
+        let heard = self.heard().records.get(&node.0).copied();
+        met.record = met.record.max(heard.unwrap_or_default());
+        Some(met)
+    }
+
+    /// Records in memory that the log of `node` is durable up to `record`.
+    /// [`keep_records`](ClusterFile::keep_records) writes it to the file later.
+    pub(crate) fn hear_record(&self, node: NodeId, record: u64) {
+        let mut heard = self.heard();
+        let newest = heard.records.entry(node.0).or_default();
+        if record > *newest {
+            *newest = record;
+            heard.has_grown = true;
+        }
+    }
+
+    /// Writes the reported log positions of the peers to the file, if any has advanced.
+    pub(crate) fn keep_records(&self) {
+        let records = {
+            let mut heard = self.heard();
+            if !std::mem::take(&mut heard.has_grown) {
+                return;
+            }
+            heard.records.clone()
+        };
+        let kept = self.change(|notes| {
+            for (node, met) in &mut notes.met {
+                met.record = met.record.max(records.get(node).copied().unwrap_or_default());
+            }
+        });
+        if let Err(error) = kept {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record the log positions of the other nodes");
+        }
+    }
+
+    /// Permanently rejects the copied or rolled-back disk of `node` that reported these `starts`, including
+    /// later processes on that disk. Otherwise the disk would be accepted once its log had grown long enough.
+    pub fn bar(&self, node: NodeId, starts: &[Start]) {
+        let process = starts
+            .last()
+            .expect("the list includes the current start")
+            .process;
+        let bar = |notes: &mut Notes| {
+            if let Some(met) = notes.met.get_mut(&node.0) {
+                met.copies.push(process);
+                met.copies.drain(..met.copies.len().saturating_sub(COPIES_MAX));
+            }
+        };
+        let is_barred = self.met(node).is_some_and(|met| met.copies.contains(&process));
+        // A process ID of 0 means that the ID is unknown.
+        if process != 0
+            && !is_barred
+            && let Err(error) = self.change(bar)
+        {
+            tracing::warn!(node = node.0, %error, path = %self.path.display(), "cannot record that a peer's disk is a copy");
+        }
+    }
+
+    fn heard(&self) -> MutexGuard<'_, Heard> {
+        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the identity that a peer presented in its hello. If the file cannot be written, the record is
+    /// still kept in memory.
+    pub(crate) fn meet(&self, node: NodeId, shown: KnownPeer) {
+        self.heard().met.insert(node.0);
+        let meet = |notes: &mut Notes| {
+            let known = notes.met.entry(node.0).or_insert_with(|| shown.clone());
+            *known = KnownPeer {
+                address: std::mem::take(&mut known.address),
+                record: known.record,
+                copies: std::mem::take(&mut known.copies),
+                ..shown
+            };
+        };
+        if let Err(error) = self.change(meet) {
+            tracing::warn!(node = node.0, %error, path = %self.path.display(), "cannot record the identity of a peer");
+        }
+    }
+
+    /// Applies `change` in memory and writes the file durably. On an error the file keeps its old contents,
+    /// and the next successful write includes this change.
+    fn change(&self, change: impl FnOnce(&mut Notes)) -> io::Result<()> {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notes = self.lock();
+        change(&mut notes);
+        let text = notes.clone();
+        drop(notes);
+        save(&self.path, &text)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn understand(text: &[u8]) -> Result<Notes, String> {
+    let notes: Notes = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+    if ![FORMAT, FORMAT_WITH_LEVEL].contains(&notes.format) {
+        return Err(format!("unknown format {}", notes.format));
+    }
+    let groups = notes.founding.iter().flat_map(|founding| &founding.groups);
+    let mut groups = groups.map(|text| descriptor(text));
+    let meta = groups.next().transpose()?;
+    groups.try_for_each(|group| group.map(drop))?;
+    notes.meta.as_deref().map(descriptor).transpose()?;
+    match meta {
+        Some(meta) if meta.group != GroupId::META => Err("the first group is not the meta group".to_owned()),
+        _ => Ok(notes),
+    }
+}
+
+fn descriptor(text: &str) -> Result<RangeDescriptor, String> {
+    let bytes = unhex(text).ok_or("a range descriptor is not valid hexadecimal")?;
+    RangeDescriptor::decode(&bytes).map_err(|error| error.to_string())
+}
+
+fn unreadable(path: &Path, why: &str) -> Failure {
+    Failure::new(
+        Code::Corruption,
+        format!("cannot parse {}: {why}", path.display()),
+    )
+    .hint("restore the file from a copy, or replace this node (see docs/operating/nodes.md)")
+}
+
+fn save(path: &Path, notes: &Notes) -> io::Result<()> {
+    let text = serde_json::to_vec_pretty(notes).expect("plain data always has a text");
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(&text)?;
+    file.sync_all()?;
+    std::fs::rename(&new, path)?;
+    let directory = path.parent().expect("it lies in the data directory");
+    File::open(directory)?.sync_all()
+}
+
+/// The work that a recovery leaves to the running node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unfinished {
+    /// The recovery has used the IDs below this one, so the meta group must not grant them.
+    pub next_id: u64,
+    /// The ranges that the recovery removed. They have no leader that could complete their operations.
+    pub removed: BTreeSet<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_cluster_began_with_is_remembered_and_damage_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || ClusterFile::open(directory.path(), NodeId(1));
+        let cluster_file = open().unwrap();
+        assert!(cluster_file.founding().is_none());
+        let nodes = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
+        let placement = Placement::of_new_cluster(&nodes.keys().copied().collect(), &["a".into()]);
+        let founding = Founding { nodes, placement };
+        cluster_file.found(&founding).unwrap();
+        assert_eq!(open().unwrap().founding(), Some((founding.clone(), false)));
+        assert_eq!(
+            cluster_file.found(&founding).unwrap_err().code,
+            Code::Conflict,
+            "once"
+        );
+        cluster_file.born().unwrap();
+        assert_eq!(open().unwrap().founding(), Some((founding, true)));
+        let path = directory.path().join(FILE);
+        let text = std::fs::read_to_string(&path).unwrap();
+        for (from, to) in [("\"format\": 1", "\"format\": 3"), ("\"01", "\"0x"), ("{", "")] {
+            std::fs::write(&path, text.replacen(from, to, 1)).unwrap();
+            let failure = open().err().expect("it is damaged");
+            assert_eq!(failure.code, Code::Corruption, "{failure}");
+        }
+    }
+
+    #[test]
+    fn what_the_first_version_would_skip_it_does_not_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let format = || {
+            let text = std::fs::read(directory.path().join(FILE)).unwrap();
+            serde_json::from_slice::<serde_json::Value>(&text).unwrap()["format"].clone()
+        };
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        cluster_file.begin(1, 0).unwrap();
+        assert_eq!(format(), 1, "it may go back as long as nothing new was used");
+        assert!(cluster_file.use_level(FENCING_LEVEL));
+        assert_eq!(format(), 2);
+        let again = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        assert_eq!(again.needed_level(), CURRENT_LEVEL);
+    }
+
+    #[test]
+    fn a_node_file_that_is_older_than_its_cluster_file_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let begin = |incarnation, record| {
+            let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+            cluster_file
+                .begin(incarnation, record)
+                .map_err(|failure| failure.code)
+        };
+        for start in 1..=12 {
+            let starts = begin(start, 10 * start).unwrap();
+            assert_eq!(starts.last().map(|start| start.incarnation), Some(start));
+            assert!(starts.len() <= STARTS_MAX);
+        }
+        assert_eq!(begin(12, 200), Err(Code::Identity));
+        assert_eq!(begin(13, 119), Err(Code::Identity));
+        assert!(begin(20, 120).is_ok(), "an older version ran meanwhile");
+    }
+
+    #[test]
+    fn a_node_that_was_lost_with_an_older_version_does_not_keep_newer_rules_out_for_ever() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        let old = |file| KnownPeer {
+            rules: 1,
+            ..KnownPeer::of(file, 1)
+        };
+        cluster_file
+            .change(|notes| drop(notes.met.insert(2, old(7))))
+            .unwrap();
+        assert!(
+            !cluster_file.all_have(CURRENT_LEVEL, Duration::ZERO)
+                && cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER)
+        );
+        cluster_file.meet(NodeId(2), old(7));
+        assert!(!cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER), "it is there");
+    }
+
+    #[test]
+    fn an_older_node_that_has_left_does_not_delay_newer_rules() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        let old = || KnownPeer {
+            rules: CURRENT_LEVEL - 1,
+            ..KnownPeer::of(7, 1)
+        };
+        cluster_file
+            .change(|notes| drop(notes.met.insert(2, old())))
+            .unwrap();
+        cluster_file.meet(NodeId(2), old());
+        assert!(!cluster_file.use_level(CURRENT_LEVEL));
+        cluster_file.change(|notes| notes.left.extend([2])).unwrap();
+        assert!(cluster_file.use_level(CURRENT_LEVEL));
+    }
+
+    #[test]
+    fn the_longest_pledge_is_remembered() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        assert_eq!(open().pledge_max(), Duration::ZERO);
+        let (long, short) = (Duration::from_secs(2), Duration::from_millis(300));
+        assert!(open().allow_pledges(long) && open().allow_pledges(short));
+        assert!(open().pledge_max() >= long);
+    }
+
+    #[test]
+    fn a_cluster_that_was_given_up_stays_so() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        open().give_up("another one was first");
+        let failure = open().begin(2, 0).unwrap_err();
+        assert_eq!(
+            (failure.code, &*failure.message),
+            (Code::Identity, "another one was first")
+        );
+    }
+}

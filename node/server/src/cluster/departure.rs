@@ -1,0 +1,20 @@
+//! Logs that this node has left the cluster. The process keeps running and forwards the requests of clients that are still
+//! connected, until the operator stops it.
+
+use flotilla_meta::{NodeList, NodeState};
+use multiraft::NodeId;
+use tokio::sync::watch;
+
+/// Waits until `node` has left, and logs it once.
+pub(crate) async fn log(mut node_list: watch::Receiver<NodeList>, node: NodeId) {
+    let has_left = |node_list: &NodeList| {
+        let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
+        records.any(|record| record.member.node == node && record.state == NodeState::Left)
+    };
+    if node_list.wait_for(has_left).await.is_ok() {
+        tracing::warn!(
+            node = node.0,
+            "this node has left the cluster. Stop it and delete its data directory"
+        );
+    }
+}

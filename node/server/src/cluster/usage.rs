@@ -1,0 +1,110 @@
+//! Reports the size, load, learners and lock waits of the ranges that a node leads. Only the leader knows these, and the
+//! placement scheduler needs them.
+
+use super::ANSWER_TIMEOUT;
+use bytes::Bytes;
+use flotilla_placement::usage::{BorderWaits, Usage, Used};
+use flotilla_request::apply::{Audits, Loads};
+use flotilla_request::view::View;
+use multiraft::{GroupId, Membership, NodeId};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+use transport_quic::Transport;
+
+/// The first byte of a usage request and of its response. A node that does not know this request responds
+/// with a refusal that has a different first byte.
+const QUESTION: u8 = 4;
+
+/// Data that other tasks on this node collect for the next usage report.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    learners: Mutex<BTreeMap<GroupId, Vec<u64>>>,
+    moves: Mutex<BTreeMap<u64, u32>>,
+}
+
+impl Notes {
+    /// Records the learners in the `membership` of a group that this node leads.
+    pub(crate) fn members(&self, group: GroupId, membership: &Membership) {
+        let homes = membership
+            .learners
+            .iter()
+            .filter_map(|id| membership.nodes.get(id));
+        match homes.map(|node| node.0).collect::<Vec<_>>() {
+            none if none.is_empty() => lock(&self.learners).remove(&group),
+            some => lock(&self.learners).insert(group, some),
+        };
+    }
+
+    /// Returns the nodes with a learner of each group, as of the last time that this node led the group.
+    pub(crate) fn learners(&self) -> BTreeMap<GroupId, Vec<u64>> {
+        lock(&self.learners).clone()
+    }
+
+    /// Records how often the scheduler on this node has moved each range.
+    pub(crate) fn moved(&self, moves: BTreeMap<u64, u32>) {
+        *lock(&self.moves) = moves;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Responds to the usage requests of other nodes.
+pub(crate) struct UsageSource {
+    pub node: NodeId,
+    pub loads: Arc<Loads>,
+    pub audits: Arc<Audits>,
+    pub view: View,
+    pub notes: Arc<Notes>,
+}
+
+impl UsageSource {
+    /// Returns the encoded usage report, or `None` if `call` is not a usage request.
+    pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
+        (call == [QUESTION]).then(|| [&[QUESTION], &self.here().encode()[..]].concat().into())
+    }
+
+    /// Returns this node's usage report.
+    pub(crate) fn here(&self) -> Usage {
+        let (rates, learners) = (self.loads.rates(), self.notes.learners());
+        let used = |group: GroupId| {
+            let load = rates.get(&group).filter(|_| group != GroupId::META);
+            let load = load.copied().unwrap_or_default();
+            Used {
+                range: group.0,
+                bytes: load.bytes.unwrap_or(0),
+                requests: (load.reads + load.writes).round() as u64,
+                learners: learners.get(&group).cloned().unwrap_or_default(),
+            }
+        };
+        let barred: Vec<u64> = self.audits.barred().keys().map(|group| group.0).collect();
+        let waits = |group: &GroupId| {
+            let crossings = self.view.locks().crossings(*group);
+            let (node, start, end) = (self.node.0, crossings.start, crossings.end);
+            (start > 0 || end > 0).then_some((group.0, BorderWaits { node, start, end }))
+        };
+        let led = self.view.led_here();
+        Usage {
+            border_waits: led.iter().filter_map(waits).collect(),
+            led: led.into_iter().map(used).collect(),
+            replicas: (self.view.led().len() + barred.len()) as u64,
+            barred,
+            moves: lock(&self.notes.moves).clone(),
+        }
+    }
+}
+
+/// Requests the usage report of a linked node. Returns `None` if no valid response arrives in time.
+pub(crate) async fn ask(transport: &Transport, node: NodeId) -> Option<Usage> {
+    let (waiter, answer) = oneshot::channel();
+    transport.call(node, Bytes::from_static(&[QUESTION]), |answered| {
+        // The caller may have timed out and dropped the receiver.
+        let _ = waiter.send(answered);
+    });
+    let Ok(Ok(Ok(answered))) = tokio::time::timeout(ANSWER_TIMEOUT, answer).await else {
+        return None;
+    };
+    answered.strip_prefix(&[QUESTION]).and_then(Usage::decode)
+}

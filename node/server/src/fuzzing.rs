@@ -1,0 +1,14 @@
+//! Fuzz targets for the server's decoders.
+//!
+//! Each target takes arbitrary bytes, returns `true` if it could decode them, and panics if an invariant is
+//! violated.
+
+mod access;
+mod catch_up;
+mod http;
+mod spans;
+
+pub use access::{access_exchange, access_exchange_seeds, access_request, access_request_seeds};
+pub use catch_up::{catch_up, catch_up_seeds};
+pub use http::{http_login, http_login_seeds};
+pub use spans::{span, span_seeds};

@@ -1,0 +1,472 @@
+//! The server side of the native protocol.
+//!
+//! The gateway decodes a request and submits it to the `Service`. The thread that delivers the outcome also
+//! sends the response, so there is no task per request. The only state of a connection is the client's
+//! identity (`session.rs`), against which each request is checked (`rights.rs`). Admin requests go to an `Admin`
+//! instead. The service handles routing, retries and timeouts, and transport-quic handles framing and
+//! TLS.
+//!
+//! Each response uses the protocol version of its request. A client that cannot skip unknown fields therefore
+//! never receives one.
+
+mod answers;
+mod checks;
+mod commands;
+mod connection;
+mod databases;
+mod limited_scan;
+mod rights;
+mod session;
+pub mod spans;
+mod transaction;
+
+pub use connection::Connection;
+pub use session::{Principal, Session};
+
+use crate::attribution::attribute;
+use bytes::Bytes;
+use checks::{Checks, Scope};
+use commands::Asked;
+use databases::{ScanWindow, with_stored_keys};
+use flotilla_access::{Actor, KeyAccess};
+use flotilla_client::protocol::spans::SpanRequest;
+use flotilla_client::protocol::{
+    Action, AuditRow, ClockRow, Envelope, LoadRow, NodeRow, Reason, Rejection, Request, Response, Routes,
+    SplitOrder, Status, UNSUPPORTED, Unreadable, Version,
+};
+use flotilla_config::options::RequestLimits;
+use flotilla_meta as meta;
+use flotilla_service::top::Top;
+use flotilla_service::{self as service, Kind, Service, Source, Target};
+use limited_scan::LimitedScan;
+use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Ticket};
+use rights::Need;
+use slab::Slab;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+/// Handles the requests that inspect or manage the cluster. The methods are called on network threads, so
+/// they must not block.
+pub trait Admin: Send + Sync {
+    /// Returns the current time in milliseconds since 1970.
+    fn clock(&self) -> u64;
+    /// Returns a summary of the cluster's status.
+    fn status(&self) -> Status;
+    /// Lists all ranges in key order. `done` is called exactly once, from any thread.
+    fn ranges(&self, done: Done);
+    /// Returns the routing information that clients need to find leaders. It includes the ranges only if
+    /// `with_ranges` is set.
+    fn routes(&self, with_ranges: bool) -> Routes;
+    /// Returns all nodes, sorted by ID.
+    fn nodes(&self) -> Vec<NodeRow>;
+    /// Passes a description of this node's replica of `range` to `done`.
+    fn replica(&self, range: GroupId, done: Done);
+    /// Returns the load of each range that this node leads.
+    fn loads(&self) -> Vec<LoadRow>;
+    /// Returns the result of the latest audit of each range on this node.
+    fn audits(&self) -> Vec<AuditRow>;
+    /// Returns a comparison of the nodes' wall clocks.
+    fn clocks(&self) -> Vec<ClockRow>;
+    /// Passes the encoded cluster state, on which the placement of replicas and leaders is based, to `done`.
+    fn cluster_state(&self, client: Option<SocketAddr>, done: Done);
+    /// Validates an admin request that an older client sent without a precondition, adds the precondition,
+    /// and submits the request to the meta group.
+    fn order(self: Arc<Self>, actor: Actor, command: meta::Command, timeout: Duration, done: Ordered);
+    /// Sends the encoded `question` to all nodes if `principal` may ask it, and passes their answers to `done`.
+    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: Done);
+    /// Handles a node's request to join the cluster. `caller` is the node ID in the sender's certificate, if
+    /// it has one.
+    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done);
+    /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
+    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: Done);
+    /// Serves a request for a span of keys, and passes the encoded response to `done`.
+    fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>);
+}
+
+/// A callback that receives the response to an asynchronous request.
+pub type Done = Box<dyn FnOnce(Response<'static>) + Send>;
+
+/// A callback that receives the outcome of an admin request to the meta group.
+pub type Ordered = Box<dyn FnOnce(Outcome) + Send>;
+
+/// A handle for sending the response to one request. If it is dropped without a response, the client sees an
+/// unknown outcome.
+pub trait Reply: Send + 'static {
+    /// Sends the encoded response. Must not block.
+    fn send(self, payload: Bytes);
+}
+
+/// Serves native clients. Cheap to clone.
+pub struct Native<R>(Arc<Inner<R>>);
+
+impl<R> Clone for Native<R> {
+    fn clone(&self) -> Self {
+        Native(self.0.clone())
+    }
+}
+
+struct Inner<R> {
+    service: Arc<dyn Service>,
+    admin: Arc<dyn Admin>,
+    limits: RequestLimits,
+    /// The number of databases.
+    databases: u16,
+    top: Arc<Top>,
+    waiting: Mutex<Slab<Waiting<R>>>,
+}
+
+/// A request whose outcome is not known yet.
+struct Waiting<R> {
+    reply: R,
+    asked: Asked,
+    version: Version,
+}
+
+/// A request to submit to the service, or an `Aside` if the request is handled in another way.
+type Prepared = Result<(service::Request, Asked), Aside>;
+
+/// The action for a request that is not submitted directly to the service.
+enum Aside {
+    /// Send this response immediately.
+    Answer(Box<Response<'static>>),
+    /// List the ranges, which requires a query to this node's workers.
+    Ranges,
+    /// Query a worker for its replica of this range.
+    Replica(GroupId),
+    /// Read the cluster state from the meta group.
+    Picture,
+    /// Validate an admin request on this node before it is submitted to the meta group.
+    Order(Box<meta::Command>, Duration),
+    /// Send this question to all nodes.
+    Inquire(Bytes),
+    /// Ask the meta group to admit a new node.
+    Join(Bytes),
+    /// Split ranges within the given timeout.
+    Split(SplitOrder, Duration),
+    /// Serve a request for a span of keys within the given timeout.
+    Span(Box<SpanRequest>, Duration),
+    /// Scan for a user that may read only some keys.
+    LimitedScan(Box<LimitedScan>),
+    /// Handle the request once the table of users is synchronized, if that happens within the given timeout.
+    Hold(Duration),
+}
+
+impl From<Rejection> for Aside {
+    fn from(rejection: Rejection) -> Aside {
+        Aside::Answer(Box::new(Response::Rejected(rejection)))
+    }
+}
+
+fn at_once(response: Response<'static>) -> Prepared {
+    Err(Aside::Answer(Box::new(response)))
+}
+
+impl<R: Reply> Native<R> {
+    /// Creates the gateway. `limits` restricts the sizes of keys and values. The timeout is not taken from
+    /// `limits`, because each request carries its own. Clients can use the databases below `databases`.
+    pub fn new(
+        service: Arc<dyn Service>,
+        admin: Arc<dyn Admin>,
+        limits: RequestLimits,
+        databases: u16,
+        top: Arc<Top>,
+    ) -> Native<R> {
+        let waiting = Mutex::new(Slab::new());
+        Native(Arc::new(Inner {
+            service,
+            admin,
+            limits,
+            databases,
+            top,
+            waiting,
+        }))
+    }
+
+    /// Handles one request of the client of `session`, without blocking. Must be called within a Tokio runtime.
+    pub fn call(&self, session: &Arc<Session>, payload: &Bytes, reply: R) {
+        self.call_after(Duration::ZERO, session, payload, reply);
+    }
+
+    /// Handles a request that has already used up `waited` of its timeout.
+    fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
+        let version = Version::of(payload);
+        match self.0.prepare(session, payload, waited) {
+            Ok((request, asked)) => {
+                if let (Target::Key(key) | Target::Keys(key), Some(_)) = (&request.target, self.0.top.draw())
+                {
+                    self.0.top.note(key, request.kind == Kind::Write, session.clone());
+                }
+                let source = Source {
+                    command: asked.name(),
+                    client: Some(session.clone()),
+                };
+                let number = self.0.lock().insert(Waiting {
+                    reply,
+                    asked,
+                    version,
+                }) as u64;
+                let sink = self.0.clone();
+                self.0
+                    .service
+                    .submit_for(source, request, Ticket { sink, number });
+            }
+            Err(aside) => self.answer_aside(session, payload, aside, reply),
+        }
+    }
+
+    /// Handles a request as soon as the table of users is synchronized. Until then the node has no link to a peer, so
+    /// it fails as a request without a leader does.
+    async fn hold(self, session: Arc<Session>, payload: Bytes, timeout: Duration, reply: R) {
+        let since = Instant::now();
+        // Leave a part of the timeout for the response to reach the client.
+        match tokio::time::timeout(timeout * 3 / 4, session.guard().synchronized()).await {
+            Ok(()) => self.call_after(since.elapsed(), &session, &payload, reply),
+            Err(_) => reply.send(
+                Response::Rejected(Rejection::Refused(Reason::NoLeader)).encode_in(Version::of(&payload)),
+            ),
+        }
+    }
+
+    fn answer_aside(&self, session: &Arc<Session>, payload: &Bytes, aside: Aside, reply: R) {
+        let (admin, version, principal) = (&self.0.admin, Version::of(payload), session.principal());
+        let client = Some(principal.actor.address);
+        let done = |reply: R| -> Done { Box::new(move |response| reply.send(response.encode_in(version))) };
+        match aside {
+            Aside::Answer(response) => reply.send(response.encode_in(version)),
+            Aside::Ranges => admin.ranges(done(reply)),
+            Aside::Replica(range) => admin.replica(range, done(reply)),
+            Aside::Picture => admin.cluster_state(client, done(reply)),
+            Aside::Order(command, timeout) => {
+                let done = move |outcome| reply.send(answers::encode(&Asked::Meta, outcome, version));
+                admin
+                    .clone()
+                    .order(principal.actor.clone(), *command, timeout, Box::new(done));
+            }
+            Aside::Inquire(question) => admin.clone().inquire(principal.clone(), question, done(reply)),
+            Aside::Join(newcomer) => admin.receive(session.node(), newcomer, done(reply)),
+            Aside::Split(order, timeout) => admin.split(&principal.actor, order, timeout, done(reply)),
+            Aside::Span(request, timeout) => {
+                admin
+                    .clone()
+                    .span(*request, timeout, Box::new(|response| reply.send(response)))
+            }
+            Aside::LimitedScan(scan) => {
+                let service = self.0.service.clone();
+                tokio::spawn(async move { reply.send(scan.run(&service, version).await) });
+            }
+            Aside::Hold(timeout) => {
+                tokio::spawn(
+                    self.clone()
+                        .hold(session.clone(), payload.clone(), timeout, reply),
+                );
+            }
+        }
+    }
+
+    /// Returns the number of requests that were submitted to the service and have no outcome yet.
+    pub fn waiting(&self) -> usize {
+        self.0.lock().len()
+    }
+}
+
+impl Reply for transport_quic::Reply {
+    fn send(self, payload: Bytes) {
+        transport_quic::Reply::send(self, payload);
+    }
+}
+
+impl<R: Reply> AnswerSink for Inner<R> {
+    fn answer(&self, number: u64, outcome: Outcome) {
+        let waiting = self.lock().try_remove(number as usize);
+        let waiting = waiting.expect("a ticket is answered once");
+        waiting
+            .reply
+            .send(answers::encode(&waiting.asked, outcome, waiting.version));
+    }
+}
+
+impl<R> Inner<R> {
+    fn lock(&self) -> MutexGuard<'_, Slab<Waiting<R>>> {
+        self.waiting
+            .lock()
+            .expect("nothing panics while it holds the slab")
+    }
+
+    /// Decodes, authorizes and validates a request. `waited` is subtracted from its timeout.
+    fn prepare(&self, session: &Session, payload: &Bytes, waited: Duration) -> Prepared {
+        let mut envelope = Envelope::read(payload).map_err(unreadable)?;
+        envelope.timeout_ms = envelope
+            .timeout_ms
+            .saturating_sub(u32::try_from(waited.as_millis()).unwrap_or(u32::MAX));
+        let need = Need::of(&envelope.action);
+        if need.is_sensitive() && !session.guard().is_synchronized() {
+            return Err(Aside::Hold(timeout_of(&envelope)));
+        }
+        let principal = session.principal();
+        need.check(&principal, &envelope)?;
+        let checks = Checks {
+            service: &*self.service,
+            limits: &self.limits,
+            databases: self.databases,
+        };
+        let scope = checks.envelope(&envelope)?;
+        if let Some((kind, action)) = rights::event(&envelope.action) {
+            principal.record(kind, action);
+        }
+        self.dispatch(&principal, envelope, scope, payload)
+    }
+
+    /// Decides how a valid request is served. `envelope` borrows from `payload`.
+    fn dispatch(
+        &self,
+        principal: &Principal,
+        envelope: Envelope<'_>,
+        scope: Scope,
+        payload: &Bytes,
+    ) -> Prepared {
+        let timeout = timeout_of(&envelope);
+        let Action::Request(request) = &envelope.action else {
+            return match envelope.action {
+                Action::Span(request) => Err(Aside::Span(Box::new(request), timeout)),
+                _ => for_keys(envelope, scope, payload),
+            };
+        };
+        match request {
+            Request::Ping => at_once(Response::Done),
+            Request::Status => at_once(Response::Status(self.admin.status())),
+            Request::RangeLs => Err(Aside::Ranges),
+            Request::NodeLs => at_once(Response::Nodes(self.admin.nodes())),
+            Request::ReplicaShow { range } => Err(Aside::Replica(GroupId(*range))),
+            Request::RangeSplit(order) => Err(Aside::Split(order.clone(), timeout)),
+            Request::Routes { with_ranges } => at_once(Response::Routes(self.admin.routes(*with_ranges))),
+            Request::RangeLoads => at_once(Response::Loads(self.admin.loads())),
+            Request::Audits => at_once(Response::Audits(self.admin.audits())),
+            Request::Clock => at_once(Response::Clock(self.admin.clock())),
+            Request::Clocks => at_once(Response::Clocks(self.admin.clocks())),
+            Request::Init => at_once(Response::Founded(false)),
+            Request::Join { newcomer } => Err(Aside::Join(payload.slice_ref(newcomer.0))),
+            Request::Picture => Err(Aside::Picture),
+            Request::Inquire { question } => Err(Aside::Inquire(payload.slice_ref(question.0))),
+            Request::Meta { query } => Ok(to_meta(Kind::Read, payload.slice_ref(query.0), timeout)),
+            Request::MetaOrder { command } => match meta::Command::decode(command.0) {
+                Ok(order) if order.needs_condition() => Err(Aside::Order(Box::new(order), timeout)),
+                Ok(order) => Ok(to_meta(
+                    Kind::Write,
+                    attribute(order, &principal.actor.user).encode(),
+                    timeout,
+                )),
+                Err(_) => Ok(to_meta(Kind::Write, payload.slice_ref(command.0), timeout)),
+            },
+            Request::Scan {
+                start,
+                end,
+                limit,
+                values,
+            } => {
+                let (start, end) = (start.0, end.map(|end| end.0));
+                match principal.limited_user("scan")? {
+                    Some(user) if !user.rights.allows_all_keys(KeyAccess::Read) => {
+                        Err(Aside::LimitedScan(Box::new(LimitedScan {
+                            user: user.clone(),
+                            database: scope.database,
+                            start: start.to_vec(),
+                            end: end.map(<[u8]>::to_vec),
+                            limit: *limit,
+                            values: *values,
+                            key_bytes_max: self.limits.key_bytes_max,
+                            deadline: Instant::now() + timeout,
+                        })))
+                    }
+                    _ => scan(scope, (start, end), *limit, *values, timeout),
+                }
+            }
+            _ => for_keys(envelope, scope, payload),
+        }
+    }
+}
+
+/// Prepares one page of a scan for a client that may read all keys.
+fn scan(
+    scope: Scope,
+    (start, end): (&[u8], Option<&[u8]>),
+    limit: u32,
+    values: bool,
+    timeout: Duration,
+) -> Prepared {
+    let Some((window, bounds)) = ScanWindow::open(scope.database, start, end) else {
+        let (rows, next) = (Vec::new(), None);
+        return at_once(Response::Page { rows, next });
+    };
+    let request = service::Request {
+        payload: commands::scan(&bounds, limit, values),
+        target: Target::Key(bounds.0),
+        kind: Kind::Read,
+        timeout,
+    };
+    Ok((request, Asked::Scan { window, values }))
+}
+
+/// Prepares a valid request that names its keys. `envelope` borrows from `payload`.
+fn for_keys(envelope: Envelope<'_>, scope: Scope, payload: &Bytes) -> Prepared {
+    let (timeout, mark) = (timeout_of(&envelope), envelope.mark);
+    with_stored_keys(scope.database, envelope.action, |action| {
+        let Some((key, body, asked)) = commands::body(action) else {
+            return at_once(of_no_keys(action));
+        };
+        let key = match scope.database {
+            0 => payload.slice_ref(key.0),
+            _ => Bytes::copy_from_slice(key.0),
+        };
+        // A transaction is a command even if it only reads.
+        let is_command = action.is_write() || matches!(action, Action::Transaction(_));
+        let request = service::Request {
+            target: if scope.crosses_ranges {
+                Target::Keys(key)
+            } else {
+                Target::Key(key)
+            },
+            kind: if is_command { Kind::Write } else { Kind::Read },
+            payload: match mark {
+                Some(mark) => commands::once(mark, &body),
+                None => body,
+            },
+            timeout,
+        };
+        Ok((request, asked))
+    })
+}
+
+/// Returns the response to a multi-key request whose list of keys is empty.
+fn of_no_keys(action: &Action<'_>) -> Response<'static> {
+    match action {
+        Action::Request(Request::GetMany { .. }) => Response::Values(Vec::new()),
+        Action::Request(Request::DeleteMany { .. }) => Response::Integer(0),
+        _ => Response::Done,
+    }
+}
+
+fn unreadable(why: Unreadable) -> Rejection {
+    Rejection::BadRequest(match why {
+        Unreadable::Newer { .. } => format!("{UNSUPPORTED} ({why})"),
+        _ => why.to_string(),
+    })
+}
+
+fn timeout_of(envelope: &Envelope<'_>) -> Duration {
+    Duration::from_millis(u64::from(envelope.timeout_ms))
+}
+
+/// Prepares a request to the meta group, whose payload is forwarded unchanged.
+fn to_meta(kind: Kind, payload: Bytes, timeout: Duration) -> (service::Request, Asked) {
+    let request = service::Request {
+        target: Target::Group(GroupId::META),
+        kind,
+        payload,
+        timeout,
+    };
+    (request, Asked::Meta)
+}
+
+#[cfg(test)]
+mod tests;

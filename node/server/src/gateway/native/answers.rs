@@ -1,0 +1,129 @@
+//! Converts the outcome of a request into a response of the native protocol.
+
+use super::commands::Asked;
+use crate::rejection::refused;
+use bytes::Bytes;
+use flotilla_client::limits::{RESPONSE_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
+use flotilla_client::protocol::collections::CountedPage;
+use flotilla_client::protocol::{Reason, Rejection, Response, Slice, Version, Versioned, WRONG_TYPE};
+use flotilla_kv::{Answer, Failure};
+use multiraft::Outcome;
+
+/// Returns the encoded response, in the protocol `version`, to a request of the kind `asked` that completed
+/// with `outcome`.
+pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes {
+    let rejection = match outcome {
+        Outcome::Answered(bytes) if matches!(asked, Asked::Meta) => {
+            return Response::Meta(Slice(&bytes)).encode_in(version);
+        }
+        Outcome::Answered(bytes) => match Answer::decode(bytes) {
+            Some(answer) => return encode_answer(asked, &answer, version),
+            // A node of another version applied the entry, and this node cannot decode its answer.
+            None => Rejection::Unknown,
+        },
+        Outcome::Refused(refusal) => refused(refusal),
+        Outcome::Unknown => match asked {
+            Asked::Transaction(layout) if layout.is_read_only() => Rejection::Refused(Reason::TimedOut),
+            _ => Rejection::Unknown,
+        },
+    };
+    Response::Rejected(rejection).encode_in(version)
+}
+
+fn encode_answer(asked: &Asked, answer: &Answer, version: Version) -> Bytes {
+    if let (Asked::Transaction(layout), Answer::Many(steps)) = (asked, answer)
+        && let Some(response) = layout.response(steps)
+    {
+        return response.encode();
+    }
+    let payload = match (asked, answer) {
+        (Asked::Scan { window, values }, Answer::Page(page)) => {
+            encode_page(window.response(page), *values, version)
+        }
+        _ => answered(asked, answer).encode_in(version),
+    };
+    within_limit(payload, version)
+}
+
+/// Encodes a `Response::Page`. A scan with `values` omits the collections, which ranges return without a value, because
+/// a client would take them for empty strings.
+pub(super) fn encode_page(page: Response<'_>, values: bool, version: Version) -> Bytes {
+    let Response::Page { mut rows, next } = page else {
+        return page.encode_in(version);
+    };
+    let found = rows.len();
+    rows.retain(|row| !values || row.value.is_some());
+    match (found - rows.len()) as u32 {
+        omitted @ 1.. if version == Version::Two => CountedPage { rows, next, omitted }.encode(),
+        _ => Response::Page { rows, next }.encode_in(version),
+    }
+}
+
+/// Replaces `payload` with a rejection if it exceeds the client's size limit. This can happen because a
+/// leader of an older version returns more values at once than a client accepts.
+fn within_limit(payload: Bytes, version: Version) -> Bytes {
+    match payload.len() > RESPONSE_BYTES_MAX {
+        true => {
+            Response::Rejected(Rejection::BadRequest(Failure::AnswerTooLong.to_string())).encode_in(version)
+        }
+        false => payload,
+    }
+}
+
+fn answered<'a>(asked: &'a Asked, answer: &'a Answer) -> Response<'a> {
+    match (asked, answer) {
+        (Asked::Get, Answer::Nil) => Response::Value(None),
+        (Asked::Get, Answer::Record(record)) => Response::Value(Some(Versioned {
+            value: Slice(&record.value),
+            version: record.version,
+        })),
+        (Asked::Put | Asked::Batch, Answer::Done) => Response::Done,
+        (Asked::Delete, Answer::Integer(count)) => Response::Deleted(*count > 0),
+        (Asked::Cas, Answer::Integer(version)) => Response::Swapped(version.cast_unsigned()),
+        (Asked::Cas, Answer::Mismatch { version }) => Response::Mismatch(*version),
+        (Asked::Expire, Answer::Integer(count)) => Response::Changed(*count > 0),
+        (Asked::Ttl, Answer::Nil) => Response::Ttl {
+            exists: false,
+            left_ms: None,
+        },
+        (Asked::Ttl, Answer::Expiry { deadline, stamp }) => Response::Ttl {
+            exists: true,
+            left_ms: deadline.map(|deadline| deadline.saturating_sub(*stamp)),
+        },
+        (Asked::Increment | Asked::DeleteMany, Answer::Integer(number)) => Response::Integer(*number),
+        (Asked::Increment, Answer::Many(steps)) if steps.len() == 2 => answered(asked, &steps[1]),
+        (Asked::GetMany, Answer::Values(values)) => {
+            Response::Values(values.iter().map(|value| value.as_deref().map(Slice)).collect())
+        }
+        // A transaction stops at a read or a condition that fails, and then changes nothing.
+        (Asked::Transaction(_), Answer::Many(steps)) if matches!(steps.last(), Some(Answer::Failed(_))) => {
+            answered(asked, &steps[steps.len() - 1])
+        }
+        (_, Answer::Failed(failure)) => Response::Rejected(failed(asked, *failure)),
+        (_, other) => {
+            tracing::error!(
+                ?other,
+                "the state machine's answer does not match the type of the request"
+            );
+            Response::Rejected(Rejection::Unknown)
+        }
+    }
+}
+
+fn failed(asked: &Asked, failure: Failure) -> Rejection {
+    match failure {
+        Failure::WrongRange => Rejection::Refused(Reason::Moved),
+        Failure::Expired => Rejection::Refused(Reason::TimedOut),
+        // Released clients cannot decode a new reason. `TimedOut` would make them resend an exactly-once write
+        // just before its deadline, because they take it for an expired mark.
+        Failure::Locked => Rejection::Refused(Reason::Overloaded),
+        Failure::AnswerTooLong if matches!(asked, Asked::Transaction(_)) => Rejection::BadRequest(format!(
+            "the transaction would return more than {} MiB, so nothing was changed: read fewer keys",
+            TRANSACTION_READ_BYTES_MAX >> 20
+        )),
+        Failure::WrongType => Rejection::BadRequest(format!(
+            "{WRONG_TYPE}, which only the Redis port can read or change: nothing was changed"
+        )),
+        other => Rejection::BadRequest(other.to_string()),
+    }
+}

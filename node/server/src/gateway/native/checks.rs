@@ -1,0 +1,343 @@
+//! Validates native requests before they are submitted, so that an invalid request reaches no range.
+
+use flotilla_client::limits::{BATCH_OPERATIONS_MAX, TRANSACTION_STEPS_MAX, TTL_MS_MAX};
+use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest};
+use flotilla_client::protocol::{
+    Action, Change, Envelope, Operation, Rejection, Request, Slice, Steps, UNSUPPORTED,
+};
+use flotilla_config::options::RequestLimits;
+use flotilla_kv as kv;
+use flotilla_kv::feature_level::{COLLECTION_LEVEL, FEED_LEVEL, TRANSACTION_LEVEL};
+use flotilla_meta as meta;
+use flotilla_service::Service;
+
+const _: () = assert!(TRANSACTION_STEPS_MAX <= kv::limits::TRANSACTION_KEYS_MAX);
+
+/// The maximum length of the name of a feed or a restore.
+const NAME_BYTES_MAX: usize = 256;
+/// The maximum length of a span's bound or a feed's prefix, which ranges store in one row.
+const BOUND_BYTES_MAX: usize = 128 << 10;
+
+/// The limits and the cluster state against which requests are validated.
+pub(super) struct Checks<'a> {
+    pub(super) service: &'a dyn Service,
+    pub(super) limits: &'a RequestLimits,
+    /// The number of databases.
+    pub(super) databases: u16,
+}
+
+/// The place of a valid request's keys.
+#[derive(Clone, Copy)]
+pub(super) struct Scope {
+    pub(super) database: u16,
+    /// Whether the keys may lie in several ranges.
+    pub(super) crosses_ranges: bool,
+}
+
+type Checked<T = ()> = Result<T, Rejection>;
+
+impl Checks<'_> {
+    /// Returns the scope of a request. Rejects a request that exceeds a limit, has an invalid argument, or
+    /// needs a feature that some node lacks.
+    pub(super) fn envelope(&self, envelope: &Envelope<'_>) -> Checked<Scope> {
+        let database = self.database(envelope.database)?;
+        let keys = KeyChecks {
+            limits: self.limits,
+            database,
+        };
+        let crosses_ranges = match &envelope.action {
+            Action::Request(Request::Batch { operations }) => {
+                !keys.share_a_tag(operations.iter().map(parts_of))?
+            }
+            Action::Request(Request::MetaOrder { command }) => self.order(command.0).map(|()| false)?,
+            Action::Request(request) => keys.request(request).map(|()| false)?,
+            Action::Transaction(steps) => keys.transaction(steps).map(|()| true)?,
+            Action::Span(request) => self.span(request).map(|()| false)?,
+            _ => return Err(unknown_step()),
+        };
+        // Check the level last, because a positive answer keeps older nodes out of the cluster for good.
+        if (crosses_ranges || database > 0) && !self.service.allows(TRANSACTION_LEVEL) {
+            return Err(match envelope.action {
+                Action::Request(_) if database == 0 => Rejection::CrossRange,
+                _ => bad_request(format!(
+                    "{UNSUPPORTED} (transactions and databases are available once all nodes are upgraded)"
+                )),
+            });
+        }
+        Ok(Scope {
+            database,
+            crosses_ranges,
+        })
+    }
+
+    fn database(&self, number: u32) -> Checked<u16> {
+        match u16::try_from(number) {
+            Ok(database) if database < self.databases => Ok(database),
+            _ => Err(bad_request(format!(
+                "there is no database {number}: the number must be below the option resp.databases, which is {}",
+                self.databases
+            ))),
+        }
+    }
+
+    /// Checks the sizes in a request for a span, and that all nodes support it. The range checks the rest.
+    fn span(&self, request: &SpanRequest) -> Checked {
+        match request {
+            SpanRequest::AddFeed(span, feed) => {
+                named_span(span, &feed.name)?;
+                if feed.prefix.len() > BOUND_BYTES_MAX || feed.keep_ms == 0 || feed.bytes_max == 0 {
+                    return Err(bad_request(
+                        "a feed needs a prefix that a key can have, and a time and a size above 0",
+                    ));
+                }
+            }
+            SpanRequest::RemoveFeed(span, restore)
+            | SpanRequest::Fence { span, restore, .. }
+            | SpanRequest::Abort(span, restore)
+            | SpanRequest::Unfence(span, restore) => named_span(span, restore)?,
+            SpanRequest::Load {
+                span,
+                restore,
+                records,
+            } => {
+                named_span(span, restore)?;
+                if records.iter().any(|record| record.collection.is_some()) {
+                    return Err(bad_request("a collection must be loaded with `LoadCollections`"));
+                }
+                self.records(records)?;
+            }
+            SpanRequest::LoadCollections {
+                span,
+                restore,
+                records,
+                ..
+            } => {
+                named_span(span, restore.as_deref().unwrap_or("import"))?;
+                self.records(records)?;
+                if !self.service.allows(COLLECTION_LEVEL) {
+                    return Err(bad_request(format!(
+                        "{UNSUPPORTED} (collections are available once all nodes are upgraded)"
+                    )));
+                }
+            }
+            SpanRequest::Cut { span, .. } => named_span(span, "cut")?,
+            _ => {}
+        }
+        match self.service.allows(FEED_LEVEL) {
+            true => Ok(()),
+            false => Err(bad_request(format!(
+                "{UNSUPPORTED} (feeds and backups are available once all nodes are upgraded)"
+            ))),
+        }
+    }
+
+    /// Checks the keys and the strings that a restore or an import writes.
+    fn records(&self, records: &[Record]) -> Checked {
+        for record in records {
+            let (database, key) = kv::database::split(&record.key);
+            let keys = KeyChecks {
+                limits: self.limits,
+                database: self.database(database.into())?,
+            };
+            keys.pair(
+                Slice(key),
+                record.collection.is_none().then_some(Slice(&record.value)),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a client may send `command` to the meta group. The command must be an admin request that
+    /// all nodes support. Commands with which nodes report their own state are rejected.
+    fn order(&self, command: &[u8]) -> Checked {
+        match meta::Command::decode(command) {
+            Err(_) => Err(bad_request(
+                "the node cannot decode this admin request: check that the client and the node run the same \
+                 version",
+            )),
+            Ok(command) if !command.is_order() => {
+                Err(bad_request("only nodes can send this command to the meta group"))
+            }
+            Ok(command) if command.feature_level() > 0 && !self.service.allows(command.feature_level()) => {
+                Err(bad_request(meta::Failed::Outdated.to_string()))
+            }
+            Ok(_) => Ok(()),
+        }
+    }
+}
+
+/// Checks a span that a range may store, and the name under which it does.
+fn named_span(span: &KeySpan, name: &str) -> Checked {
+    let longest = span
+        .end
+        .iter()
+        .fold(span.start.len(), |longest, end| longest.max(end.len()));
+    if span.is_empty() || longest > BOUND_BYTES_MAX {
+        return Err(bad_request(format!(
+            "a span must end after its start, and its bounds may have at most {BOUND_BYTES_MAX} bytes"
+        )));
+    }
+    match (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        true => Ok(()),
+        false => Err(bad_request(format!(
+            "a name must have between 1 and {NAME_BYTES_MAX} bytes, but has {}",
+            name.len()
+        ))),
+    }
+}
+
+/// Validates the keys and values of a request for one database. The keys do not have its prefix yet.
+struct KeyChecks<'a> {
+    limits: &'a RequestLimits,
+    database: u16,
+}
+
+impl KeyChecks<'_> {
+    fn request(&self, request: &Request<'_>) -> Checked {
+        match request {
+            Request::Get { key } | Request::Delete { key } | Request::Ttl { key } => self.pair(*key, None),
+            Request::Put { key, value } => self.pair(*key, Some(*value)),
+            Request::Cas { key, value, .. } => self.pair(*key, *value),
+            Request::PutWithTtl { key, value, ttl_ms }
+            | Request::CasWithTtl {
+                key, value, ttl_ms, ..
+            } => {
+                self.pair(*key, Some(*value))?;
+                time_to_live(Some(*ttl_ms), 1)
+            }
+            Request::Increment { key, ttl_ms, .. } => {
+                self.pair(*key, None)?;
+                time_to_live(*ttl_ms, 1)
+            }
+            Request::Expire { key, ttl_ms } => {
+                self.pair(*key, None)?;
+                time_to_live(*ttl_ms, 0)
+            }
+            Request::GetMany { keys } | Request::DeleteMany { keys } => {
+                let share_a_tag = self.share_a_tag(keys.iter().map(|key| (*key, None)))?;
+                share_a_tag.then_some(()).ok_or(Rejection::CrossRange)
+            }
+            Request::Scan {
+                start, end, limit, ..
+            } => {
+                self.length(start.0)?;
+                self.length(end.unwrap_or_default().0)?;
+                match limit {
+                    0 => Err(bad_request("the limit of a scan must be at least 1")),
+                    _ => Ok(()),
+                }
+            }
+            // The keys of a split are stored keys, which include the prefix of their database.
+            Request::RangeSplit(order) => {
+                let mut keys = order.keys.iter();
+                keys.try_for_each(|key| self.length(kv::database::split(key).1))
+            }
+            // `Checks::envelope` validates these two.
+            Request::Batch { .. } | Request::MetaOrder { .. } => Ok(()),
+            Request::Ping
+            | Request::Status
+            | Request::RangeLs
+            | Request::NodeLs
+            | Request::Routes { .. }
+            | Request::ReplicaShow { .. }
+            | Request::RangeLoads
+            | Request::Audits
+            | Request::Clock
+            | Request::Clocks
+            | Request::Picture
+            | Request::Inquire { .. }
+            | Request::Once { .. }
+            | Request::Init
+            | Request::Join { .. }
+            | Request::Meta { .. } => Ok(()),
+        }
+    }
+
+    fn transaction(&self, steps: &Steps<'_>) -> Checked {
+        let count = steps.count();
+        if !(1..=TRANSACTION_STEPS_MAX).contains(&count) {
+            return Err(bad_request(format!(
+                "a transaction must have between 1 and {TRANSACTION_STEPS_MAX} steps, but has {count}"
+            )));
+        }
+        let conditions = steps.conditions.iter().map(|condition| &condition.key);
+        for key in steps.reads.iter().chain(conditions) {
+            self.pair(*key, None)?;
+        }
+        steps.writes.iter().try_for_each(|write| match write.step {
+            Change::Put { value, ttl_ms } => {
+                self.pair(write.key, Some(value))?;
+                time_to_live(ttl_ms, 1)
+            }
+            Change::Delete | Change::Increment(_) => self.pair(write.key, None),
+            _ => Err(unknown_step()),
+        })
+    }
+
+    /// Checks the number and the sizes of a request's keys and values. Returns `true` if the keys share a tag,
+    /// so that they are in one range wherever ranges are split.
+    fn share_a_tag<'a>(
+        &self,
+        pairs: impl ExactSizeIterator<Item = (Slice<'a>, Option<Slice<'a>>)>,
+    ) -> Checked<bool> {
+        if pairs.len() > BATCH_OPERATIONS_MAX {
+            return Err(bad_request(format!(
+                "more than {BATCH_OPERATIONS_MAX} keys in one request"
+            )));
+        }
+        let (mut first, mut are_together) = (None, true);
+        for (key, value) in pairs {
+            self.pair(key, value)?;
+            are_together &= kv::tag::together(first.get_or_insert(key).0, key.0);
+        }
+        Ok(are_together)
+    }
+
+    fn pair(&self, key: Slice<'_>, value: Option<Slice<'_>>) -> Checked {
+        self.length(key.0)?;
+        if self.database == 0 && kv::database::is_reserved(key.0) {
+            return Err(bad_request(
+                "the key starts with the prefix that is reserved for databases other than 0: select the \
+                 database instead",
+            ));
+        }
+        let most = self.limits.value_bytes_max;
+        match value {
+            Some(value) if value.0.len() > most => Err(Rejection::ValueTooLarge(most as u64)),
+            _ => Ok(()),
+        }
+    }
+
+    fn length(&self, key: &[u8]) -> Checked {
+        let most = self.limits.key_bytes_max;
+        match key.len() > most {
+            true => Err(Rejection::KeyTooLarge(most as u64)),
+            false => Ok(()),
+        }
+    }
+}
+
+fn time_to_live(ttl_ms: Option<u64>, least: u64) -> Checked {
+    match ttl_ms {
+        Some(ttl_ms) if !(least..=TTL_MS_MAX).contains(&ttl_ms) => Err(bad_request(format!(
+            "the time to live must be between {least} ms and 1,000 years, but is {ttl_ms} ms"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn parts_of<'a>(operation: &Operation<'a>) -> (Slice<'a>, Option<Slice<'a>>) {
+    match *operation {
+        Operation::Put(key, value) => (key, Some(value)),
+        Operation::Delete(key) => (key, None),
+    }
+}
+
+/// Returns the rejection for a variant that the protocol defines, but that this gateway does not implement.
+fn unknown_step() -> Rejection {
+    bad_request(UNSUPPORTED)
+}
+
+fn bad_request(why: impl Into<String>) -> Rejection {
+    Rejection::BadRequest(why.into())
+}

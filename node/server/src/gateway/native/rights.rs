@@ -1,0 +1,239 @@
+//! Assigns a right to every native request, and checks it.
+//!
+//! A request about the cluster needs a role. A request for keys is checked as the Redis command that has the
+//! same effect, so that one set of rules holds on both ports. The `match` on `Request` has no default arm, and
+//! an unknown `Action` or `SpanRequest` needs an admin, so a new request is never open by accident.
+
+use super::session::Principal;
+use flotilla_access::{CommandId, EventKind, KeyAccess, Right, Rights};
+use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
+use flotilla_client::protocol::{Action, Change, Envelope, Operation, Rejection, Request, Slice};
+use flotilla_kv::database;
+use flotilla_meta::{self as meta, Command};
+
+/// The permission that a request needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Need<'r> {
+    /// A right of the client's role, and the action that an error names.
+    Right(Right, &'static str),
+    /// Rules that permit the request's keys.
+    Keys,
+    /// The right, or else rules that permit reading all keys of these spans.
+    Spans(Right, Vec<&'r KeySpan>),
+}
+
+impl Need<'_> {
+    /// Returns the need of a request.
+    pub(super) fn of<'r>(action: &'r Action<'_>) -> Need<'r> {
+        match action {
+            Action::Request(request) => of_request(request),
+            Action::Transaction(_) => Need::Keys,
+            Action::Span(request) => of_span(request),
+            _ => Need::Right(Right::Administer, "send this request"),
+        }
+    }
+
+    /// Returns `true` if the request uses keys or changes the cluster, so that the table must be synchronized.
+    pub(super) fn is_sensitive(&self) -> bool {
+        !matches!(self, Need::Right(Right::Connect | Right::Inspect, _))
+    }
+
+    /// Checks that `principal` may send `envelope`, which has this need.
+    pub(super) fn check(&self, principal: &Principal, envelope: &Envelope<'_>) -> Result<(), Rejection> {
+        match self {
+            Need::Right(right, action) => principal.require(*right, action),
+            Need::Spans(right, _) if principal.has(*right) => Ok(()),
+            Need::Spans(right, spans) => match principal.limited_user("watch keys")? {
+                Some(user) if !spans.iter().all(|span| may_read_all(&user.rights, span)) => Err(principal.deny(
+                    "watch keys",
+                    &format!(
+                        "may not read all keys with this prefix: that needs the role {}, or +get and a rule \
+                         ~PREFIX* that covers them",
+                        right.roles()
+                    ),
+                )),
+                _ => Ok(()),
+            },
+            Need::Keys => match principal.limited_user("use keys")? {
+                Some(user) => check_keys(&user.rights, envelope).map_err(|(command, why)| principal.deny(command, &why)),
+                None => Ok(()),
+            },
+        }
+    }
+}
+
+fn of_request<'r>(request: &Request<'_>) -> Need<'r> {
+    match request {
+        // A client finds nodes and leaders with these requests. They show the bounds of ranges.
+        Request::Ping
+        | Request::Status
+        | Request::RangeLs
+        | Request::NodeLs
+        | Request::Routes { .. }
+        | Request::Clock
+        | Request::Init => Need::Right(Right::Connect, "connect"),
+        // `Admin::inquire` checks the right of each question.
+        Request::Inquire { .. } => Need::Right(Right::Connect, "connect"),
+        Request::ReplicaShow { .. }
+        | Request::RangeLoads
+        | Request::Audits
+        | Request::Clocks
+        | Request::Picture => Need::Right(Right::Inspect, "inspect the cluster"),
+        Request::Meta { query } => match meta::Query::decode(query.0) {
+            Ok(meta::Query::Access { .. }) | Err(_) => Need::Right(Right::Administer, "send this query"),
+            Ok(_) => Need::Right(Right::Inspect, "inspect the cluster"),
+        },
+        Request::MetaOrder { command } => match Command::decode(command.0) {
+            Ok(Command::NoteBackup(_) | Command::ForgetBackup { .. }) => {
+                Need::Right(Right::Snapshot, "record backups")
+            }
+            _ => Need::Right(Right::Operate, "change the cluster"),
+        },
+        Request::RangeSplit(_) => Need::Right(Right::Operate, "split ranges"),
+        Request::Join { .. } => Need::Right(Right::Administer, "add a node"),
+        // `Envelope::read` replaces a `Once` with its write.
+        Request::Once { .. } => Need::Right(Right::Administer, "send this request"),
+        Request::Get { .. }
+        | Request::Put { .. }
+        | Request::Delete { .. }
+        | Request::Scan { .. }
+        | Request::Cas { .. }
+        | Request::Batch { .. }
+        | Request::PutWithTtl { .. }
+        | Request::CasWithTtl { .. }
+        | Request::Expire { .. }
+        | Request::Ttl { .. }
+        | Request::Increment { .. }
+        | Request::GetMany { .. }
+        | Request::DeleteMany { .. } => Need::Keys,
+    }
+}
+
+fn of_span(request: &SpanRequest) -> Need<'_> {
+    match request {
+        SpanRequest::Describe(span) => Need::Spans(Right::Inspect, vec![span]),
+        SpanRequest::Position(span) | SpanRequest::List(span) => Need::Spans(Right::Snapshot, vec![span]),
+        SpanRequest::Changes { after, .. } => Need::Spans(
+            Right::Snapshot,
+            after.iter().map(|position| &position.span).collect(),
+        ),
+        SpanRequest::AddFeed(..) | SpanRequest::RemoveFeed(..) => {
+            Need::Right(Right::ManageFeeds, "change feeds")
+        }
+        SpanRequest::Cut { .. }
+        | SpanRequest::KeepCut(_)
+        | SpanRequest::ReadCut { .. }
+        | SpanRequest::ReleaseCut(_) => Need::Right(Right::Snapshot, "read a snapshot of the keys"),
+        _ => Need::Right(Right::Administer, "restore keys"),
+    }
+}
+
+/// Checks each key of a request. The error holds the name of the Redis command, and the reason.
+fn check_keys(rights: &Rights, envelope: &Envelope<'_>) -> Result<(), (&'static str, String)> {
+    use KeyAccess::{Read, ReadWrite, Write};
+    if !u16::try_from(envelope.database).is_ok_and(|database| rights.allows_database(database)) {
+        return Err(("select", format!("may not use database {}", envelope.database)));
+    }
+    let command = |name: &'static str| match allows(rights, name) {
+        true => Ok(()),
+        false => Err((name, format!("needs the rule +{name}"))),
+    };
+    let check = |name: &'static str, key: &Slice<'_>, access| {
+        command(name)?;
+        // The key is not named, because the reason goes into the security log.
+        let denied = || {
+            (
+                name,
+                format!("has no rule that permits {name} on one of the keys"),
+            )
+        };
+        rights.allows_key(key.0, access).then_some(()).ok_or_else(denied)
+    };
+    let request = match &envelope.action {
+        Action::Request(request) => request,
+        Action::Transaction(steps) => {
+            let conditions = steps.conditions.iter().map(|condition| &condition.key);
+            steps
+                .reads
+                .iter()
+                .chain(conditions)
+                .try_for_each(|key| check("get", key, Read))?;
+            return steps.writes.iter().try_for_each(|write| match write.step {
+                Change::Put { .. } => check("set", &write.key, Write),
+                Change::Delete => check("del", &write.key, Write),
+                _ => check("incrby", &write.key, ReadWrite),
+            });
+        }
+        _ => unreachable!("only requests and transactions have `Need::Keys`"),
+    };
+    match request {
+        Request::Get { key } => check("get", key, Read),
+        Request::Ttl { key } => check("pttl", key, Read),
+        Request::GetMany { keys } => keys.iter().try_for_each(|key| check("mget", key, Read)),
+        Request::Put { key, .. } | Request::PutWithTtl { key, .. } => check("set", key, Write),
+        Request::Delete { key } => check("del", key, Write),
+        Request::DeleteMany { keys } => keys.iter().try_for_each(|key| check("del", key, Write)),
+        Request::Cas { key, value: None, .. } => check("del", key, ReadWrite),
+        Request::Cas { key, .. } | Request::CasWithTtl { key, .. } => check("set", key, ReadWrite),
+        Request::Expire { key, ttl_ms: None } => check("persist", key, Write),
+        Request::Expire { key, .. } => check("pexpire", key, Write),
+        Request::Increment { key, .. } => check("incrby", key, ReadWrite),
+        Request::Batch { operations } => operations.iter().try_for_each(|operation| match operation {
+            Operation::Put(key, _) => check("set", key, Write),
+            Operation::Delete(key) => check("del", key, Write),
+        }),
+        // `limited_scan.rs` omits the keys that the user may not read.
+        Request::Scan { values: true, .. } => command("scan").and_then(|()| command("get")),
+        Request::Scan { .. } => command("scan"),
+        _ => unreachable!("no other request has `Need::Keys`"),
+    }
+}
+
+fn allows(rights: &Rights, command: &str) -> bool {
+    CommandId::find(command).is_some_and(|command| rights.allows_command(command))
+}
+
+/// Returns `true` if one rule permits reading every key of a span of stored keys. A feed is not filtered key by
+/// key, because its positions would still reveal the names of the other keys.
+fn may_read_all(rights: &Rights, span: &KeySpan) -> bool {
+    let (number, _) = database::split(&span.start);
+    let covers = |allowed: KeySpan| allowed.overlap(span).as_ref() == Some(span);
+    let prefixes = rights.readable_prefixes().into_iter();
+    let mut allowed = prefixes
+        .filter(|(_, is_complete)| *is_complete)
+        .flat_map(|(prefix, _)| KeySpan::of_prefix(number, &prefix));
+    allows(rights, "get") && rights.allows_database(number) && allowed.any(covers)
+}
+
+/// Returns the entry that an accepted request gets in the security log, if it gets one.
+pub(super) fn event(action: &Action<'_>) -> Option<(EventKind, String)> {
+    Some(match action {
+        Action::Request(Request::MetaOrder { command }) => {
+            (EventKind::Order, Command::decode(command.0).ok()?.summary()?)
+        }
+        Action::Request(Request::RangeSplit(order)) if !order.dry_run => (
+            EventKind::Order,
+            order
+                .range
+                .map_or("split at keys".to_owned(), |range| format!("split range {range}")),
+        ),
+        Action::Span(SpanRequest::AddFeed(_, feed)) => (EventKind::Order, format!("add feed {}", feed.name)),
+        Action::Span(SpanRequest::RemoveFeed(_, name)) => (EventKind::Order, format!("remove feed {name}")),
+        Action::Span(SpanRequest::Cut { pin: true, .. }) => {
+            (EventKind::Snapshot, "take a full snapshot".to_owned())
+        }
+        Action::Span(SpanRequest::Cut { .. }) => {
+            (EventKind::Snapshot, "take an incremental snapshot".to_owned())
+        }
+        Action::Span(SpanRequest::Fence { restore, .. }) => {
+            (EventKind::Restore, format!("start restore {restore}"))
+        }
+        Action::Span(SpanRequest::Abort(_, restore)) => {
+            (EventKind::Restore, format!("abort restore {restore}"))
+        }
+        Action::Span(SpanRequest::Unfence(_, restore)) => {
+            (EventKind::Restore, format!("finish restore {restore}"))
+        }
+        _ => return None,
+    })
+}

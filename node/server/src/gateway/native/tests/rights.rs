@@ -1,0 +1,344 @@
+//! Tests which native requests each role and each set of rules permits.
+
+use super::*;
+use flotilla_access::{Role, Table, User};
+use flotilla_client::Transaction;
+use flotilla_client::protocol::DENIED;
+use flotilla_client::protocol::collections::PieceTotals;
+use flotilla_client::protocol::spans::{CutId, Feed, KeySpan, Position};
+use flotilla_meta::{Command, LastBackup, Query};
+use std::collections::BTreeSet;
+
+/// The callers that may send a request, by letter: `n` has neither a role nor rules, `k` has all rules but no
+/// role, and the others are the initials of the roles.
+type Callers = &'static str;
+
+const ANY: Callers = "nkvoba";
+const INSPECT: Callers = "voba";
+const KEYS: Callers = "ka";
+const KEY: Slice<'_> = Slice(b"k");
+
+impl Gateway {
+    /// Makes the certificate `app` belong to a user with this role and these rules.
+    fn set_user(&self, role: Option<Role>, rules: &str) {
+        let mut user = User {
+            enabled: true,
+            role,
+            certificate: Some("app".to_owned()),
+            ..User::default()
+        };
+        rules.split(' ').for_each(|rule| user.apply(rule).unwrap());
+        self.guard.install(Table {
+            version: self.guard.version() + 1,
+            users: [("app".to_owned(), Arc::new(user))].into(),
+            ..Table::default()
+        });
+    }
+
+    /// Sends an action, and waits for a response that a task may produce.
+    async fn respond(&self, database: u32, action: Action<'_>) -> Bytes {
+        let (mut envelope, mut frame) = (Envelope::new(1000, action), bytes::BytesMut::new());
+        envelope.database = database;
+        envelope.encode_frame_in(Version::Two, 1, &mut frame);
+        let (sender, receiver) = mpsc::channel();
+        let payload = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
+        self.native.call(&self.session, &payload, Sent(sender));
+        tokio::task::spawn_blocking(move || receiver.recv().unwrap())
+            .await
+            .unwrap()
+    }
+
+    async fn permits(&self, database: u32, action: Action<'_>) -> bool {
+        let response = self.respond(database, action).await;
+        !matches!(Response::read(&response), Ok(Response::Rejected(Rejection::BadRequest(why))) if why.starts_with(DENIED))
+    }
+
+    /// Returns the keys of a whole scan, and every key that a page has named as the start of the next.
+    async fn scan_all(&self, limit: u32) -> (Vec<String>, Vec<String>) {
+        let (mut keys, mut starts) = (Vec::new(), vec![String::new()]);
+        loop {
+            let request = Request::Scan {
+                start: Slice(starts.last().unwrap().as_bytes()),
+                end: None,
+                limit,
+                values: false,
+            };
+            let response = self.respond(0, Action::Request(request)).await;
+            let Ok(Response::Page { rows, next }) = Response::read(&response) else {
+                panic!("{:?}", Response::read(&response));
+            };
+            let text = |key: Slice<'_>| String::from_utf8(key.0.to_vec()).unwrap();
+            assert!(rows.len() <= limit as usize);
+            keys.extend(rows.iter().map(|row| text(row.key)));
+            match next {
+                Some(next) => starts.push(text(next)),
+                None => return (keys, starts),
+            }
+        }
+    }
+}
+
+#[rustfmt::skip]
+fn requests() -> Vec<(Callers, Request<'static>)> {
+    let leaked = |bytes: Bytes| Slice(Vec::leak(bytes.to_vec()));
+    let backup = LastBackup { repository: "r".to_owned(), time_ms: 1, expect_every_ms: None };
+    let split = SplitOrder { range: None, generation: None, keys: vec![b"k".to_vec()], parts: None, dry_run: false, by: None };
+    let (key, value, expect) = (KEY, KEY, Expect::Absent);
+    vec![
+        (ANY, Request::Ping),
+        (ANY, Request::Status),
+        (ANY, Request::RangeLs),
+        (ANY, Request::NodeLs),
+        (ANY, Request::Routes { with_ranges: true }),
+        (ANY, Request::Clock),
+        (ANY, Request::Init),
+        (ANY, Request::Inquire { question: KEY }),
+        (INSPECT, Request::ReplicaShow { range: 2 }),
+        (INSPECT, Request::RangeLoads),
+        (INSPECT, Request::Audits),
+        (INSPECT, Request::Clocks),
+        (INSPECT, Request::Picture),
+        (INSPECT, Request::Meta { query: leaked(Query::Operations.encode()) }),
+        ("a", Request::Meta { query: leaked(Query::Access { known_version: 0 }.encode()) }),
+        ("oa", Request::MetaOrder { command: leaked(Command::Stay { node: NodeId(1) }.encode()) }),
+        ("ba", Request::MetaOrder { command: leaked(Command::NoteBackup(backup).encode()) }),
+        ("oa", Request::RangeSplit(split)),
+        ("a", Request::Join { newcomer: KEY }),
+        (KEYS, Request::Get { key }),
+        (KEYS, Request::Put { key, value }),
+        (KEYS, Request::Delete { key }),
+        (KEYS, scan("", None, 1)),
+        (KEYS, Request::Cas { key, expect, value: None }),
+        (KEYS, Request::Batch { operations: vec![Operation::Delete(key)] }),
+        (KEYS, Request::PutWithTtl { key, value, ttl_ms: 1 }),
+        (KEYS, Request::CasWithTtl { key, expect, value, ttl_ms: 1 }),
+        (KEYS, Request::Expire { key, ttl_ms: None }),
+        (KEYS, Request::Ttl { key }),
+        (KEYS, Request::Increment { key, by: 1, ttl_ms: None }),
+        (KEYS, Request::GetMany { keys: vec![key] }),
+        (KEYS, Request::DeleteMany { keys: vec![key] }),
+        (KEYS, once(1, leaked(Request::Delete { key }.encode_in(Version::Two)).0)),
+    ]
+}
+
+#[rustfmt::skip]
+fn span_requests() -> Vec<(Callers, SpanRequest)> {
+    let (span, name) = (|| prefix(0, "k"), || "name".to_owned());
+    let feed = Feed { name: name(), database: None, prefix: Bytes::new(), keep_ms: 1, bytes_max: 1 };
+    let cut = CutId { node: 1, incarnation: 1, number: 1 };
+    vec![
+        ("kvoba", SpanRequest::Describe(span())),
+        ("oba", SpanRequest::AddFeed(span(), feed)),
+        ("oba", SpanRequest::RemoveFeed(span(), name())),
+        ("kba", SpanRequest::Position(span())),
+        ("kba", SpanRequest::List(span())),
+        ("kba", SpanRequest::Changes { after: vec![Position { span: span(), version: 1 }], wait_ms: 0 }),
+        ("a", SpanRequest::Fence { span: span(), restore: name(), version_min: 1, may_have_keys: true }),
+        ("a", SpanRequest::Load { span: span(), restore: name(), records: Vec::new() }),
+        ("a", SpanRequest::Abort(span(), name())),
+        ("a", SpanRequest::Unfence(span(), name())),
+        ("ba", SpanRequest::Cut { span: span(), pin: true }),
+        ("ba", SpanRequest::KeepCut(cut)),
+        ("ba", SpanRequest::ReadCut { cut, node: 1, span: span(), from: None }),
+        ("ba", SpanRequest::ReleaseCut(cut)),
+        ("a", SpanRequest::LoadCollections { span: span(), restore: Some(name()), records: Vec::new(), earlier: PieceTotals::default() }),
+    ]
+}
+
+fn prefix(database: u16, prefix: &str) -> KeySpan {
+    KeySpan::of_prefix(database, prefix.as_bytes()).remove(0)
+}
+
+/// Returns the number of variants of an enum, which its decoder states when it rejects a higher one.
+fn variants_of<'a, T: serde::Deserialize<'a>>() -> usize {
+    let error = serde_json::from_str::<T>("\"?\"").err().unwrap().to_string();
+    error.matches('`').count() / 2 - 1
+}
+
+fn distinct<T>(all: &[(Callers, T)]) -> usize {
+    let variants = all.iter().map(|(_, request)| std::mem::discriminant(request));
+    variants.collect::<std::collections::HashSet<_>>().len()
+}
+
+#[tokio::test]
+async fn every_request_is_permitted_to_exactly_its_roles() {
+    assert_eq!(
+        distinct(&requests()),
+        variants_of::<Request<'_>>(),
+        "list the new request here"
+    );
+    assert_eq!(
+        distinct(&span_requests()),
+        variants_of::<SpanRequest>(),
+        "list the new request here"
+    );
+    assert_eq!(variants_of::<Action<'_>>(), 3, "list the new action here");
+    let transaction = Transaction::new().get("k");
+    let mut actions = vec![(KEYS, Action::Transaction(transaction.steps()))];
+    actions.extend(
+        requests()
+            .into_iter()
+            .map(|(callers, request)| (callers, Action::Request(request))),
+    );
+    actions.extend(
+        span_requests()
+            .into_iter()
+            .map(|(callers, request)| (callers, Action::Span(request))),
+    );
+    let gateway = Gateway::new();
+    *gateway.service.outcome.lock().unwrap() = Some(Outcome::Unknown);
+    let roles = Role::ALL.map(|role| (&role.name()[..1], Some(role), ""));
+    for (letter, role, rules) in [("n", None, ""), ("k", None, "~* +@all")]
+        .into_iter()
+        .chain(roles)
+    {
+        gateway.set_user(role, rules);
+        for (callers, action) in &actions {
+            let is_permitted = gateway.permits(0, action.clone()).await;
+            assert_eq!(
+                is_permitted,
+                callers.contains(letter),
+                "{letter} sends {action:?}"
+            );
+        }
+    }
+    for strict in [false, true] {
+        let version = gateway.guard.version() + 1;
+        gateway.guard.install(Table {
+            version,
+            strict,
+            ..Table::default()
+        });
+        for (_, action) in &actions {
+            assert_eq!(
+                gateway.permits(0, action.clone()).await,
+                !strict,
+                "no user sends {action:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn keys_are_checked_as_the_matching_redis_commands() {
+    let gateway = Gateway::new();
+    gateway.set_user(None, "%R~r* %W~w* ~b* +@all -del db=0,1");
+    let (r, w, b, value) = (Slice(b"r"), Slice(b"w"), Slice(b"b"), KEY);
+    let cas = |key| Request::Cas {
+        key,
+        expect: Expect::Absent,
+        value: Some(value),
+    };
+    let batch = |key| Request::Batch {
+        operations: vec![Operation::Put(b, value), Operation::Put(key, value)],
+    };
+    let cases = [
+        (0, Request::Get { key: r }, true),
+        (1, Request::Get { key: r }, true),
+        (2, Request::Get { key: r }, false),
+        (0, Request::Get { key: w }, false),
+        (0, Request::Put { key: w, value }, true),
+        (0, Request::Put { key: r, value }, false),
+        (0, Request::Delete { key: b }, false),
+        (0, cas(b), true),
+        (0, cas(w), false),
+        (
+            0,
+            Request::Increment {
+                key: w,
+                by: 1,
+                ttl_ms: None,
+            },
+            false,
+        ),
+        (0, batch(w), true),
+        (0, batch(r), false),
+        (0, Request::GetMany { keys: vec![r, w] }, false),
+    ];
+    for (database, request, expected) in cases {
+        assert_eq!(
+            gateway.permits(database, Action::Request(request.clone())).await,
+            expected,
+            "{request:?}"
+        );
+    }
+    for (transaction, expected) in [
+        (Transaction::new().get("r").put("w", "1"), true),
+        (Transaction::new().get("w").put("w", "1"), false),
+        (Transaction::new().put("b2", "1").put("r", "1"), false),
+    ] {
+        assert_eq!(
+            gateway.permits(0, Action::Transaction(transaction.steps())).await,
+            expected
+        );
+    }
+    assert_eq!(gateway.ask(get(b"b2")), "Value(None)");
+}
+
+#[tokio::test]
+async fn a_watch_needs_one_rule_for_its_whole_span() {
+    let gateway = Gateway::new();
+    let everything = KeySpan {
+        start: Bytes::new(),
+        end: None,
+    };
+    let cases = [
+        ("~app:* +get", prefix(0, "app:"), true),
+        ("~app:* +get", prefix(3, "app:x"), true),
+        ("~app:* +get", prefix(0, "app"), false),
+        ("~app:*", prefix(0, "app:"), false),
+        ("%W~app:* +get", prefix(0, "app:"), false),
+        ("~app:*:public +get", prefix(0, "app:"), false),
+        ("~* +get db=0", prefix(0, ""), true),
+        ("~* +get db=0", prefix(3, ""), false),
+        ("~* +get db=0", everything, false),
+    ];
+    for (rules, span, expected) in cases {
+        gateway.set_user(None, rules);
+        let is_permitted = gateway
+            .permits(0, Action::Span(SpanRequest::List(span.clone())))
+            .await;
+        assert_eq!(is_permitted, expected, "{rules} on {span:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_scan_names_no_key_that_the_user_may_not_read() {
+    let gateway = Gateway::new();
+    let visible = ["a:1", "a:2", "a:345678", "n0:pub", "n700:pub", "z"];
+    let hidden: BTreeSet<String> = (0..900)
+        .map(|i| format!("n{i}:x"))
+        .chain(["a", "b", "y", "z1"].map(Into::into))
+        .collect();
+    hidden
+        .iter()
+        .map(String::as_str)
+        .chain(visible)
+        .for_each(|key| gateway.put(key, "v"));
+    gateway.set_user(None, "~a:* ~n*:pub ~z %W~b +scan");
+    for limit in [1, 2, 1000] {
+        let (keys, starts) = gateway.scan_all(limit).await;
+        assert_eq!(keys, visible);
+        assert!(starts.iter().all(|start| !hidden.contains(start)), "{starts:?}");
+    }
+}
+
+#[tokio::test]
+async fn keys_wait_until_the_table_is_synchronized() {
+    let mut gateway = Gateway::new();
+    gateway.guard = Arc::new(Guard::new(Table::default(), DefaultUser::Open));
+    gateway.session = session(&gateway.guard, "app");
+    assert_eq!(gateway.ask(Request::Clocks), "Clocks([])");
+    let response = gateway.respond(0, Action::Request(get(b"k"))).await;
+    assert_eq!(
+        shown(&Response::read(&response).unwrap()),
+        "Rejected(Refused(NoLeader))"
+    );
+    let synchronize = async {
+        gateway.set_user(Some(Role::Viewer), "");
+        gateway.guard.set_synchronized();
+    };
+    let (is_permitted, ()) =
+        tokio::join!(biased; gateway.permits(0, Action::Request(get(b"k"))), synchronize);
+    assert!(!is_permitted);
+}

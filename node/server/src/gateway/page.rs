@@ -1,0 +1,195 @@
+//! Serves the read-only web page at `/ui/`, which consists of embedded static files and the JSON documents
+//! that they display.
+//!
+//! The page shows keys. By default it is therefore served only to the node's own machine, even if the port is
+//! open for Prometheus. The `Host` header is checked too, because any web site can make its own name resolve
+//! to a loopback address (DNS rebinding).
+
+use axum::Router;
+use axum::extract::{ConnectInfo, RawQuery, Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use flotilla_config::options::PageAccess;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// A JSON document that is being prepared. It resolves to `None` if the node cannot provide it.
+pub(crate) type PendingJson = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
+
+/// Provides the JSON documents that the page shows.
+pub(crate) trait PageSource: Send + Sync {
+    /// Returns the nodes, the health and the operations of the cluster.
+    fn cluster(self: Arc<Self>) -> PendingJson;
+    /// Waits briefly until the verdict on the cluster's health is up to date.
+    fn refresh_verdict(self: Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    /// Returns the table of ranges.
+    fn ranges(self: Arc<Self>) -> PendingJson;
+    /// Returns the slow requests and the hot keys.
+    fn requests(self: Arc<Self>) -> PendingJson;
+    /// Returns the heat map of the last hours if `of_hours` is set, or else of the last minutes. May block.
+    fn heat(&self, of_hours: bool) -> String;
+}
+
+/// The data source and the access setting of the web page. The default value has no data source.
+#[derive(Clone, Default)]
+pub struct Page {
+    pub(crate) access: PageAccess,
+    /// The source of the JSON documents. `None` while the node does not belong to a cluster.
+    pub(crate) source: Option<Arc<dyn PageSource>>,
+}
+
+pub(super) fn routes(page: Page) -> Router {
+    let file =
+        |kind: &'static str, text: &'static str| get(async move || ([(header::CONTENT_TYPE, kind)], text));
+    let script = |text| file("text/javascript; charset=utf-8", text);
+    Router::new()
+        .route("/ui", get(async || Redirect::temporary("ui/")))
+        .route(
+            "/ui/",
+            file("text/html; charset=utf-8", include_str!("page/index.html")),
+        )
+        .route("/ui/app.js", script(include_str!("page/app.js")))
+        .route("/ui/elements.js", script(include_str!("page/elements.js")))
+        .route("/ui/format.js", script(include_str!("page/format.js")))
+        .route("/ui/requests.js", script(include_str!("page/requests.js")))
+        .route(
+            "/ui/style.css",
+            file("text/css; charset=utf-8", include_str!("page/style.css")),
+        )
+        .route("/ui/cluster.json", get(cluster))
+        .route("/ui/ranges.json", get(ranges))
+        .route("/ui/heat.json", get(heat))
+        .route("/ui/requests.json", get(requests))
+        .route_layer(from_fn_with_state(page.access, guard))
+        .with_state(page.source)
+}
+
+async fn guard(
+    State(access): State<PageAccess>,
+    ConnectInfo(caller): ConnectInfo<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let host = request
+        .headers()
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok());
+    let mut response = match refusal(access, caller.ip(), host) {
+        Some(why) => (StatusCode::FORBIDDEN, why).into_response(),
+        None => next.run(request).await,
+    };
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'static str> {
+    let is_loopback = |address: IpAddr| address.to_canonical().is_loopback();
+    let host = host.and_then(|host| host.parse::<Authority>().ok());
+    let is_local = host.is_some_and(|host| {
+        let name = host.host().trim_matches(['[', ']']);
+        name.eq_ignore_ascii_case("localhost") || name.parse().is_ok_and(is_loopback)
+    });
+    match access {
+        PageAccess::Any => None,
+        PageAccess::Loopback if is_local && is_loopback(caller) => None,
+        PageAccess::Loopback => Some(
+            "this page is served only to the node's own machine, as localhost: forward the port with \
+             `ssh -L`, or set page.access to `any`\n",
+        ),
+        PageAccess::None => Some("this page is disabled because page.access is `none`\n"),
+    }
+}
+
+type Shown = State<Option<Arc<dyn PageSource>>>;
+
+async fn cluster(State(source): Shown) -> Response {
+    let Some(source) = source else {
+        return json(None);
+    };
+    json(source.cluster().await)
+}
+
+async fn ranges(State(source): Shown) -> Response {
+    let Some(source) = source else {
+        return json(None);
+    };
+    json(source.ranges().await)
+}
+
+async fn requests(State(source): Shown) -> Response {
+    let Some(source) = source else {
+        return json(None);
+    };
+    json(source.requests().await)
+}
+
+async fn heat(State(source): Shown, RawQuery(query): RawQuery) -> Response {
+    let of_hours = match query.as_deref() {
+        None | Some("span=minutes") => false,
+        Some("span=hours") => true,
+        Some(_) => {
+            return (
+                StatusCode::BAD_REQUEST,
+                "invalid query: use ?span=minutes or ?span=hours\n",
+            )
+                .into_response();
+        }
+    };
+    let write = move || Some(source?.heat(of_hours));
+    json(tokio::task::spawn_blocking(write).await.ok().flatten())
+}
+
+fn json(text: Option<String>) -> Response {
+    match text {
+        Some(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
+        None => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this node belongs to no cluster yet\n",
+        )
+            .into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn by_default_both_the_caller_and_the_host_it_names_must_be_this_machine() {
+        let is_shown = |access, caller: &str, host| refusal(access, caller.parse().unwrap(), host).is_none();
+        for (caller, host) in [
+            ("127.0.0.1", "localhost:7401"),
+            ("::1", "[::1]:9"),
+            ("::ffff:127.0.0.1", "127.0.0.1"),
+        ] {
+            assert!(
+                is_shown(PageAccess::Loopback, caller, Some(host)),
+                "{caller} {host}"
+            );
+            assert!(!is_shown(PageAccess::None, caller, Some(host)));
+        }
+        for (caller, host) in [
+            ("192.0.2.1", Some("localhost")),
+            ("127.0.0.1", Some("localhost.example:7401")),
+            ("127.0.0.1", None),
+        ] {
+            assert!(!is_shown(PageAccess::Loopback, caller, host), "{caller} {host:?}");
+            assert!(is_shown(PageAccess::Any, caller, host));
+        }
+    }
+}

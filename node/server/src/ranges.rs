@@ -1,0 +1,21 @@
+//! The background tasks that maintain this node's ranges.
+//!
+//! For the ranges that it leads, a node adds and moves replicas, splits, merges and audits the ranges, and
+//! reports them to the meta group. Other tasks transfer leadership away from an unhealthy node, remove expired
+//! keys, and truncate logs when disk space is short.
+
+pub(crate) mod audit;
+mod backlog;
+pub(crate) mod expiry;
+pub(crate) mod kept_log;
+pub mod local;
+pub mod merge;
+pub(crate) mod meta_sync;
+pub mod replicas;
+pub mod replicate;
+mod slow_disk;
+pub(crate) mod split;
+pub(crate) mod split_auto;
+pub(crate) mod split_journal;
+pub(crate) mod step_aside;
+pub(crate) mod upkeep;

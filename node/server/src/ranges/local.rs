@@ -1,0 +1,129 @@
+//! The interface through which `replicate.rs` accesses its node's replicas, links and clock. The simulator
+//! has its own implementation.
+
+use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::usage::Notes;
+use crate::cluster::{catch_up, gossip, live_peers};
+use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use flotilla_meta::fault::Fault;
+use flotilla_request::apply::Loads;
+use flotilla_request::view::space_rejections::SpaceRejections;
+use multiraft::host::{Failure, Rafts};
+use multiraft::{GroupId, Index, MemberChange, NodeId, ReplicaId, Status};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use transport_quic::Transport;
+
+/// The interval between two checks of whether the next step of an operation can be taken.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// The parts of the local node that the task that changes replicas needs.
+pub trait Local {
+    /// Returns the current time.
+    fn now(&self) -> Instant;
+    /// Waits until it is time to check the range again.
+    fn pause(&self) -> impl Future<Output = ()>;
+    /// Returns the status of the group's local replica, or `None` if there is none or its worker does not
+    /// respond in time.
+    fn status(&self, group: GroupId) -> impl Future<Output = Option<Status>>;
+    /// Returns the size of the range in bytes, or `None` while it is being counted.
+    fn bytes(&self, group: GroupId) -> Option<u64>;
+    /// Changes the group's membership, as `Raft::change_membership` does.
+    fn change(&self, group: GroupId, changes: Vec<MemberChange>)
+    -> impl Future<Output = Result<(), Failure>>;
+    /// Transfers the group's leadership, as `Raft::transfer_leadership` does.
+    fn transfer(&self, group: GroupId, successor: ReplicaId) -> impl Future<Output = Result<(), Failure>>;
+    /// Returns the other nodes to which this node has a link.
+    fn live(&self) -> BTreeSet<NodeId>;
+    /// Returns the other nodes that report a nearly full disk.
+    fn full(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
+    /// Returns `true` if `replica` recently rejected a snapshot for lack of disk space.
+    fn lacks_space(&self, _group: GroupId, _replica: ReplicaId) -> bool {
+        false
+    }
+    /// Returns `true` if the replica of `group` on `node` has applied the entry at `index`, or applies it
+    /// within a moment. Also returns `true` if the node is too old to support this check.
+    fn has_applied(&self, _node: NodeId, _group: GroupId, _index: Index) -> impl Future<Output = bool> {
+        std::future::ready(true)
+    }
+    /// Returns `true` if `node` responds and reports a link to each of `others`.
+    fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
+}
+
+/// The implementation of [`Local`] for a real server process.
+pub(crate) struct Process {
+    pub(crate) rafts: Rafts,
+    pub(crate) loads: Arc<Loads>,
+    pub(crate) transport: Weak<Transport>,
+    pub(crate) heartbeats: watch::Receiver<Heartbeats>,
+    /// Records each group's voters. It stays current because a group's status is read whenever this node
+    /// becomes its leader, and after each membership change.
+    pub(crate) notes: Arc<Notes>,
+    pub(crate) space_rejections: Arc<SpaceRejections>,
+}
+
+impl Local for Process {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    async fn pause(&self) {
+        // pace: The range's status is polled, so wait before checking it again.
+        tokio::time::sleep(LOOK).await;
+    }
+
+    async fn status(&self, group: GroupId) -> Option<Status> {
+        let until = Instant::now() + STATUS_TIMEOUT;
+        let status = told(Some(self.rafts.of(group).metrics()), until).await?;
+        self.notes.members(group, &status.membership);
+        Some(status)
+    }
+
+    fn bytes(&self, group: GroupId) -> Option<u64> {
+        self.loads.rates().get(&group)?.bytes
+    }
+
+    async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {
+        self.rafts.of(group).change_membership(changes).await
+    }
+
+    async fn transfer(&self, group: GroupId, successor: ReplicaId) -> Result<(), Failure> {
+        self.rafts.of(group).transfer_leadership(successor).await
+    }
+
+    fn live(&self) -> BTreeSet<NodeId> {
+        let live = self.transport.upgrade().map(|transport| live_peers(&transport));
+        live.unwrap_or_default()
+    }
+
+    fn full(&self) -> BTreeSet<NodeId> {
+        let heartbeats = self.heartbeats.borrow();
+        let full = heartbeats
+            .iter()
+            .filter(|(_, heard)| heard.condition.faults & Fault::FullDisk as u8 != 0);
+        full.map(|(node, _)| *node).collect()
+    }
+
+    fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.space_rejections.contains(group, replica, Instant::now())
+    }
+
+    async fn has_applied(&self, node: NodeId, group: GroupId, index: Index) -> bool {
+        let Some(transport) = self.transport.upgrade() else {
+            return false;
+        };
+        catch_up::Request { group, index }.ask(&transport, node).await
+    }
+
+    async fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> bool {
+        let Some(transport) = self.transport.upgrade() else {
+            return false;
+        };
+        let told = gossip::ask(&transport, node, u64::MAX).await;
+        told.is_some_and(|told| told.reaches(others.iter().filter(|other| **other != node)))
+    }
+}

@@ -1,0 +1,340 @@
+//! Carries out the merge operations of the ranges that this node leads, and thaws the ranges that a merge has
+//! left frozen. `ranges/merge.rs` contains the steps of a merge.
+
+use super::Replicator;
+use crate::ranges::local::Local;
+use crate::ranges::merge::Stopped;
+use flotilla_meta::limits::MERGED_BYTES_MAX;
+use flotilla_meta::{Ending, Operation, OperationKind, Placement};
+use multiraft::GroupId;
+use std::time::Duration;
+
+/// The pause between two attempts to resolve the merge of a frozen range.
+const THAW_PAUSE: Duration = Duration::from_millis(250);
+/// The time for which a range serves its keys before an interrupted merge freezes it again. It allows the
+/// waiting requests to finish.
+const REFREEZE_PAUSE: Duration = Duration::from_secs(1);
+
+impl<L: Local> Replicator<L> {
+    /// Calls [`Replicator::tend`], and repeats it while it fails and leaves the range frozen. A frozen range
+    /// serves no key, so it must not wait for `LATER`. Returns `false` if work remains.
+    pub(super) async fn tend_until_thawed(&self, group: GroupId) -> bool {
+        loop {
+            let was_frozen = self.view.frozen(group).is_some();
+            let is_settled = self.tend(group).await;
+            if is_settled || self.view.leads(group).is_none() {
+                return is_settled;
+            }
+            if self.view.frozen(group).is_none() {
+                if was_frozen {
+                    // pace: No other task works on the range until this one returns, so the range stays in
+                    // service.
+                    tokio::time::sleep(REFREEZE_PAUSE).await;
+                }
+                return false;
+            }
+            // pace: An attempt can fail at once, so wait before the next one.
+            tokio::time::sleep(THAW_PAUSE).await;
+        }
+    }
+
+    /// Carries out the range's merge, or resolves a freeze that a merge left behind. This has priority over
+    /// membership changes. Returns whether the work is complete, or `None` if the range is neither merging
+    /// nor frozen.
+    pub(super) async fn merge(&self, group: GroupId, operation: Option<&Operation>) -> Option<bool> {
+        let (merger, frozen) = (&self.merger, self.view.frozen(group));
+        let kind = operation.map(|operation| operation.planned.kind);
+        let done = match (operation, kind, frozen) {
+            (Some(operation), Some(OperationKind::MergeRange { into }), None) => {
+                let generation = self.view.of(group)?.generation;
+                let merged = match self.local.bytes(group) {
+                    // The range's size is still being counted, as after a split, so retry later.
+                    None => return Some(false),
+                    Some(bytes) if bytes > MERGED_BYTES_MAX => {
+                        let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
+                        let why =
+                            format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
+                        Err(Stopped::Failed(why))
+                    }
+                    Some(_) => {
+                        self.while_running(operation, merger.merge(group, into, generation))
+                            .await
+                    }
+                };
+                self.end_merge(operation, merged).await
+            }
+            // An earlier attempt was interrupted, for example by a leader change. The copy would have to
+            // start over while requests keep waiting, so thaw the range first. The operation stays open for
+            // another attempt.
+            (Some(operation), Some(OperationKind::MergeRange { .. }), Some(into)) => {
+                match merger.resolve(group, into).await {
+                    Ok(false) => return Some(false),
+                    Ok(true) => self.end_merge(operation, Ok(())).await,
+                    Err(why) => Err(why),
+                }
+            }
+            (_, _, Some(into)) => merger.resume(group, into).await,
+            _ => return None,
+        };
+        if let Err(why) = &done {
+            tracing::debug!(%group, why, "the merge of a range did not complete; will check again");
+        }
+        Some(done.is_ok())
+    }
+
+    /// Runs `merge`, but fails it as soon as the meta group no longer lists its `operation`, as after `ops
+    /// cancel`. A merge may be interrupted at any step, because a leader can also crash at any step.
+    async fn while_running(
+        &self,
+        operation: &Operation,
+        merge: impl Future<Output = Result<(), Stopped>>,
+    ) -> Result<(), Stopped> {
+        let mut placement = self.placement.clone();
+        let has_ended = |placement: &Option<Placement>| {
+            let mut running = placement.iter().flat_map(|placement| &placement.running);
+            running.all(|running| running.id != operation.id)
+        };
+        let ended = async { placement.wait_for(has_ended).await.is_ok() };
+        tokio::select! {
+            biased;
+            merged = merge => merged,
+            true = ended => Err(Stopped::Failed("the operation ended during the merge".to_owned())),
+        }
+    }
+
+    /// Records the result of a merge operation in the meta group, unless another node has taken it over.
+    /// Returns the reason if the range was not merged.
+    async fn end_merge(&self, operation: &Operation, merged: Result<(), Stopped>) -> Result<(), String> {
+        match merged {
+            Ok(()) => {
+                let why = "the range was merged into its left neighbour";
+                self.end(operation, Ending::Done, why).await;
+                Ok(())
+            }
+            Err(Stopped::Failed(why)) => {
+                // The attempt may have left the range frozen. Thawing must not wait for the meta group, which
+                // may be unavailable.
+                let group = operation.planned.group;
+                let thaw = async {
+                    if let (Some(into), Some(_)) = (self.view.frozen(group), self.view.leads(group)) {
+                        let _ = self.merger.resume(group, into).await;
+                    }
+                };
+                tokio::join!(self.end(operation, Ending::Failed, &why), thaw);
+                Err(why)
+            }
+            Err(Stopped::Superseded) => Err("another node has taken over the merge".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta_client::MetaClient;
+    use crate::ranges::merge::Merger;
+    use crate::ranges::replicate::LATER;
+    use bytes::Bytes;
+    use flotilla_meta::descriptor::RangeDescriptor;
+    use flotilla_meta::encoding::Described;
+    use flotilla_meta::{NodeList, OperationState, Planned};
+    use flotilla_request::range_ops::merge::{Answer, Merge};
+    use flotilla_request::view::View;
+    use flotilla_service::{RangeRoute, Request, Service};
+    use multiraft::host::Failure;
+    use multiraft::{LeadershipChange, Outcome, Term, Ticket, Turn};
+    use multiraft::{MemberChange, NodeId, ReplicaId, Status};
+    use std::collections::{BTreeMap, BTreeSet};
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::{Arc, Mutex};
+    use std::task::{Context, Poll, Waker};
+    use std::time::Instant;
+    use tokio::sync::watch;
+
+    const FROZEN: GroupId = GroupId(3);
+
+    fn range() -> RangeDescriptor {
+        RangeDescriptor {
+            group: FROZEN,
+            start: Bytes::new(),
+            end: None,
+            generation: 1,
+            replicas: BTreeMap::from([(ReplicaId(1), NodeId(1))]),
+        }
+    }
+
+    /// A mock cluster that loses the response to the first step of a merge, and has no meta group.
+    struct LossyCluster {
+        view: View,
+        steps: AtomicU64,
+        meta_requests: AtomicU64,
+    }
+
+    impl Service for LossyCluster {
+        fn submit(&self, request: Request, ticket: Ticket) {
+            let range = Described(range());
+            let answer = match Merge::decode(&request.payload) {
+                Err(_) => {
+                    self.meta_requests.fetch_add(1, Ordering::Relaxed);
+                    None
+                }
+                Ok(_) if self.steps.fetch_add(1, Ordering::Relaxed) == 0 => None,
+                Ok(Merge::Freeze { .. }) => Some(Answer::Frozen {
+                    frozen: 1,
+                    range,
+                    totals: flotilla_kv::split::Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
+                }),
+                Ok(Merge::Thaw { .. }) => {
+                    self.view.freeze(FROZEN, None);
+                    Some(Answer::Done(range))
+                }
+                Ok(_) => Some(Answer::Done(range)),
+            };
+            ticket.answer(answer.map_or(Outcome::Unknown, |answer| Outcome::Answered(answer.encode())));
+        }
+
+        fn group_of(&self, _key: &[u8]) -> GroupId {
+            FROZEN
+        }
+
+        fn ranges(&self) -> Vec<RangeRoute> {
+            Vec::new()
+        }
+
+        fn layout(&self) -> u64 {
+            0
+        }
+    }
+
+    /// A local node for tests that do not use it.
+    struct Unused;
+
+    impl Local for Unused {
+        fn now(&self) -> Instant {
+            unreachable!()
+        }
+
+        async fn pause(&self) {}
+
+        async fn status(&self, _: GroupId) -> Option<Status> {
+            unreachable!()
+        }
+
+        fn bytes(&self, _: GroupId) -> Option<u64> {
+            unreachable!()
+        }
+
+        async fn change(&self, _: GroupId, _: Vec<MemberChange>) -> Result<(), Failure> {
+            unreachable!()
+        }
+
+        async fn transfer(&self, _: GroupId, _: ReplicaId) -> Result<(), Failure> {
+            unreachable!()
+        }
+
+        fn live(&self) -> BTreeSet<NodeId> {
+            unreachable!()
+        }
+
+        async fn reaches(&self, _: NodeId, _: &BTreeSet<NodeId>) -> bool {
+            unreachable!()
+        }
+    }
+
+    /// Returns the replicator of a node that leads a frozen range in a [`LossyCluster`], and that cluster.
+    fn leader_of_a_frozen_range() -> (Replicator<Unused>, Arc<LossyCluster>) {
+        let (node, view) = (NodeId(1), View::default());
+        let leadership = LeadershipChange {
+            term: Term(1),
+            leader: Some(ReplicaId(1)),
+            is_self: true,
+        };
+        view.note(&range());
+        view.note_leaders(&Turn {
+            leadership: vec![(FROZEN, leadership)],
+            ..Turn::default()
+        });
+        view.freeze(FROZEN, Some(GroupId(2)));
+        let cluster = Arc::new(LossyCluster {
+            view: view.clone(),
+            steps: AtomicU64::new(0),
+            meta_requests: AtomicU64::new(0),
+        });
+        let service: Arc<dyn Service> = cluster.clone();
+        let client = MetaClient::new(service.clone(), LATER);
+        let replicator = Replicator {
+            node,
+            client: client.clone(),
+            view,
+            local: Unused,
+            node_list: watch::channel(NodeList::default()).1,
+            placement: watch::channel(None).1,
+            due: Arc::default(),
+            merger: Merger {
+                node,
+                service,
+                client,
+                timeout: LATER,
+            },
+            recent: Mutex::default(),
+        };
+        (replicator, cluster)
+    }
+
+    #[tokio::test]
+    async fn a_frozen_range_is_thawed_although_the_first_attempt_fails() {
+        let (once, _) = leader_of_a_frozen_range();
+        once.tend(FROZEN).await;
+        assert_eq!(once.view.frozen(FROZEN), Some(GroupId(2)));
+        let (repeated, _) = leader_of_a_frozen_range();
+        repeated.tend_until_thawed(FROZEN).await;
+        assert_eq!(repeated.view.frozen(FROZEN), None);
+    }
+
+    fn merge_operation() -> Operation {
+        let planned = Planned {
+            kind: OperationKind::MergeRange { into: GroupId(2) },
+            group: FROZEN,
+            generation: 1,
+            node: NodeId(1),
+            inputs: String::new(),
+            reason: String::new(),
+        };
+        Operation {
+            id: 7,
+            planned,
+            state: OperationState::Running,
+            step: String::new(),
+            begun: 0,
+            changed: 0,
+        }
+    }
+
+    #[test]
+    fn a_merge_stops_when_its_operation_is_cancelled() {
+        let ((mut replicator, _), operation) = (leader_of_a_frozen_range(), merge_operation());
+        let placement = watch::Sender::new(Some(Placement {
+            running: vec![operation.clone()],
+            ..Placement::default()
+        }));
+        replicator.placement = placement.subscribe();
+        let mut merge = std::pin::pin!(replicator.while_running(&operation, std::future::pending()));
+        let mut poll = || merge.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(poll().is_pending());
+        placement.send_replace(Some(Placement::default()));
+        assert!(matches!(poll(), Poll::Ready(Err(Stopped::Failed(_)))));
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_merge_thaws_its_range_and_stays_open() {
+        let ((replicator, cluster), operation) = (leader_of_a_frozen_range(), merge_operation());
+        cluster.steps.store(1, Ordering::Relaxed); // No response is lost.
+        assert_eq!(replicator.merge(FROZEN, Some(&operation)).await, Some(false));
+        assert_eq!(replicator.view.frozen(FROZEN), None);
+        assert_eq!(
+            cluster.meta_requests.load(Ordering::Relaxed),
+            0,
+            "the operation was ended"
+        );
+    }
+}

@@ -1,0 +1,708 @@
+//! Automatically splits the ranges that this node leads when they exceed the size or request limit.
+//!
+//! Splits run one at a time, so that many ranges that are due together cause no burst of work. A split that
+//! would be rejected is not attempted. The meta group does not approve splits and only records them
+//! afterwards (`split_journal.rs`), so growing ranges are split even while it has no majority.
+//!
+//! In a new cluster, a range that holds most of the data is split early. Key prefixes are not known in
+//! advance, and the keys of most applications fall into just one of the initial ranges.
+//!
+//! A range's requests are sampled before it is split, so that the split does not separate keys that are written
+//! together (`range_ops/split/crossings.rs`). Only a range far above the size limit is split regardless.
+//!
+//! This module also finds the split key for a manual split by load, and spreads the leadership of the parts
+//! of all splits across the nodes.
+
+use crate::meta_client::MetaClient;
+use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use crate::ranges::split::{At, Order, Splitter};
+use crate::ranges::split_journal::Reason;
+use bytes::Bytes;
+use flotilla_client::Error;
+use flotilla_client::protocol::{self, Rejection, SplitReport};
+use flotilla_config::options::SplitOptions;
+use flotilla_kv::Touch;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_placement::contention::is_kept_together;
+use flotilla_placement::words;
+use flotilla_request::apply::{Load, Loads};
+use flotilla_request::range_ops::split::crossings::WriteSpans;
+use flotilla_request::range_ops::split::halves::{ENOUGH, Indivisible, halve};
+use flotilla_request::time::wall_clock;
+use flotilla_request::view::View;
+use flotilla_telemetry::metrics::{Metrics, SplitWhy};
+use multiraft::host::Rafts;
+use multiraft::{GroupId, NodeId, ReplicaId, Sending, Status};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The interval between two checks of all ranges.
+const LOOK: Duration = Duration::from_secs(1);
+/// The time for which a range must exceed the request limit before it is split for load.
+const SUSTAINED: Duration = Duration::from_secs(10);
+/// The cooldown after a split for load, and after an attempt that delayed transactions. `SHORT_REST` follows
+/// other splits and temporary obstacles.
+const REST: Duration = Duration::from_secs(30);
+const SHORT_REST: Duration = Duration::from_secs(5);
+/// The cooldown after finding that a range cannot usefully be split.
+const LONG_REST: Duration = Duration::from_secs(120);
+/// The timeout for one split, which may scan all keys of the range in batches.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest time for which a manual split by load samples the requests of a range that is not hot.
+const LISTEN: Duration = Duration::from_secs(2);
+/// The minimum size in bytes for the early split of a range that holds more than half of all data. A key
+/// space that grows at only one end is therefore split each time the data doubles.
+const NOTICEABLE: u64 = 4 << 10;
+/// The numbers of ranges in a cluster at which a range that holds most of the data is split early. Fewer
+/// ranges are an operator's choice, and more are already enough to spread the load.
+const FEW_RANGES: RangeInclusive<usize> = 8..=64;
+/// The number of parts that an early split creates.
+const QUARTERS: u64 = 4;
+/// The multiple of the size limit up to which a range may grow while writes cross all of its split keys.
+const OVERSIZE: u64 = 4;
+/// The polling interval while waiting for an election or for sampled requests.
+const SOON: Duration = Duration::from_millis(20);
+
+/// The task that splits the ranges that this node leads.
+pub(crate) struct AutoSplit {
+    pub(crate) node: NodeId,
+    pub(crate) options: SplitOptions,
+    pub(crate) view: View,
+    pub(crate) loads: Arc<Loads>,
+    pub(crate) rafts: Rafts,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) splitter: Splitter,
+    pub(crate) meta: MetaClient,
+    pub(crate) known: Mutex<BTreeMap<GroupId, Known>>,
+    /// Whether ranges are split early. It is `false` in clusters founded by a version without early splits.
+    pub(crate) spreads: bool,
+}
+
+/// The state that is kept for a range between two checks.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Known {
+    hot_since: Option<Instant>,
+    rests_until: Option<Instant>,
+    /// The time until which the range's requests are sampled.
+    sampled_until: Option<Instant>,
+    /// The time until which a split for size is postponed because writes cross all split keys. The wait ends
+    /// early if the range reaches `OVERSIZE` times the limit.
+    size_waits_until: Option<Instant>,
+    /// The time until which an early split is postponed to keep keys together. Other splits do not wait for it.
+    share_waits_until: Option<Instant>,
+    /// The reason why a necessary split has not happened. Empty if no split is needed or none has been
+    /// attempted.
+    obstacle: String,
+}
+
+/// The reason why a range should be split.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Need {
+    /// The range exceeds the size limit. Holds its size in bytes.
+    Size(u64),
+    /// The range exceeds the request limit. Holds its requests per second.
+    Load(f64),
+    /// The range holds more than half of all data. Holds its size in bytes.
+    Share(u64),
+}
+
+/// Detects the ranges that splits create.
+#[derive(Debug, Default)]
+struct NewRanges {
+    /// The ranges that existed at the previous check, or `None` before the first check.
+    known: Option<BTreeSet<GroupId>>,
+    /// The ranges that appeared after the first check and have no known leader yet.
+    waiting: BTreeSet<GroupId>,
+}
+
+impl NewRanges {
+    /// Returns the new ranges that this node leads, if it also leads the range that they were split from.
+    /// Other new ranges are excluded, because the parent's leader distributes them and may just have
+    /// transferred them here.
+    ///
+    /// `ranges` lists all ranges in key order. `led` has each range with a known leader, and whether that is
+    /// this node.
+    fn look(&mut self, ranges: Vec<GroupId>, led: &BTreeMap<GroupId, bool>) -> Vec<GroupId> {
+        let all: BTreeSet<GroupId> = ranges.iter().copied().collect();
+        if let Some(before) = &self.known {
+            self.waiting.extend(all.difference(before));
+        }
+        let (mut here, mut is_whole_here) = (Vec::new(), false);
+        for group in ranges {
+            let is_here = led.get(&group) == Some(&true);
+            match self.waiting.contains(&group) {
+                true if is_here && is_whole_here => here.push(group),
+                true => {}
+                false => is_whole_here = is_here,
+            }
+        }
+        self.waiting
+            .retain(|group| !led.contains_key(group) && all.contains(group));
+        self.known = Some(all);
+        here
+    }
+}
+
+/// The reason why a split failed, classified by whether it is temporary.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("{0}")]
+    Passing(String),
+    #[error("{0}")]
+    Lasting(String),
+    #[error(transparent)]
+    Indivisible(#[from] Indivisible),
+    /// Too many writes cross every suitable split key. Holds their percentage at the least crossed key.
+    #[error(
+        "at least {0} % of its writes have keys on both sides of each split key, and would become transactions"
+    )]
+    Crossed(usize),
+    #[error("the range has open transactions that did not finish in time, or is overloaded")]
+    Busy,
+}
+
+impl Known {
+    fn need(&mut self, options: SplitOptions, load: &Load, now: Instant) -> Option<Need> {
+        let requests = load.reads + load.writes;
+        let is_hot = options.requests > 0 && requests > options.requests as f64;
+        let large = load
+            .bytes
+            .filter(|&bytes| options.bytes > 0 && bytes > options.bytes);
+        self.hot_since = self.hot_since.or(Some(now)).filter(|_| is_hot);
+        if !is_hot && large.is_none() && self.share_waits_until <= Some(now) {
+            self.obstacle.clear();
+        }
+        if self.rests_until > Some(now) {
+            return None;
+        }
+        let is_sustained = self.hot_since.is_some_and(|since| now >= since + SUSTAINED);
+        let load = is_sustained.then_some(Need::Load(requests));
+        let large = large.filter(|bytes| self.size_waits_until <= Some(now) || is_oversized(options, *bytes));
+        large.map(Need::Size).or(load)
+    }
+
+    /// Returns `Need::Share` if the range's `bytes` are more than half of `all`, unless it is tiny or in a
+    /// cooldown.
+    fn share(&self, bytes: u64, all: u64, now: Instant) -> Option<Need> {
+        let is_most = bytes >= NOTICEABLE && bytes > all / 2;
+        let waits_until = self
+            .rests_until
+            .max(self.share_waits_until)
+            .max(self.size_waits_until);
+        (is_most && waits_until <= Some(now)).then_some(Need::Share(bytes))
+    }
+
+    /// Starts the cooldown after a split that `why` prevented, and keeps the reason for operators.
+    fn postpone(&mut self, options: SplitOptions, need: Need, why: &Obstacle, now: Instant) {
+        match (need, why) {
+            (Need::Size(_), Obstacle::Crossed(_)) => {
+                let most = words::size(options.bytes.saturating_mul(OVERSIZE));
+                self.size_waits_until = Some(now + LONG_REST);
+                self.obstacle = format!("{why}, so the range may grow to {most}");
+                return;
+            }
+            (Need::Share(_), Obstacle::Crossed(_) | Obstacle::Indivisible(Indivisible::Merged)) => {
+                self.share_waits_until = Some(now + REST);
+                self.obstacle = why.to_string();
+                return;
+            }
+            (_, Obstacle::Passing(_)) => self.rests_until = Some(now + SHORT_REST),
+            (_, Obstacle::Busy) => self.rests_until = Some(now + REST),
+            _ => self.rests_until = Some(now + LONG_REST),
+        }
+        // An early split is optional, so its other failures are not recorded as obstacles.
+        if !matches!(need, Need::Share(_)) {
+            self.obstacle = why.to_string();
+        }
+    }
+}
+
+/// Returns `true` if a range of this size is split even where writes cross the split key.
+fn is_oversized(options: SplitOptions, bytes: u64) -> bool {
+    bytes > options.bytes.saturating_mul(OVERSIZE)
+}
+
+impl AutoSplit {
+    /// Checks and splits ranges once per interval, until the future is dropped.
+    pub(crate) async fn run(&self) {
+        let mut interval = tokio::time::interval(LOOK);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut newborn, mut shared) = (NewRanges::default(), BTreeMap::from([(self.node, 1)]));
+        loop {
+            interval.tick().await;
+            let led = self.view.led().into_iter().filter(|(_, led)| led.by.is_some());
+            let led = led.map(|(group, led)| (group, led.here)).collect();
+            self.share_out(&newborn.look(self.ranges(), &led), &mut shared)
+                .await;
+            for (group, need, drawn) in self.look(Instant::now()) {
+                let relieved = self.relieve(group, need, &drawn).await;
+                self.remember(group, need, relieved);
+            }
+        }
+    }
+
+    /// Returns the reason why a necessary split of `group` has not happened. The text is empty if no split is
+    /// needed or none has been attempted.
+    pub(crate) fn obstacle(&self, group: GroupId) -> String {
+        let known = self.known();
+        known
+            .get(&group)
+            .map(|known| known.obstacle.clone())
+            .unwrap_or_default()
+    }
+
+    /// Carries out a manual split. A split by load works only on the range's leader.
+    pub(crate) async fn obey(&self, mut order: Order) -> Result<SplitReport, Rejection> {
+        if let (At::Load, Some(range)) = (&order.at, order.range) {
+            let key = self.find_half(range, order.until).await?;
+            order.at = At::Keys(BTreeSet::from([key]));
+        }
+        self.splitter.run(order).await
+    }
+
+    /// Returns the ranges that should be split now, each with a sample of its requests. A range that is hot or
+    /// needs a split is sampled until the next check, and is returned only once it has been sampled.
+    fn look(&self, now: Instant) -> Vec<(GroupId, Need, Vec<Touch>)> {
+        let loads = self.loads.rates();
+        let led: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
+        let spreads = self.spreads && self.options.bytes > 0 && FEW_RANGES.contains(&self.ranges().len());
+        // Sum the sizes of all ranges with a local replica, on whichever node they are led. The sum is `None`
+        // while any range is being counted, as after a split.
+        let data = loads.iter().filter(|(group, _)| **group != GroupId::META);
+        let all: Option<u64> = data.map(|(_, load)| load.bytes).sum();
+        let all = all.filter(|_| spreads);
+        let mut known = self.known();
+        known.retain(|group, _| led.contains(group));
+        let mut due = Vec::new();
+        for &group in led.iter().filter(|group| **group != GroupId::META) {
+            let Some(load) = loads.get(&group) else { continue };
+            let known = known.entry(group).or_default();
+            let need = known.need(self.options, load, now);
+            let need = need.or_else(|| known.share(load.bytes?, all?, now));
+            let is_sampled = known.sampled_until > Some(now);
+            if known.hot_since.is_some() || need.is_some() {
+                known.sampled_until = Some(now + LOOK * 3);
+                self.loads.draw(group, now + LOOK * 3);
+            }
+            let need = need.filter(|_| is_sampled);
+            due.extend(need.map(|need| (group, need, self.loads.take_drawn(group))));
+        }
+        due
+    }
+
+    async fn relieve(&self, group: GroupId, need: Need, drawn: &[Touch]) -> Result<Vec<GroupId>, Obstacle> {
+        let range = self.check(group, need).await.map_err(Obstacle::Passing)?;
+        if !matches!(need, Need::Size(_)) && self.is_kept_together(group).await {
+            return Err(Indivisible::Merged.into());
+        }
+        let at = match need {
+            Need::Size(_) => At::Bytes(self.part_bytes()),
+            Need::Load(_) => At::Keys([halve(range.span(), drawn)?].into()),
+            Need::Share(_) => At::Parts(QUARTERS),
+        };
+        let mut order = Order {
+            range: Some(group),
+            generation: Some(range.generation),
+            at,
+            is_dry: false,
+            timeout: SPLIT_TIMEOUT,
+            until: Instant::now() + SPLIT_TIMEOUT,
+            reason: self.reason(need),
+        };
+        let obstacle = |why| {
+            let is_as_it_was = self.view.of(group).as_ref() == Some(&range);
+            match (why, need) {
+                (Rejection::BadRequest(why), Need::Size(_) | Need::Share(_)) if is_as_it_was => {
+                    Obstacle::Lasting(why)
+                }
+                (Rejection::Refused(protocol::Reason::Overloaded), _) => Obstacle::Busy,
+                (why, _) => Obstacle::Passing(format!("the split failed: {}", Error::from(why))),
+            }
+        };
+        if !matches!(need, Need::Load(_)) {
+            let spans = WriteSpans::of(drawn);
+            let keys = self.splitter.divide(&order, &spans).await.map_err(obstacle)?;
+            let is_forced = matches!(need, Need::Size(bytes) if is_oversized(self.options, bytes));
+            order.at = At::Keys(accept(keys, &spans, is_forced, &mut order.reason)?);
+        }
+        let report = self.splitter.run(order).await.map_err(obstacle)?;
+        Ok(report.after.iter().map(|part| GroupId(part.id)).collect())
+    }
+
+    /// Returns `true` if the range was recently merged because of contention. Returns `false` if the meta group
+    /// does not respond quickly, because splits must not depend on it.
+    async fn is_kept_together(&self, group: GroupId) -> bool {
+        let operations = tokio::time::timeout(STATUS_TIMEOUT, self.meta.operations()).await;
+        matches!(operations, Ok(Ok(operations)) if is_kept_together(group, &operations, wall_clock()))
+    }
+
+    /// Returns the range's descriptor, unless a split would be rejected or would create replicas that first
+    /// have to catch up.
+    async fn check(&self, group: GroupId, need: Need) -> Result<RangeDescriptor, String> {
+        let range = self
+            .view
+            .of(group)
+            .ok_or("the range no longer has a replica on this node")?;
+        let parts = match need {
+            Need::Size(bytes) => bytes / self.part_bytes(),
+            Need::Load(_) => 2,
+            Need::Share(_) => QUARTERS,
+        };
+        if self.splitter.ids.left() < parts * (1 + range.replicas.len() as u64) {
+            return Err(
+                "this node has too few IDs for new ranges, and is waiting for more from the meta group"
+                    .to_owned(),
+            );
+        }
+        let status = self
+            .status(group)
+            .await
+            .ok_or("the range's worker did not respond")?;
+        let copied = status.peers.iter().any(|peer| peer.sending == Sending::Snapshot);
+        if status.membership.is_joint() || copied {
+            return Err(
+                "the range's membership is changing, or a replica is receiving a snapshot".to_owned(),
+            );
+        }
+        if matches!(need, Need::Share(_)) && status.membership.voters.len() < 2 {
+            return Err("the range has only one voter, so no other node could lead a part of it".to_owned());
+        }
+        Ok(range)
+    }
+
+    fn reason(&self, need: Need) -> Reason {
+        let SplitOptions { bytes, requests } = self.options;
+        let (why, inputs, text) = match need {
+            Need::Size(size) => (
+                SplitWhy::Size,
+                words::size(size),
+                format!("split.bytes is {}", words::size(bytes)),
+            ),
+            Need::Load(rate) => {
+                let inputs = format!("{rate:.0} requests per second for {} s", SUSTAINED.as_secs());
+                (SplitWhy::Load, inputs, format!("split.requests is {requests}"))
+            }
+            Need::Share(size) => (
+                SplitWhy::Size,
+                words::size(size),
+                "the range holds most of the data, and a split lets other nodes lead parts of it".to_owned(),
+            ),
+        };
+        Reason { why, inputs, text }
+    }
+
+    /// Returns the target size of the parts of an oversized range. It is half the limit, so each part can
+    /// double before it is split again.
+    pub(crate) fn part_bytes(&self) -> u64 {
+        match self.options.bytes {
+            0 => u64::MAX,
+            bytes => bytes / 2,
+        }
+    }
+
+    fn remember(&self, group: GroupId, need: Need, relieved: Result<Vec<GroupId>, Obstacle>) {
+        let now = Instant::now();
+        let mut known = self.known();
+        let why = match relieved {
+            Ok(parts) => {
+                let rest = match need {
+                    // The cooldown only has to last until the new size of each part is known.
+                    Need::Size(_) | Need::Share(_) => SHORT_REST,
+                    Need::Load(_) => REST,
+                };
+                let rested = Known {
+                    rests_until: Some(now + rest),
+                    ..Known::default()
+                };
+                return known.extend(parts.into_iter().map(|part| (part, rested.clone())));
+            }
+            Err(why) => why,
+        };
+        if let Obstacle::Indivisible(why) = &why {
+            self.metrics.ranges.indivisible[why.place()].inc();
+        }
+        known
+            .entry(group)
+            .or_default()
+            .postpone(self.options, need, &why, now);
+        let need = match need {
+            Need::Size(bytes) => words::size(bytes),
+            Need::Load(requests) => format!("{requests:.0} requests per second"),
+            Need::Share(_) => {
+                return tracing::debug!(range = group.0, %why, "skipped the early split of a range");
+            }
+        };
+        tracing::info!(range = group.0, need, %why, "cannot split a range that exceeds a limit");
+    }
+
+    /// Spreads the leadership of a split's parts, which all start out led by this node. Each goes to the node
+    /// that has received the fewest parts so far, including this one. Other ranges do not count, because they
+    /// may be idle.
+    async fn share_out(&self, parts: &[GroupId], counts: &mut BTreeMap<NodeId, usize>) {
+        if parts.is_empty() {
+            return;
+        }
+        let mut leads = self.leads();
+        for &part in parts {
+            let leader = self.pass_on(part, counts, &leads).await.unwrap_or(self.node);
+            *counts.entry(leader).or_default() += 1;
+            *leads.entry(leader).or_default() += 1;
+        }
+    }
+
+    /// Transfers the leadership of `part` to a node that has received fewer parts than this one, and returns
+    /// that node. Returns `None` if this node remains the leader.
+    async fn pass_on(
+        &self,
+        part: GroupId,
+        counts: &BTreeMap<NodeId, usize>,
+        leads: &BTreeMap<NodeId, usize>,
+    ) -> Option<NodeId> {
+        let until = Instant::now() + STATUS_TIMEOUT * 2;
+        let count = |node| counts.get(&node).copied().unwrap_or_default();
+        while Instant::now() < until {
+            let status = self.status(part).await?;
+            if status.membership.voters.len() < 2 {
+                return None;
+            }
+            match successor(&status, counts, leads) {
+                Some((_, home)) if count(home) >= count(self.node) => return None,
+                Some((successor, home))
+                    if self.rafts.of(part).transfer_leadership(successor).await.is_ok() =>
+                {
+                    tracing::debug!(
+                        range = part.0,
+                        to = home.0,
+                        "transferred the leadership of a new range after a split"
+                    );
+                    return Some(home);
+                }
+                // pace: The new range needs time to elect a leader, and its followers need time to respond.
+                _ => tokio::time::sleep(SOON).await,
+            }
+        }
+        None
+    }
+
+    /// Returns the number of ranges that each node leads.
+    fn leads(&self) -> BTreeMap<NodeId, usize> {
+        let routes = self.view.routes();
+        let mut leads = BTreeMap::new();
+        for range in routes.descriptors() {
+            let leader = routes.leader(range.group);
+            leader
+                .into_iter()
+                .for_each(|leader| *leads.entry(leader).or_default() += 1);
+        }
+        leads
+    }
+
+    /// Returns all known ranges in key order.
+    fn ranges(&self) -> Vec<GroupId> {
+        let routes = self.view.routes();
+        routes.descriptors().map(|range| range.group).collect()
+    }
+
+    /// Returns the key that divides the range's load in half. Samples requests first if there are too few
+    /// samples.
+    async fn find_half(&self, group: GroupId, until: Instant) -> Result<Bytes, Rejection> {
+        let bad = Rejection::BadRequest;
+        let (Some(range), Some(_)) = (self.view.of(group), self.view.leads(group)) else {
+            let (id, node) = (group.0, self.node.0);
+            let why = format!(
+                "node {node} does not lead range {id}, and only the leader knows its load: find the leader \
+                 with `flotilla range show {id}`"
+            );
+            return Err(bad(why));
+        };
+        let enough = until.min(Instant::now() + LISTEN);
+        self.loads.draw(group, enough + LOOK);
+        while self.loads.drawn(group) < ENOUGH && Instant::now() + SOON < enough {
+            // pace: There are too few samples, so wait for more requests to arrive.
+            tokio::time::sleep(SOON).await;
+        }
+        halve(range.span(), &self.loads.take_drawn(group)).map_err(|why| {
+            let id = group.0;
+            bad(format!(
+                "no key divides the load of range {id}: {why}. Split it with `--by size` or `--at KEY`"
+            ))
+        })
+    }
+
+    async fn status(&self, group: GroupId) -> Option<Status> {
+        let state = self.rafts.of(group).metrics();
+        told(Some(state), Instant::now() + STATUS_TIMEOUT).await
+    }
+
+    fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns those of the split `keys` that few writes cross, or all of them if the split `is_forced`. Adds the
+/// effect of the writes to `reason`.
+fn accept(
+    mut keys: BTreeSet<Bytes>,
+    spans: &WriteSpans,
+    is_forced: bool,
+    reason: &mut Reason,
+) -> Result<BTreeSet<Bytes>, Obstacle> {
+    let crossed = keys.iter().filter(|key| spans.cross(key));
+    let Some(percent) = crossed.map(|key| spans.percent(key)).min() else {
+        return Ok(keys);
+    };
+    if is_forced {
+        reason.text += &format!(
+            ", and the range has grown to {OVERSIZE} times that, so it is split although writes cross the split keys"
+        );
+        return Ok(keys);
+    }
+    keys.retain(|key| !spans.cross(key));
+    reason.text += "; split keys that writes cross were left out";
+    match keys.is_empty() {
+        true => Err(Obstacle::Crossed(percent)),
+        false => Ok(keys),
+    }
+}
+
+/// Chooses the transfer target among the other voters that are replicating normally. Prefers the node with
+/// the fewest parts, and then the node that leads the fewest ranges.
+fn successor(
+    status: &Status,
+    parts: &BTreeMap<NodeId, usize>,
+    leads: &BTreeMap<NodeId, usize>,
+) -> Option<(ReplicaId, NodeId)> {
+    let follows = |voter: &&ReplicaId| {
+        let peer = status.peers.iter().find(|peer| peer.id == **voter);
+        peer.is_some_and(|peer| peer.sending == Sending::Pipeline)
+    };
+    let voters = status.membership.voters.iter().filter(follows);
+    let homes = voters.filter_map(|voter| Some((*voter, *status.membership.nodes.get(voter)?)));
+    homes.min_by_key(|(_, home)| [parts, leads].map(|counts| counts.get(home).copied().unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OPTIONS: SplitOptions = SplitOptions {
+        bytes: 1000,
+        requests: 100,
+    };
+
+    fn load(requests: f64, bytes: Option<u64>) -> Load {
+        Load {
+            reads: requests / 2.0,
+            writes: requests / 2.0,
+            bytes,
+            ..Load::default()
+        }
+    }
+
+    #[test]
+    fn a_range_must_be_hot_for_a_while_and_large_only_once() {
+        let (mut known, start) = (Known::default(), Instant::now());
+        let mut need = |load: Load, seconds| known.need(OPTIONS, &load, start + Duration::from_secs(seconds));
+        assert_eq!(need(load(500.0, None), 0), None);
+        assert_eq!(need(load(500.0, Some(1000)), 9), None);
+        assert_eq!(need(load(500.0, Some(1000)), 10), Some(Need::Load(500.0)));
+        assert_eq!(
+            need(load(500.0, Some(1001)), 11),
+            Some(Need::Size(1001)),
+            "size comes first"
+        );
+        assert_eq!(need(load(100.0, None), 12), None, "not hot any more");
+        assert_eq!(need(load(500.0, None), 13), None, "hot again, for no time yet");
+        assert_eq!(need(load(500.0, None), 23), Some(Need::Load(500.0)));
+    }
+
+    #[test]
+    fn a_range_that_holds_most_of_the_data_is_split_early() {
+        let (mut known, now) = (Known::default(), Instant::now());
+        let share = |known: &Known, bytes, all| known.share(bytes, all, now);
+        assert_eq!(share(&known, 60_000, 100_000), Some(Need::Share(60_000)));
+        assert_eq!(share(&known, 50_000, 100_000), None, "the others hold as much");
+        assert_eq!(share(&known, 1_000, 1_000), None, "hardly anything");
+        known.rests_until = Some(now + SHORT_REST);
+        assert_eq!(share(&known, 60_000, 100_000), None);
+    }
+
+    #[test]
+    fn only_what_a_split_made_and_is_led_here_is_newborn() {
+        let groups = |ids: &[u64]| ids.iter().copied().map(GroupId).collect::<Vec<_>>();
+        let led = |led: &[(u64, bool)]| led.iter().map(|(id, here)| (GroupId(*id), *here)).collect();
+        let mut newborn = NewRanges::default();
+        assert_eq!(newborn.look(groups(&[2, 3]), &led(&[(2, true)])), []);
+        let all = groups(&[2, 90, 91, 3, 92]);
+        let then = led(&[(2, true), (3, false), (91, false)]);
+        assert_eq!(newborn.look(all.clone(), &then), [], "nobody leads 90 and 92 yet");
+        let later = led(&[(2, true), (3, false), (90, true), (91, true), (92, true)]);
+        let parts = newborn.look(all.clone(), &later);
+        assert_eq!(
+            parts,
+            [GroupId(90)],
+            "91 was led elsewhere, and 92 is a part of 3"
+        );
+        assert_eq!(newborn.look(all, &later), [], "once");
+    }
+
+    #[test]
+    fn a_range_that_rests_is_left_alone_and_zero_means_never() {
+        let now = Instant::now();
+        let mut known = Known {
+            rests_until: Some(now + REST),
+            obstacle: "why".to_owned(),
+            ..Known::default()
+        };
+        let large = load(0.0, Some(5000));
+        assert_eq!(known.need(OPTIONS, &large, now), None);
+        assert_eq!(known.obstacle, "why");
+        assert_eq!(known.need(OPTIONS, &large, now + REST), Some(Need::Size(5000)));
+        assert_eq!(known.need(SplitOptions::default(), &large, now + REST), None);
+        assert_eq!(known.obstacle, "", "nothing is wanted, so nothing is in the way");
+    }
+
+    #[test]
+    fn a_range_whose_split_keys_are_all_crossed_grows_to_four_times_the_limit() {
+        let (mut known, now) = (Known::default(), Instant::now());
+        known.postpone(OPTIONS, Need::Size(1001), &Obstacle::Crossed(40), now);
+        assert_eq!(known.need(OPTIONS, &load(0.0, Some(4000)), now), None);
+        assert!(known.obstacle.contains("40 %") && known.obstacle.contains("may grow to"));
+        assert_eq!(
+            known.need(OPTIONS, &load(0.0, Some(4001)), now),
+            Some(Need::Size(4001))
+        );
+        let later = known.need(OPTIONS, &load(0.0, Some(1001)), now + LONG_REST);
+        assert_eq!(later, Some(Need::Size(1001)), "the writes may have changed");
+    }
+
+    #[test]
+    fn a_postponed_early_split_is_explained_and_delays_no_other_split() {
+        let (mut known, now) = (Known::default(), Instant::now());
+        known.postpone(OPTIONS, Need::Share(5000), &Obstacle::Crossed(40), now);
+        assert_eq!(known.share(5000, 5000, now), None);
+        assert_eq!(known.need(OPTIONS, &load(0.0, Some(10)), now), None);
+        assert!(known.obstacle.contains("40 %"));
+        assert_eq!(
+            known.need(OPTIONS, &load(0.0, Some(1001)), now),
+            Some(Need::Size(1001))
+        );
+    }
+
+    #[test]
+    fn crossed_split_keys_are_left_out_unless_the_split_is_forced() {
+        let spans = WriteSpans::of(&[Touch {
+            first: "a".into(),
+            end: None,
+            extent: Some(("a".into(), "m".into())),
+            number: 0,
+        }]);
+        let keys = |keys: &[&'static str]| keys.iter().copied().map(Bytes::from).collect::<BTreeSet<_>>();
+        let accepted = |of, is_forced| accept(keys(of), &spans, is_forced, &mut Reason::by_hand("", ""));
+        assert_eq!(accepted(&["g", "t"], false), Ok(keys(&["t"])));
+        assert_eq!(accepted(&["g"], false), Err(Obstacle::Crossed(100)));
+        assert_eq!(accepted(&["g"], true), Ok(keys(&["g"])));
+    }
+}

@@ -1,0 +1,236 @@
+//! Transfers leadership away from this node while it should not lead.
+//!
+//! That is the case while its disk is nearly full or slow, its checkpoints fall behind, its clock is wrong,
+//! or an operator drains or decommissions it. The node remains a follower, and keeps leading the ranges that
+//! no other node can take over.
+
+use crate::cluster::catch_up;
+use crate::cluster::fitness::{Condition, Fitness};
+use crate::cluster::heartbeats::Heartbeats;
+use crate::ranges::backlog::Backlog;
+use crate::ranges::replicas::{STATUS_TIMEOUT, successors, told};
+use crate::ranges::slow_disk::SlowDisk;
+use crate::turns::Turns;
+use dashmap::DashSet;
+use flotilla_meta::fault::{Fault, described};
+use flotilla_meta::{NodeList, NodeState};
+use flotilla_request::view::View;
+use flotilla_telemetry::metrics::Metrics;
+use multiraft::host::{Raft, Rafts};
+use multiraft::{NodeId, ReplicaId, Space};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use store_redb::Store;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+use transport_quic::Transport;
+
+/// The interval between two checks of this node's condition.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A node is considered for leadership only if its last heartbeat is more recent than this.
+const FRESH: Duration = Duration::from_secs(5);
+/// The number of checks after which `StepAside::delay` is applied to the local replicas again, so that newly
+/// created replicas also delay their campaigns.
+const REMIND: u32 = 10;
+/// The maximum number of leadership transfers in flight.
+const AT_ONCE: usize = 64;
+
+/// The task that checks whether this node should lead, and transfers its leaderships if not.
+pub(crate) struct StepAside {
+    pub(crate) node: NodeId,
+    pub(crate) view: View,
+    pub(crate) rafts: Rafts,
+    pub(crate) store: Weak<Store>,
+    pub(crate) transport: Weak<Transport>,
+    pub(crate) fitness: Arc<Fitness>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) turns: Arc<Turns>,
+    pub(crate) node_list: watch::Receiver<NodeList>,
+    pub(crate) heartbeats: watch::Receiver<Heartbeats>,
+    /// The extra time that local replicas wait before they campaign, while this node should not lead.
+    pub(crate) delay: Duration,
+}
+
+impl StepAside {
+    /// Checks this node's condition once per interval, until the future is dropped.
+    pub(crate) async fn run(&self) {
+        let mut interval = tokio::time::interval(INTERVAL);
+        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut before, mut looks, mut disk) = (None, 0, SlowDisk::default());
+        let mut backlog = Backlog::default();
+        loop {
+            interval.tick().await;
+            self.look_at_room(&mut backlog);
+            self.look_at_disk(&mut disk);
+            let why = self.reason();
+            if why != before {
+                self.tell(why.as_deref());
+                looks = 0;
+            }
+            if why.is_some() {
+                if looks % REMIND == 0 {
+                    self.delay_campaigns(self.delay);
+                }
+                self.hand_over().await;
+                looks += 1;
+            } else if before.is_some() {
+                self.delay_campaigns(Duration::ZERO);
+            }
+            before = why;
+        }
+    }
+
+    fn look_at_room(&self, backlog: &mut Backlog) {
+        let Some(store) = self.store.upgrade() else { return };
+        let stats = store.stats();
+        self.fitness.set(Fault::FullDisk, stats.space != Space::Ample);
+        let is_behind = backlog.look(stats.checkpoints, self.turns.refused_as_full());
+        if self.fitness.set(Fault::Backlog, is_behind) && is_behind {
+            // Only a checkpoint clears the backlog fault, and none may become due while writes are rejected.
+            store.want_checkpoint();
+        }
+    }
+
+    fn look_at_disk(&self, disk: &mut SlowDisk) {
+        let writes = &self.metrics.storage.commit_duration;
+        let took = disk.measure(writes.get_sample_sum(), writes.get_sample_count());
+        self.fitness.set_log_write(took);
+        let is_other = yields(self.node, self.heard());
+        let others = self
+            .heard()
+            .map(|(_, other)| Duration::from_micros(other.log_write_us.into()));
+        let is_slow = disk.look(others.collect());
+        self.fitness.set(Fault::SlowDisk, is_slow && !is_other);
+    }
+
+    /// Returns the condition of each node with a recent heartbeat.
+    fn heard(&self) -> impl Iterator<Item = (NodeId, Condition)> {
+        let heartbeats = self.heartbeats.borrow();
+        let fresh = heartbeats
+            .iter()
+            .filter(|(_, heard)| heard.asked.elapsed() < FRESH);
+        let heard: Vec<_> = fresh.map(|(node, heard)| (*node, heard.condition)).collect();
+        heard.into_iter()
+    }
+
+    /// Returns the reason why this node should lead no range, if there is one.
+    fn reason(&self) -> Option<String> {
+        match self.state_of(self.node) {
+            Some(NodeState::Draining) => Some("it is being drained".to_owned()),
+            Some(NodeState::Leaving | NodeState::Left) => Some("it is leaving the cluster".to_owned()),
+            _ => Some(described(self.fitness.condition().faults)).filter(|why| !why.is_empty()),
+        }
+    }
+
+    fn state_of(&self, node: NodeId) -> Option<NodeState> {
+        let node_list = self.node_list.borrow();
+        let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
+        nodes
+            .find(|record| record.member.node == node)
+            .map(|record| record.state)
+    }
+
+    fn tell(&self, why: Option<&str>) {
+        let node = self.node.0;
+        match why {
+            Some(why) => tracing::warn!(
+                node,
+                why,
+                "this node is transferring its leaderships to other nodes"
+            ),
+            None => tracing::info!(node, "this node can lead ranges again"),
+        }
+    }
+
+    /// Returns the joined nodes that have a recent heartbeat and report no fault.
+    fn others(&self) -> BTreeSet<NodeId> {
+        let fit = self.heard().filter(|(_, condition)| condition.faults == 0);
+        fit.map(|(node, _)| node)
+            .filter(|node| self.state_of(*node) == Some(NodeState::Joined))
+            .collect()
+    }
+
+    /// Tries to transfer each group that this node leads to a healthy node. If a transfer fails, this node
+    /// keeps leading and retries at the next check.
+    async fn hand_over(&self) {
+        let others = Arc::new(Successors {
+            nodes: self.others(),
+            behind: DashSet::new(),
+            transport: self.transport.clone(),
+        });
+        let mut asked = JoinSet::new();
+        for group in self.view.led_here_with(&others.nodes) {
+            let (raft, others) = (self.rafts.of(group), others.clone());
+            if asked.len() >= AT_ONCE {
+                asked.join_next().await;
+            }
+            asked.spawn(async move {
+                if let Some(successor) = others.choose(&raft).await {
+                    let _ = raft.transfer_leadership(successor).await;
+                }
+            });
+        }
+        while asked.join_next().await.is_some() {}
+    }
+
+    fn delay_campaigns(&self, delay: Duration) {
+        for group in self.view.led().into_keys() {
+            self.rafts.of(group).delay_campaigns(delay);
+        }
+    }
+}
+
+/// The nodes that can take over groups during one round of leadership transfers.
+struct Successors {
+    nodes: BTreeSet<NodeId>,
+    /// The nodes that have not confirmed that a replica is current. They are not asked again in this round,
+    /// because each question to such a node takes at least 300 ms.
+    behind: DashSet<NodeId>,
+    transport: Weak<Transport>,
+}
+
+impl Successors {
+    /// Chooses the next leader of a group. It prefers a replica that has applied the committed entries,
+    /// because any other would serve no request until it has. If none confirms that, it still chooses one,
+    /// because this node may be unable to serve the group itself.
+    async fn choose(&self, raft: &Raft) -> Option<ReplicaId> {
+        let status = told(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
+        let (group, index) = (raft.group(), status.commit);
+        let candidates = successors(group, &status, &self.nodes);
+        if candidates.len() > 1 {
+            let (request, transport) = (catch_up::Request { group, index }, self.transport.upgrade()?);
+            for &(replica, node) in &candidates {
+                if !self.behind.contains(&node) && request.ask(&transport, node).await {
+                    return Some(replica);
+                }
+                self.behind.insert(node);
+            }
+        }
+        candidates.first().map(|(replica, _)| *replica)
+    }
+}
+
+/// Returns `true` if another node, whose ID is lower than `node`, already reports a slow disk.
+///
+/// Only one node at a time gives up its leaderships for a slow disk, because some nodes must lead. The IDs
+/// break the tie. Otherwise two nodes could give up and resume leading together forever.
+fn yields(node: NodeId, mut heard: impl Iterator<Item = (NodeId, Condition)>) -> bool {
+    heard.any(|(other, condition)| other < node && condition.faults & Fault::SlowDisk as u8 != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_two_slow_disks_always_the_same_one_steps_aside() {
+        let slow = Condition {
+            faults: Fault::SlowDisk as u8,
+            log_write_us: 400_000,
+        };
+        let yields = |node, other| yields(NodeId(node), [(NodeId(other), slow)].into_iter());
+        assert_eq!([yields(1, 2), yields(2, 1)], [false, true]);
+    }
+}

@@ -1,0 +1,61 @@
+//! Reloads the certificates of a running node, and reports their expiry in the metrics and the log. The `tls`
+//! module reads and validates the files, and the transport renews the connections.
+
+use flotilla_config::exit::Failure;
+use flotilla_config::tls::valid_until;
+use flotilla_telemetry::metrics::Metrics;
+use rustls::pki_types::CertificateDer;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use transport_quic::{Credentials, Transport};
+
+/// The node logs a warning if a certificate expires within this time.
+const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Switches the transport to the credentials in `read`. If they could not be loaded or are unusable, logs an
+/// error and keeps the old ones. Returns `true` if the new ones are in use.
+pub(crate) fn reload(transport: &Transport, metrics: &Metrics, read: Result<Credentials, Failure>) -> bool {
+    let used = read
+        .map_err(|failure| failure.to_string())
+        .and_then(|credentials| {
+            transport.renew(&credentials).map_err(|error| error.to_string())?;
+            Ok(credentials)
+        });
+    match used {
+        Ok(credentials) => {
+            metrics.tls.reloads_ok.inc();
+            note_expiry(metrics, &credentials);
+            tracing::info!("reloaded the certificates; reconnecting to other nodes with them");
+            true
+        }
+        Err(error) => {
+            metrics.tls.reloads_failed.inc();
+            tracing::error!(%error, "cannot reload the certificates; the old ones stay in use");
+            false
+        }
+    }
+}
+
+/// Records the expiry times of the node and CA certificates in the metrics, and warns if one expires soon.
+pub(crate) fn note_expiry(metrics: &Metrics, credentials: &Credentials) {
+    note_expiry_of(metrics, "node", &credentials.chain);
+    note_expiry_of(metrics, "ca", &credentials.roots);
+}
+
+/// Records the earliest expiry time of `certificates` under the label `which`, and warns if that time is near.
+pub(super) fn note_expiry_of(metrics: &Metrics, which: &'static str, certificates: &[CertificateDer<'_>]) {
+    let Some(until) = certificates.iter().filter_map(valid_until).min() else {
+        return;
+    };
+    let seconds = until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let gauge = metrics.tls.expiry.with_label_values(&[which]);
+    gauge.set(i64::try_from(seconds).unwrap_or(i64::MAX));
+    let left = until.duration_since(SystemTime::now()).unwrap_or_default();
+    if left < SOON {
+        let days = left.as_secs() / (24 * 3600);
+        tracing::warn!(
+            certificate = which,
+            days,
+            "a certificate expires soon: replace its files"
+        );
+    }
+}

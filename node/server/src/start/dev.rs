@@ -1,0 +1,245 @@
+//! Implements `flotilla dev`, which runs a whole cluster in one process. Creates any missing certificates,
+//! waits until all groups have leaders, and prints how to connect.
+
+use super::threads::{self, Resources};
+use crate::cluster::cluster_file::ClusterFile;
+use crate::start::node::Node;
+use crate::start::plan::Plan;
+use crate::start::ports::Listeners;
+use crate::start::signals::{ProcessEvent, Signals};
+use crate::start::{credentials, introduce, open_files, start_logging, store_options};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::{DEV, DevOptions, NodeOptions};
+use flotilla_config::tls::{self, Files, LEAF_LIFETIME};
+use flotilla_placement::words::counted;
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long to wait for all groups to elect leaders before failing.
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The polling interval while waiting for leaders.
+const LOOK: Duration = Duration::from_millis(2);
+/// Upper limits for each node's log ring, memtables and cache, because the nodes share one machine.
+const RING_BYTES_MAX: u64 = 256 << 20;
+const MEMTABLE_BYTES_MAX: u64 = 32 << 20;
+const CACHE_BYTES_MAX: u64 = 64 << 20;
+/// The maximum bytes of the log ring to prepare at a time. Kept small so that the first start is fast.
+const SEGMENT_BYTES_MAX: u64 = 8 << 20;
+
+/// Runs a development cluster until SIGINT or SIGTERM, then shuts it down cleanly. A second signal exits the
+/// process immediately.
+pub fn run_dev(mut options: DevOptions) -> Result<(), Failure> {
+    let started = Instant::now();
+    start_logging(&options.shared.log)?;
+    introduce(&options.shared);
+    let clients_max = &mut options.shared.resp.connections_max;
+    *clients_max = open_files::room_for_clients(*clients_max, options.nodes);
+    let signals = Signals::listen()?;
+    let cluster = Cluster::start(&options)?;
+    if !cluster.wait_for_leaders(&signals)? {
+        return cluster.stop();
+    }
+    say(&welcome(&options, cluster.ranges(), started.elapsed()));
+    cluster
+        .nodes
+        .iter()
+        .for_each(|node| node.watch_port(signals.teller()));
+    let ended = match signals.next() {
+        ProcessEvent::GiveUp(why) => Err(why),
+        ProcessEvent::Stop | ProcessEvent::Reload => Ok(()),
+    };
+    say(&format!(
+        "stopping; the data stays in {}\n",
+        options.data_dir.display()
+    ));
+    cluster.stop().and(ended)
+}
+
+/// Writes `text` to stdout. Ignores errors, so that the cluster keeps running if stdout is closed.
+fn say(text: &str) {
+    let mut stdout = io::stdout().lock();
+    let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
+}
+
+/// A development cluster in this process.
+pub struct Cluster {
+    nodes: Vec<Node>,
+}
+
+impl Cluster {
+    /// Starts the cluster. Binds the TCP ports of all nodes first, then creates missing certificates, then
+    /// starts the nodes.
+    pub fn start(options: &DevOptions) -> Result<Cluster, Failure> {
+        let nodes = members(options);
+        let listeners = nodes.iter().map(|node| Listeners::bind(&node.listen));
+        let listeners: Vec<Listeners> = listeners.collect::<Result<_, _>>()?;
+        make_certificates(&options.data_dir, &nodes)?;
+        let plans = nodes
+            .into_iter()
+            .zip(listeners)
+            .map(|(node, listeners)| plan(node, listeners, options.nodes));
+        let plans: Vec<Plan> = plans.collect::<Result<_, _>>()?;
+        // Start the nodes in parallel, because each one takes a moment to prepare its log ring.
+        let starting: Vec<_> = plans
+            .into_iter()
+            .map(|plan| std::thread::spawn(|| Node::start(plan, &|_| false)))
+            .collect();
+        let mut cluster = Cluster { nodes: Vec::new() };
+        let mut failure = None;
+        for node in starting {
+            match node.join().expect("a start that panics ends the process") {
+                Ok(node) => cluster.nodes.extend(node),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        match failure {
+            None => Ok(cluster),
+            Some(failure) => cluster.stop().and(Err(failure)),
+        }
+    }
+
+    /// Waits until every node knows the leader of every group. Returns `false` if a signal arrives first.
+    fn wait_for_leaders(&self, signals: &Signals) -> Result<bool, Failure> {
+        let started = Instant::now();
+        while !self.knows_leaders() {
+            if signals.wait_for(LOOK) {
+                return Ok(false);
+            }
+            if started.elapsed() > LEADERS_TIMEOUT {
+                return Err(Failure::new(
+                    Code::NotHealthy,
+                    format!("some groups have no leader after {} s", LEADERS_TIMEOUT.as_secs()),
+                )
+                .hint("check the log above, or restart with --log-level debug"));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns `true` if every node knows the leader of every group.
+    pub fn knows_leaders(&self) -> bool {
+        self.nodes.iter().all(|node| {
+            let (known, groups) = node.known_leaders();
+            known == groups
+        })
+    }
+
+    /// Returns the number of ranges in the cluster.
+    pub fn ranges(&self) -> usize {
+        self.nodes.first().map_or(0, Node::ranges)
+    }
+
+    /// Stops all nodes in parallel, without transferring leadership between them.
+    pub fn stop(self) -> Result<(), Failure> {
+        std::thread::scope(|scope| {
+            self.nodes
+                .iter()
+                .for_each(|node| drop(scope.spawn(|| node.drain())))
+        });
+        let stopping = self
+            .nodes
+            .into_iter()
+            .map(|node| std::thread::spawn(move || node.stop()));
+        for node in stopping.collect::<Vec<_>>() {
+            node.join().expect("a stop that panics ends the process");
+        }
+        Ok(())
+    }
+}
+
+/// Returns the options of the nodes that have not been removed from the cluster. A removed node would be
+/// rejected by its peers, which would exit the whole process.
+fn members(options: &DevOptions) -> Vec<NodeOptions> {
+    let mut nodes = options.all();
+    // Ignore unreadable files here. Each node reports such an error when it starts.
+    let open = |node: &NodeOptions| ClusterFile::open(&node.data_dir, node.node_id).ok();
+    let files: Vec<ClusterFile> = nodes.iter().filter_map(open).collect();
+    nodes.retain(|node| !files.iter().any(|file| file.has_left(node.node_id)));
+    nodes
+}
+
+fn plan(mut options: NodeOptions, listeners: Listeners, nodes: usize) -> Result<Plan, Failure> {
+    let mut storage = options.storage.clone();
+    for (key, bytes, most) in [
+        ("storage.ring_bytes", &mut storage.ring_bytes, RING_BYTES_MAX),
+        (
+            "storage.memtable_bytes",
+            &mut storage.memtable_bytes,
+            MEMTABLE_BYTES_MAX,
+        ),
+        ("storage.cache_bytes", &mut storage.cache_bytes, CACHE_BYTES_MAX),
+    ] {
+        if *bytes > most {
+            *bytes = most;
+            options.note(key, format!("{}MiB", most >> 20), DEV);
+        }
+    }
+    options.storage = storage;
+    let resources = Resources::of(&options, nodes);
+    threads::choose(&mut options, resources);
+    Ok(Plan {
+        credentials: credentials(&options.certs, options.node_id)?,
+        listeners,
+        store: store_options(&options.storage, options.workers, SEGMENT_BYTES_MAX),
+        options,
+    })
+}
+
+/// Creates the certificates of the CA, the nodes and one client, unless they already exist.
+fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Failure> {
+    let failed = |error: tls::TlsError| Failure::new(Code::Configuration, error.to_string());
+    if !Files::of_ca(directory).certificate.exists() {
+        tls::create_ca(directory).map_err(failed)?;
+    }
+    let hosts = ["localhost".to_owned(), "127.0.0.1".to_owned()];
+    for node in nodes {
+        if !Files::of_node(directory, node.node_id).certificate.exists() {
+            tls::create_node(directory, node.node_id, &hosts, LEAF_LIFETIME).map_err(failed)?;
+        }
+    }
+    if !Files::of_client(directory).certificate.exists() {
+        tls::create_client(directory, "dev", LEAF_LIFETIME).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Returns the message that is printed once the cluster is ready.
+fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
+    let nodes = members(options);
+    let mut text = format!(
+        "flotilla dev: {}, {}, ready in {} ms\n\n  data    {} (kept across restarts)\n",
+        counted(nodes.len(), "node"),
+        counted(ranges, "range"),
+        took.as_millis(),
+        options.data_dir.display()
+    );
+    let resp = |node: &NodeOptions| node.listen.resp.expect("a dev node has a Redis port");
+    for node in &nodes {
+        let listen = &node.listen;
+        writeln!(
+            text,
+            "  node {}  redis {}  quic {}  http {}",
+            node.node_id.0,
+            resp(node),
+            listen.quic,
+            listen.http
+        )
+        .expect("writing to a string");
+    }
+    let (Some(first), Some(last)) = (nodes.first(), nodes.last()) else {
+        return text;
+    };
+    write!(
+        text,
+        "\nTry\n  redis-cli -p {} set hello world\n  redis-cli -p {} get hello\n  curl 'http://{}/readyz?verbose'\n\
+         \nWatch it at http://{}/ui/\nCtrl-C stops.\n",
+        resp(first).port(),
+        resp(last).port(),
+        first.listen.http,
+        first.listen.http
+    )
+    .expect("writing to a string");
+    text
+}

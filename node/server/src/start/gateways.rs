@@ -1,0 +1,86 @@
+//! Starts the gateways through which clients and operators reach a node.
+
+use crate::admin::{Overview, refresh};
+use crate::gateway::http;
+use crate::gateway::http::{Login, Pages};
+use crate::gateway::native::Native;
+use crate::gateway::page::Page;
+use crate::gateway::tls::Acceptor;
+use crate::start::ports::Listeners;
+use crate::start::runtime::stopped;
+use crate::start::sinks;
+use crate::start::tls_ports::TlsPorts;
+use crate::start::wiring::Core;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_resp as resp;
+use flotilla_telemetry::metrics::Api;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+impl Core {
+    /// Lets native clients and other nodes send requests. They are served on the network threads.
+    pub(super) fn serve_native(&self, overview: &Arc<Overview>) {
+        self.clients.set(Native::new(
+            self.requests.service(Api::Native),
+            overview.clone(),
+            overview.options.limits.clone(),
+            overview.options.resp.databases,
+            overview.top.clone(),
+        ));
+        self.calls.set_overview(overview);
+    }
+
+    /// Starts the Redis gateway and the HTTP server on the `gateways` runtime.
+    pub(super) fn serve(
+        &self,
+        gateways: &Handle,
+        listeners: Listeners,
+        tls: &TlsPorts,
+        overview: &Arc<Overview>,
+        stopping: &watch::Receiver<bool>,
+    ) -> Result<(), Failure> {
+        let _entered = gateways.enter();
+        let failed = |error: std::io::Error| Failure::new(Code::Port, format!("cannot serve: {error}"));
+        let http = tokio::net::TcpListener::from_std(listeners.http).map_err(failed)?;
+        let mut resp = Vec::new();
+        for (listener, acceptor) in [(listeners.resp, None), (listeners.resp_tls, tls.resp.clone())] {
+            if let Some(listener) = listener {
+                resp.push(resp::Port {
+                    listener: tokio::net::TcpListener::from_std(listener).map_err(failed)?,
+                    handshake: acceptor.map(Acceptor::for_redis),
+                });
+            }
+        }
+        let pages = Pages {
+            health: overview.health.clone(),
+            metrics: overview.metrics.clone(),
+            refresh: self.refresher(overview),
+            page: Page {
+                access: overview.options.page,
+                source: Some(overview.clone()),
+            },
+            login: match overview.options.http_login {
+                true => Login::Users(overview.guard.clone()),
+                false => Login::Off,
+            },
+        };
+        let (https, until) = (tls.http.clone(), stopped(stopping.clone()));
+        gateways.spawn(http::serve(http, https, pages, until));
+        let service = self.requests.service(Api::Resp);
+        let resp_options = sinks::resp_options(overview, &self.resp_counters);
+        gateways.spawn(resp::serve(resp, service, resp_options, stopping.clone()));
+        Ok(())
+    }
+
+    fn refresher(&self, overview: &Arc<Overview>) -> Arc<dyn Fn() + Send + Sync> {
+        let (overview, turns, resp) = (overview.clone(), self.turns.clone(), self.resp_counters.clone());
+        Arc::new(move || {
+            if let (Some(transport), Some(store)) = (overview.transport.upgrade(), overview.store.upgrade()) {
+                refresh::parts(&overview.metrics, (&overview.view, &turns), &transport, &store);
+                refresh::clients(&overview.metrics, &transport, &resp);
+            }
+            overview.refresh();
+        })
+    }
+}

@@ -1,0 +1,341 @@
+//! Starts the components of one node in order, and stops them in reverse order.
+
+use crate::admin::refresh;
+use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::cluster_file::{ClusterFile, Founding};
+use crate::cluster::join::{Joins, Newcomer};
+use crate::cluster::live_peers;
+use crate::ranges::meta_sync;
+use crate::ranges::replicas::hand_over;
+use crate::start::file_watch::{Baseline, FileWatch};
+use crate::start::plan::Plan;
+use crate::start::progress::Progress;
+use crate::start::runtime::Runtime;
+use crate::start::signals::ProcessEvent;
+use crate::start::store_log::StoreLog;
+use crate::start::tls_ports::TlsPorts;
+use crate::start::unjoined::WaitForSignal;
+use crate::start::wiring::{ClusterInfo, Core};
+use crate::start::{certificates, disk, ports, unjoined};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_config::options::NodeOptions;
+use flotilla_meta::fault::Fault;
+use flotilla_request::requests::Requests;
+use flotilla_request::view::View;
+use flotilla_telemetry::checks::{Health, Kind};
+use flotilla_telemetry::metrics::{Identity, Metrics};
+use flotilla_telemetry::security_log::SecurityLog;
+use multiraft::NodeId;
+use multiraft::host::Host;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+use store_redb::{Opened, Store};
+use tokio::sync::watch;
+use transport_quic::{Credentials, Transport};
+
+/// The longest time that a shutdown waits in each step: for requests in flight, for leadership transfers, and
+/// for connections to close.
+const DRAIN: Duration = Duration::from_secs(3);
+/// A shutdown step stops waiting if it makes no progress for this long, because writes can be blocked for
+/// many seconds by a checkpoint.
+const STUCK: Duration = Duration::from_secs(1);
+/// The polling interval while waiting during a shutdown.
+const LOOK: Duration = Duration::from_millis(5);
+
+/// A running node.
+pub(crate) struct Node {
+    id: NodeId,
+    /// A fingerprint of the nodes and ranges with which the cluster was created. It distinguishes clusters
+    /// that share a CA.
+    origin: u32,
+    view: View,
+    host: Host,
+    requests: Requests,
+    health: Arc<Health>,
+    metrics: Arc<Metrics>,
+    transport: Arc<Transport>,
+    store: Arc<Store>,
+    cluster_file: Arc<ClusterFile>,
+    cluster_info: ClusterInfo,
+    stop: watch::Sender<bool>,
+    tls: TlsPorts,
+    security_log: SecurityLog,
+    /// Serves Redis clients and HTTP.
+    gateways: Runtime,
+    /// Runs the background tasks and admin requests.
+    background: Runtime,
+    network: Runtime,
+}
+
+impl Node {
+    /// Starts the store, the network, the workers and the gateways. Returns `None` if a shutdown is requested
+    /// before the node belongs to a cluster.
+    pub(crate) fn start(plan: Plan, patience: WaitForSignal<'_>) -> Result<Option<Node>, Failure> {
+        let metrics = Arc::new(Metrics::new(&Identity {
+            cluster: plan.credentials.cluster.to_string(),
+            node: plan.options.node_id.0,
+        }));
+        certificates::note_expiry(&metrics, &plan.credentials);
+        let tls = TlsPorts::start(&plan.options, &metrics)?;
+        let security_log = open_security_log(&plan.options, &metrics)?;
+        refresh::options(&metrics, &plan.options);
+        let starting = |step| Progress::begin(plan.options.node_id, "starting", step);
+        let progress = starting("reading the log and the state file");
+        let opened = disk::open(&plan, &metrics)?;
+        // Stop the progress lines here, because a node that waits for a cluster logs its own message.
+        drop(progress);
+        let cluster_file = Arc::new(ClusterFile::open(&plan.options.data_dir, plan.options.node_id)?);
+        unjoined::check_new_address(&plan.options, &cluster_file)?;
+        if !cluster_file.belongs() && !belong(&plan, &tls, &metrics, &opened, &cluster_file, patience)? {
+            return Ok(None);
+        }
+        let _progress = starting("starting the workers and the gateways");
+        let bootstrap = Bootstrap::find(&plan.options, &cluster_file, &opened.groups)?;
+        let store_log = StoreLog::begin(plan.options.node_id, &opened.store.run_stats());
+        let core = Core::start(&plan, &metrics, opened, (bootstrap, cluster_file))?;
+        let node = Node::open(core, plan, tls, metrics, security_log)?;
+        let store_log = store_log.run(Arc::downgrade(&node.store));
+        node.background.handle().spawn(store_log);
+        Ok(Some(node))
+    }
+
+    /// Starts the gateways on one runtime and the background tasks on another.
+    fn open(
+        core: Core,
+        plan: Plan,
+        tls: TlsPorts,
+        metrics: Arc<Metrics>,
+        security_log: SecurityLog,
+    ) -> Result<Node, Failure> {
+        let id = plan.options.node_id;
+        let gateways = Runtime::start_pool(&format!("gateway-{}", id.0), plan.options.threads.gateway)?;
+        let background = Runtime::start(&format!("background-{}", id.0))?;
+        let (stop, stopping) = watch::channel(false);
+        let tasks = core.tasks(&plan, &metrics, background.handle());
+        let health = tasks.overview.health.clone();
+        tasks.overview.guard.set_sink(security_log.sink());
+        core.serve_native(&tasks.overview);
+        core.serve(
+            gateways.handle(),
+            plan.listeners,
+            &tls,
+            &tasks.overview,
+            &stopping,
+        )?;
+        core.campaign(id);
+        core.start_tasks(tasks, &stopping);
+        health.set_started();
+        Ok(Node {
+            id,
+            origin: core.bootstrap.origin,
+            view: core.view,
+            host: core.host,
+            requests: core.requests,
+            health,
+            metrics,
+            transport: core.transport,
+            store: core.store,
+            cluster_file: core.cluster_file,
+            cluster_info: core.cluster_info,
+            stop,
+            tls,
+            security_log,
+            gateways,
+            background,
+            network: core.network,
+        })
+    }
+
+    /// Returns the number of local groups whose leader is known, and the total number of groups with a
+    /// replica on this node.
+    pub(crate) fn known_leaders(&self) -> (usize, usize) {
+        self.view.known_leaders()
+    }
+
+    /// Returns the number of ranges in this node's route table.
+    pub(crate) fn ranges(&self) -> usize {
+        self.view.routes().descriptors().count()
+    }
+
+    /// Switches to the credentials that `read` returns whenever `files` change, unless they are unusable.
+    pub(super) fn watch_certificates(
+        &self,
+        files: Baseline,
+        read: impl Fn() -> Result<Credentials, Failure> + Send + Sync + 'static,
+    ) -> Arc<FileWatch> {
+        let (transport, metrics) = (Arc::downgrade(&self.transport), self.metrics.clone());
+        files.watch(self.background.handle(), move || {
+            let transport = transport.upgrade();
+            transport.is_some_and(|transport| certificates::reload(&transport, &metrics, read()))
+        })
+    }
+
+    /// Reloads the certificates of the QUIC port, which `quic` watches, and those of the Redis and HTTP ports.
+    pub(super) fn reload_certificates(&self, quic: &FileWatch) {
+        quic.reload();
+        self.tls.reload();
+    }
+
+    /// Opens the file of the security log again, after it was rotated.
+    pub(crate) fn reopen_security_log(&self) {
+        self.security_log.reopen();
+    }
+
+    /// Contacts the `--join` addresses in the background. Requests a shutdown if they belong to another
+    /// cluster, and otherwise uses them to find nodes that have moved.
+    pub(crate) fn check_joins(&self, joins: Joins, tell: Sender<ProcessEvent>) {
+        let (origin, transport) = (self.origin, Arc::downgrade(&self.transport));
+        let knows_members = self.cluster_file.knows_members();
+        self.background.handle().spawn(async move {
+            match joins.compare(origin, knows_members).await {
+                Ok(()) => joins.find_moved(origin, &transport).await,
+                // fails only if the process is already exiting
+                Err(failure) => drop(tell.send(ProcessEvent::GiveUp(failure))),
+            }
+        });
+    }
+
+    /// Spawns a task that requests a shutdown if the QUIC socket fails permanently.
+    pub(crate) fn watch_port(&self, tell: Sender<ProcessEvent>) {
+        let lost = ports::lost(&self.transport);
+        self.background.handle().spawn(async move {
+            // fails only if the process is already exiting
+            let _ = tell.send(ProcessEvent::GiveUp(lost.await));
+        });
+    }
+
+    /// Transfers leadership to other nodes, and waits briefly for the transfers. Does not wait for groups
+    /// that have no other live replica.
+    fn lead_no_more(&self) {
+        let live = || live_peers(&self.transport);
+        let fit = live()
+            .into_iter()
+            .filter(|node| self.cluster_info.may_lead(*node));
+        hand_over(&self.view, &self.host, &live(), &fit.collect());
+        wait_for_none(|| self.view.led_here_with(&live()).len());
+    }
+
+    /// Runs the checks of `/livez`, and returns `true` if they pass.
+    pub(crate) fn is_live(&self) -> bool {
+        self.health.report(Kind::Live).passed
+    }
+
+    /// Makes `/readyz` fail, and keeps serving clients for `delay`.
+    pub(crate) fn announce_stop(&self, delay: Duration) {
+        self.health.set_draining();
+        // pace: Load balancers poll `/readyz`, and cannot report that they have noticed the failure.
+        std::thread::sleep(delay);
+    }
+
+    /// Stops accepting clients, and waits briefly for the requests in flight to complete.
+    pub(crate) fn drain(&self) {
+        self.health.set_draining();
+        // Report the shutdown as a fault, so that other nodes do not transfer leadership back to this one.
+        self.cluster_info.fitness.set(Fault::Stopping, true);
+        // Sending fails if all receivers have already been dropped.
+        let _ = self.stop.send(true);
+        wait_for_none(|| usize::try_from(self.requests.under_way()).unwrap_or(0));
+    }
+
+    /// Shuts down this node while the rest of the cluster keeps running: drains requests, transfers
+    /// leadership, then stops.
+    pub(crate) fn leave(self) {
+        let progress = Progress::begin(self.id, "stopping", "waiting for requests in flight");
+        self.drain();
+        progress.step("transferring leadership");
+        self.lead_no_more();
+        self.end(&progress);
+    }
+
+    /// Stops everything and closes the store.
+    pub(crate) fn stop(self) {
+        let progress = Progress::begin(self.id, "stopping", "");
+        self.end(&progress);
+    }
+
+    fn end(self, progress: &Progress) {
+        progress.step("stopping the workers and closing connections");
+        self.requests.stop();
+        self.host.stop();
+        self.network.handle().block_on(self.transport.shutdown());
+        self.gateways.stop(DRAIN);
+        self.background.stop(DRAIN);
+        self.network.stop(DRAIN);
+        drop(self.security_log);
+        progress.step("closing the state file and the log");
+        self.cluster_file.keep_records();
+        match Arc::into_inner(self.store) {
+            Some(store) => {
+                let (started, before) = (Instant::now(), store.stats());
+                let closed = store.close_soon();
+                let (took, log_bytes) = (started.elapsed(), before.ring_used_bytes);
+                tracing::info!(
+                    node = self.id.0,
+                    ?closed,
+                    ?took,
+                    log_bytes,
+                    "closed the state file and the log"
+                );
+            }
+            None => tracing::warn!(
+                node = self.id.0,
+                "cannot close the store, because it is still in use; the next start will recover it as \
+                 after a crash"
+            ),
+        }
+    }
+}
+
+fn open_security_log(options: &NodeOptions, metrics: &Metrics) -> Result<SecurityLog, Failure> {
+    let path = options.security_log.as_deref();
+    SecurityLog::open(options.node_id, path, &metrics.security).map_err(|error| {
+        let path = path.unwrap_or(Path::new("")).display();
+        Failure::new(
+            Code::Configuration,
+            format!("cannot open the security log {path}: {error}"),
+        )
+        .hint("create its directory and let the node's user write to it, or change security_log.file")
+    })
+}
+
+/// Makes a new node a member of a cluster. Creates the cluster if `initial_cluster` is set, and otherwise
+/// waits for a join or `flotilla init`. Returns `false` if a shutdown is requested first.
+fn belong(
+    plan: &Plan,
+    tls: &TlsPorts,
+    metrics: &Arc<Metrics>,
+    opened: &Opened,
+    cluster_file: &Arc<ClusterFile>,
+    patience: WaitForSignal<'_>,
+) -> Result<bool, Failure> {
+    let options = &plan.options;
+    if !options.initial_cluster.is_empty() {
+        return cluster_file.found(&Founding::of(options)).map(|()| true);
+    }
+    if !opened.groups.is_empty() {
+        let message = format!(
+            "{} contains ranges, but no cluster.json",
+            options.data_dir.display()
+        );
+        return Err(Failure::new(Code::Corruption, message)
+            .hint("restore the file, or replace this node; see docs/operating/nodes.md"));
+    }
+    let newcomer = Newcomer::of(opened.file_uuid, meta_sync::member(options));
+    unjoined::wait(plan, tls, metrics, cluster_file, newcomer, patience)
+}
+
+/// Polls `left` until it returns 0, has not decreased for `STUCK`, or `DRAIN` has elapsed.
+fn wait_for_none(left: impl Fn() -> usize) {
+    let started = Instant::now();
+    let (mut least, mut since) = (left(), started);
+    while least > 0 && since.elapsed() < STUCK && started.elapsed() < DRAIN {
+        // pace: The remaining work completes on other threads, so wait before polling `left` again.
+        std::thread::sleep(LOOK);
+        let now = left();
+        if now < least {
+            (least, since) = (now, Instant::now());
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The inputs from which a node is started.
+
+use super::ports::Listeners;
+use flotilla_config::options::NodeOptions;
+use transport_quic::Credentials;
+
+/// The inputs from which a node is started.
+pub(crate) struct Plan {
+    /// The node's validated configuration.
+    pub(crate) options: NodeOptions,
+    /// The certificates and private key that identify the node.
+    pub(crate) credentials: Credentials,
+    /// The node's TCP listeners, which are already bound.
+    pub(crate) listeners: Listeners,
+    /// The options with which the store is opened.
+    pub(crate) store: store_redb::Options,
+}

@@ -1,0 +1,210 @@
+//! The handlers to which the transport delivers calls from other nodes and from native clients.
+//!
+//! The transport starts before the components that serve these calls. Until those are installed, calls from
+//! nodes are rejected and calls from clients are dropped. This module also builds the Redis gateway's options
+//! and loads the QUIC secret.
+
+use crate::access::LocalTable;
+use crate::access::exchange::EXCHANGE;
+use crate::admin::Overview;
+use crate::admin::inquiry::INQUIRY;
+use crate::admin::spans::peers::SPAN_CALL;
+use crate::cluster::catch_up;
+use crate::cluster::gossip::GossipSource;
+use crate::cluster::heartbeats::Heartbeater;
+use crate::cluster::usage::UsageSource;
+use crate::gateway::native::{Connection, Native};
+use crate::start::write_durably;
+use bytes::Bytes;
+use flotilla_access::Guard;
+use flotilla_config::exit::{Code, Failure, directory};
+use flotilla_request::requests::{Requests, refusal};
+use flotilla_resp::{RespCounters, RespOptions};
+use multiraft::host::Rafts;
+use multiraft::{NodeId, Refusal};
+use rustls::pki_types::CertificateDer;
+use std::path::Path;
+use std::sync::{Arc, OnceLock, Weak};
+use transport_quic::{CallSink, Client, ClientSession, ClientSink, Reply};
+
+/// Handles calls from other nodes, most of which are forwarded client requests.
+pub(crate) struct Calls {
+    /// The table of users. It is available from the start, because peers that start too wait for it.
+    users: Arc<LocalTable>,
+    answerers: OnceLock<Answerers>,
+    overview: OnceLock<Weak<Overview>>,
+}
+
+/// The components that answer each kind of call from another node.
+struct Answerers {
+    requests: Requests,
+    gossip: GossipSource,
+    heartbeater: Arc<Heartbeater>,
+    usage: UsageSource,
+    rafts: Rafts,
+}
+
+impl Calls {
+    pub(crate) fn new(users: Arc<LocalTable>) -> Calls {
+        Calls {
+            users,
+            answerers: OnceLock::new(),
+            overview: OnceLock::new(),
+        }
+    }
+
+    /// Installs the components that answer calls from other nodes. Must be called only once.
+    pub(crate) fn set(
+        &self,
+        requests: Requests,
+        gossip: GossipSource,
+        heartbeater: Arc<Heartbeater>,
+        usage: UsageSource,
+        rafts: Rafts,
+    ) {
+        let answerers = Answerers {
+            requests,
+            gossip,
+            heartbeater,
+            usage,
+            rafts,
+        };
+        assert!(self.answerers.set(answerers).is_ok(), "set once");
+    }
+
+    /// Installs the `Overview` that answers admin queries about this node. Must be called only once.
+    pub(crate) fn set_overview(&self, overview: &Arc<Overview>) {
+        assert!(self.overview.set(Arc::downgrade(overview)).is_ok(), "set once");
+    }
+}
+
+impl CallSink for Calls {
+    fn call(&self, from: NodeId, payload: Bytes, reply: Reply) {
+        if payload.first() == Some(&EXCHANGE) {
+            let users = self.users.clone();
+            tokio::spawn(async move { reply.send(users.respond(&payload).await) });
+            return;
+        }
+        if payload.first() == Some(&INQUIRY)
+            && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
+        {
+            return overview.respond(payload, move |answer| reply.send(answer));
+        }
+        if payload.first() == Some(&SPAN_CALL)
+            && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
+        {
+            return overview.serve_peer(&payload, move |answer| reply.send(answer));
+        }
+        let Some(answerers) = self.answerers.get() else {
+            return reply.send(refusal(Refusal::NotLeader(None)));
+        };
+        let Answerers {
+            requests,
+            gossip,
+            heartbeater,
+            usage,
+            rafts,
+        } = answerers;
+        if let Some(request) = catch_up::Request::decode(&payload) {
+            let rafts = rafts.clone();
+            tokio::spawn(async move { reply.send(request.answer(&rafts).await) });
+            return;
+        }
+        let answer = gossip
+            .answer(&payload)
+            .or_else(|| heartbeater.answer(from, &payload))
+            .or_else(|| usage.answer(&payload));
+        match answer {
+            Some(answer) => reply.send(answer),
+            None => requests.serve(payload, Box::new(move |answer| reply.send(answer))),
+        }
+    }
+}
+
+/// Handles requests from native clients.
+pub(crate) struct Clients {
+    guard: Arc<Guard>,
+    gateway: Arc<OnceLock<Native<Reply>>>,
+}
+
+impl Clients {
+    pub(crate) fn new(guard: Arc<Guard>) -> Clients {
+        Clients {
+            guard,
+            gateway: Arc::default(),
+        }
+    }
+
+    /// Installs the gateway that serves native clients. Must be called only once.
+    pub(crate) fn set(&self, native: Native<Reply>) {
+        assert!(self.gateway.set(native).is_ok(), "set once");
+    }
+}
+
+impl ClientSink for Clients {
+    /// Drops the request. It is called only for a client whose certificate has no fingerprint.
+    fn call(&self, _client: &Arc<Client>, _payload: Bytes, _reply: Reply) {}
+
+    fn session(
+        &self,
+        client: &Arc<Client>,
+        certificate: &CertificateDer<'_>,
+    ) -> Option<Arc<dyn ClientSession>> {
+        let connection = Connection::open(&self.gateway, &self.guard, client, certificate)?;
+        Some(Arc::new(connection))
+    }
+}
+
+/// Builds the Redis gateway's options from the node's options.
+pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) -> RespOptions {
+    let options = &overview.options;
+    RespOptions {
+        guard: overview.guard.clone(),
+        allow_flush: options.resp.allow_flush,
+        databases: options.resp.databases,
+        strict: options.resp.strict,
+        exactly_once: options.resp.exactly_once,
+        key_bytes_max: options.limits.key_bytes_max,
+        value_bytes_max: options.limits.value_bytes_max,
+        clients_max: options.resp.connections_max,
+        request_timeout: options.limits.request_timeout,
+        script_directory: Some(options.data_dir.join("scripts")),
+        counters: counters.clone(),
+        slow: overview.slow.clone(),
+        top: overview.top.clone(),
+        ..RespOptions::default()
+    }
+}
+
+/// Returns the secret of the node's QUIC endpoint. The first start generates it and saves it in the data
+/// directory.
+pub(crate) fn secret(directory: &Path) -> Result<[u8; 32], Failure> {
+    let path = directory.join("quic.secret");
+    let failed =
+        |error: std::io::Error| directory::refused(directory, format!("{}: {error}", path.display()), &error);
+    match std::fs::read(&path) {
+        Ok(bytes) => bytes.try_into().map_err(|_| {
+            Failure::new(
+                Code::Corruption,
+                format!("{} is corrupt: it must contain exactly 32 bytes", path.display()),
+            )
+            .hint(
+                "delete the file; the node creates a new one, and its peers only take a little longer to \
+                 notice this restart",
+            )
+        }),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            let mut secret = [0; 32];
+            let provider = rustls::crypto::aws_lc_rs::default_provider();
+            provider.secure_random.fill(&mut secret).map_err(|_| {
+                Failure::new(
+                    Code::Failed,
+                    "cannot get random numbers from the operating system",
+                )
+            })?;
+            write_durably(&path, &secret).map_err(failed)?;
+            Ok(secret)
+        }
+        Err(error) => Err(failed(error)),
+    }
+}

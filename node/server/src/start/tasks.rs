@@ -1,0 +1,352 @@
+//! Creates and starts the background tasks of a node.
+//!
+//! The tasks share one thread, which serves no clients. A busy Redis connection therefore cannot delay the
+//! node's heartbeats or the scheduler, and a long round of planning cannot delay a reply.
+
+use crate::access::Synchronizer;
+use crate::admin::Overview;
+use crate::admin::monitor::Monitor;
+use crate::cluster::clocks::Clocks;
+use crate::cluster::{bootstrap, departure};
+use crate::meta_client::MetaClient;
+use crate::ranges::audit::Auditor;
+use crate::ranges::expiry::expire;
+use crate::ranges::kept_log::LogTrimmer;
+use crate::ranges::local::Process;
+use crate::ranges::merge::{Merger, Remover};
+use crate::ranges::meta_sync::MetaSync;
+use crate::ranges::replicate::Replicator;
+use crate::ranges::split::Splitter;
+use crate::ranges::split_auto::AutoSplit;
+use crate::ranges::split_journal::{JournalWriter, SplitJournal};
+use crate::ranges::step_aside::StepAside;
+use crate::ranges::{merge, meta_sync, upkeep};
+use crate::scheduler::Scheduler;
+use crate::scheduler::gather::Gatherer;
+use crate::start::plan::Plan;
+use crate::start::runtime::stopped;
+use crate::start::wiring::Core;
+use flotilla_config::options::NodeOptions;
+use flotilla_service::Service;
+use flotilla_telemetry::checks::Health;
+use flotilla_telemetry::metrics::{Api, Metrics};
+use multiraft::NodeId;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+/// The background tasks of a node that has not started them yet.
+pub(super) struct Tasks {
+    /// The state that the tasks share with the admin API.
+    pub(super) overview: Arc<Overview>,
+    journal_writer: JournalWriter,
+}
+
+impl Core {
+    /// Creates the state of the background tasks. Admin requests will run on `runtime` too.
+    pub(super) fn tasks(&self, plan: &Plan, metrics: &Arc<Metrics>, runtime: &Handle) -> Tasks {
+        let (health, monitor) = self.health(&plan.options, metrics);
+        let (auto_split, journal_writer) = self.auto_split(&plan.options, metrics);
+        let cluster = plan.credentials.cluster.to_string();
+        let overview = self.overview(&plan.options, cluster, (&health, monitor), runtime, &auto_split);
+        Tasks {
+            overview: Arc::new(overview),
+            journal_writer,
+        }
+    }
+
+    /// Starts all background tasks. The periodic ones exit when `stopping` becomes `true`.
+    pub(super) fn start_tasks(&self, tasks: Tasks, stopping: &watch::Receiver<bool>) {
+        let Tasks {
+            overview,
+            journal_writer,
+        } = tasks;
+        let runtime = &overview.runtime;
+        self.start_range_tasks(&overview, stopping.clone());
+        runtime.spawn(journal_writer.run());
+        runtime.spawn(departure::log(
+            self.cluster_info.node_list.subscribe(),
+            overview.node,
+        ));
+        if let Some(born) = &self.bootstrap.born {
+            let born = born.iter().map(|group| self.host.raft(*group));
+            runtime.spawn(bootstrap::confirm(born.collect(), self.cluster_file.clone()));
+        }
+        self.start_cluster_tasks(&overview, stopping.clone());
+    }
+
+    /// Starts the tasks that maintain the ranges that this node leads, and the scheduler.
+    fn start_range_tasks(&self, overview: &Overview, stopping: watch::Receiver<bool>) {
+        let Overview {
+            options,
+            metrics,
+            gatherer,
+            ..
+        } = overview;
+        let service = self.requests.service(Api::Internal);
+        let replicator = self.replicator(options.node_id, service.clone());
+        let auto_split = overview.auto_split.clone();
+        let auditor = self.auditor(options, metrics, service);
+        let scheduler = self.scheduler(gatherer);
+        let step_aside = self.step_aside(options, metrics);
+        let remover = Remover {
+            client: gatherer.client.clone(),
+            view: self.view.clone(),
+            intake: self.host.intake().clone(),
+        };
+        let trimmer = LogTrimmer {
+            view: self.view.clone(),
+            rafts: self.host.rafts(),
+            store: Arc::downgrade(&self.store),
+            loads: self.loads.clone(),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
+        };
+        overview.runtime.spawn(async move {
+            tokio::select! {
+                () = replicator.run() => {}
+                () = auto_split.run() => {}
+                () = auditor.run() => {}
+                () = scheduler.run() => {}
+                () = step_aside.run() => {}
+                () = remover.run() => {}
+                () = trimmer.run() => {}
+                () = stopped(stopping) => {}
+            }
+        });
+    }
+
+    /// Starts the tasks that keep this node's view of the cluster up to date.
+    fn start_cluster_tasks(&self, overview: &Arc<Overview>, stopping: watch::Receiver<bool>) {
+        let service = self.requests.service(Api::Internal);
+        let meta_sync = self.meta_sync(&overview.options, service.clone());
+        let heartbeater = self.heartbeater.clone();
+        let (runtime, overview) = (&overview.runtime, overview.clone());
+        runtime.spawn(async move {
+            tokio::select! {
+                () = meta_sync.run() => {}
+                () = heartbeater.run() => {}
+                () = overview.access.run() => {}
+                () = overview.clone().monitor_health() => {}
+                () = overview.clone().keep_history() => {}
+                () = upkeep::sample(&overview.loads) => {}
+                () = crate::admin::spans::peers::expire_pins(&overview.view) => {}
+                () = keep_time(&overview.clocks) => {}
+                () = upkeep::locate(&overview.view, overview.node, &overview.audits, &service) => {}
+                () = stopped(stopping) => {}
+            }
+        });
+    }
+
+    fn overview(
+        &self,
+        options: &NodeOptions,
+        cluster: String,
+        (health, monitor): (&Arc<Health>, Arc<Monitor>),
+        runtime: &Handle,
+        auto_split: &Arc<AutoSplit>,
+    ) -> Overview {
+        Overview {
+            node: options.node_id,
+            cluster,
+            origin: self.bootstrap.origin,
+            cluster_file: self.cluster_file.clone(),
+            meta: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
+            node_list: self.cluster_info.node_list.subscribe(),
+            placement: self.cluster_info.placement.subscribe(),
+            backups: self.cluster_info.backups.subscribe(),
+            ids: self.cluster_info.ids.clone(),
+            rafts: self.host.rafts(),
+            requests: self.requests.clone(),
+            loads: self.loads.clone(),
+            auto_split: auto_split.clone(),
+            audits: self.audits.clone(),
+            clocks: self.clocks(options, &auto_split.metrics),
+            gatherer: self.gatherer(options),
+            orders: Arc::default(),
+            guard: self.users.guard.clone(),
+            access: self.synchronizer(options.node_id, runtime),
+            view: self.view.clone(),
+            transport: Arc::downgrade(&self.transport),
+            health: health.clone(),
+            monitor,
+            store: Arc::downgrade(&self.store),
+            metrics: auto_split.metrics.clone(),
+            slow: self.slow.clone(),
+            top: Arc::default(),
+            options: options.clone(),
+            history: std::sync::Mutex::default(),
+            started: Instant::now(),
+            runtime: runtime.clone(),
+        }
+    }
+
+    /// Creates the task that performs automatic and requested splits, and the writer that records them in the
+    /// meta group's journal.
+    fn auto_split(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> (Arc<AutoSplit>, JournalWriter) {
+        let client = MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT);
+        let (journal, journal_writer) = SplitJournal::new(options.node_id, metrics, client.clone());
+        let auto_split = AutoSplit {
+            meta: client,
+            node: options.node_id,
+            options: options.split,
+            view: self.view.clone(),
+            loads: self.loads.clone(),
+            rafts: self.host.rafts(),
+            metrics: metrics.clone(),
+            splitter: Splitter {
+                service: self.requests.service(Api::Internal),
+                view: self.view.clone(),
+                ids: self.cluster_info.ids.clone(),
+                journal,
+                workers: self.host.intake().workers() as u64,
+            },
+            known: std::sync::Mutex::default(),
+            spreads: self.cluster_file.spreads(),
+        };
+        (Arc::new(auto_split), journal_writer)
+    }
+
+    /// Creates the task that distributes the table of users, and lets it perform the guard's edits.
+    fn synchronizer(&self, node: NodeId, runtime: &Handle) -> Arc<Synchronizer> {
+        let synchronizer = Arc::new(Synchronizer {
+            node,
+            local: self.users.clone(),
+            cluster_file: self.cluster_file.clone(),
+            meta: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
+            transport: Arc::downgrade(&self.transport),
+            view: self.view.clone(),
+            editing: tokio::sync::Mutex::default(),
+        });
+        synchronizer.accept_edits(runtime);
+        synchronizer
+    }
+
+    fn auditor(&self, options: &NodeOptions, metrics: &Arc<Metrics>, service: Arc<dyn Service>) -> Auditor {
+        Auditor {
+            options: options.audit,
+            service,
+            view: self.view.clone(),
+            audits: self.audits.clone(),
+            intake: self.host.intake().clone(),
+            metrics: metrics.clone(),
+        }
+    }
+
+    fn clocks(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> Arc<Clocks> {
+        Arc::new(Clocks {
+            node: options.node_id,
+            clock: self.host.intake().clock(),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
+            expiries: self.expiries.clone(),
+            view: self.view.clone(),
+            fitness: self.cluster_info.fitness.clone(),
+            metrics: metrics.clone(),
+            service: self.requests.service(Api::Internal),
+            cluster_file: self.cluster_file.clone(),
+            transport: Arc::downgrade(&self.transport),
+            confirmation: std::sync::Mutex::default(),
+            compared: std::sync::Mutex::default(),
+            step: std::sync::Mutex::default(),
+        })
+    }
+
+    fn gatherer(&self, options: &NodeOptions) -> Arc<Gatherer> {
+        Arc::new(Gatherer {
+            node: options.node_id,
+            client: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
+            transport: Arc::downgrade(&self.transport),
+            usage: self
+                .cluster_info
+                .usage_source(options.node_id, &self.loads, &self.audits, &self.view),
+            fitness: self.cluster_info.fitness.clone(),
+            started: Instant::now(),
+            dead_after: options.placement.dead_after,
+            split_bytes: options.split.bytes,
+            usual: std::sync::Mutex::default(),
+            map: std::sync::Mutex::default(),
+        })
+    }
+
+    fn scheduler(&self, gatherer: &Arc<Gatherer>) -> Scheduler {
+        Scheduler {
+            client: gatherer.client.clone(),
+            gatherer: gatherer.clone(),
+            view: self.view.clone(),
+        }
+    }
+
+    fn step_aside(&self, options: &NodeOptions, metrics: &Arc<Metrics>) -> StepAside {
+        StepAside {
+            node: options.node_id,
+            view: self.view.clone(),
+            rafts: self.host.rafts(),
+            store: Arc::downgrade(&self.store),
+            transport: Arc::downgrade(&self.transport),
+            fitness: self.cluster_info.fitness.clone(),
+            metrics: metrics.clone(),
+            turns: self.turns.clone(),
+            node_list: self.cluster_info.node_list.subscribe(),
+            heartbeats: self.cluster_info.heartbeats.subscribe(),
+            delay: options.raft.election_timeout_max,
+        }
+    }
+
+    fn replicator(&self, node: NodeId, service: Arc<dyn Service>) -> Arc<Replicator<Process>> {
+        Arc::new(Replicator {
+            node,
+            merger: Merger {
+                node,
+                service: service.clone(),
+                client: MetaClient::new(service.clone(), meta_sync::REQUEST_TIMEOUT),
+                timeout: merge::TIMEOUT,
+            },
+            client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),
+            view: self.view.clone(),
+            local: Process {
+                loads: self.loads.clone(),
+                rafts: self.host.rafts(),
+                transport: Arc::downgrade(&self.transport),
+                heartbeats: self.cluster_info.heartbeats.subscribe(),
+                notes: self.cluster_info.notes.clone(),
+                space_rejections: self.turns.space_rejections.clone(),
+            },
+            node_list: self.cluster_info.node_list.subscribe(),
+            placement: self.cluster_info.placement.subscribe(),
+            due: self.lacking.clone(),
+            recent: std::sync::Mutex::default(),
+        })
+    }
+
+    fn meta_sync(&self, options: &NodeOptions, service: Arc<dyn Service>) -> MetaSync {
+        MetaSync {
+            client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),
+            member: meta_sync::member(options),
+            file: self.file,
+            founding: self.bootstrap.founding.clone(),
+            view: self.view.clone(),
+            ids: self.cluster_info.ids.clone(),
+            due: self.due.clone(),
+            node_list: self.cluster_info.node_list.clone(),
+            placement: self.cluster_info.placement.clone(),
+            backups: self.cluster_info.backups.clone(),
+            unknown_nodes: self.cluster_info.unknown_nodes.clone(),
+            cluster_file: self.cluster_file.clone(),
+            transport: Arc::downgrade(&self.transport),
+            fixed: options.initial_cluster.iter().map(|(node, _)| *node).collect(),
+            is_new: self.bootstrap.born.as_ref().is_some_and(|born| !born.is_empty()),
+            began: Instant::now(),
+            rival: self.cluster_info.rival.clone(),
+        }
+    }
+}
+
+/// Waits until the node has a time that it can use, and then compares the clocks and removes expired keys.
+async fn keep_time(clocks: &Clocks) {
+    clocks.wait_for_time().await;
+    tokio::select! {
+        () = clocks.watch() => {}
+        () = expire(&clocks.expiries, clocks.clock, &clocks.view, &clocks.service) => {}
+    }
+}

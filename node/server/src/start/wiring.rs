@@ -1,0 +1,497 @@
+//! Connects the store, the network, the workers and the routing of requests.
+
+use crate::access::LocalTable;
+use crate::cluster::admission::{Admission, Introduction};
+use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::clocks::{cluster_size, must_wait, refusal_while_waiting};
+use crate::cluster::cluster_file::{ClusterFile, Founding};
+use crate::cluster::fitness::Fitness;
+use crate::cluster::gossip::GossipSource;
+use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
+use crate::cluster::usage::{Notes, UsageSource};
+use crate::meta_client::{Due, Ids};
+use crate::start::plan::Plan;
+use crate::start::ports::transport_failure;
+use crate::start::runtime::Runtime;
+use crate::start::sinks;
+use crate::start::workers::{Frames, TracedSink, TracedStorage};
+use crate::turns::Turns;
+use flotilla_config::exit::Failure;
+use flotilla_config::options::NodeOptions;
+use flotilla_kv::feature_level::ACCESS_LEVEL;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_meta::{LastBackup, NodeList, NodeState, Placement};
+use flotilla_request::apply::{Audits, Expiries, Loads, Machine, Watch};
+use flotilla_request::requests::{Call, CallFailed, LevelCheck, Push, Requests, Wiring, WorkerOf};
+use flotilla_request::view::View;
+use flotilla_resp::RespCounters;
+use flotilla_service::slow::SlowLog;
+use flotilla_telemetry::metrics::Metrics;
+use flotilla_telemetry::stages::WriteTrace;
+use multiraft::host::{Host, HostClock, Intake, WorkerParts};
+use multiraft::{
+    CompletionSink, Control, Event, GroupId, InboxLimits, NodeId, Options, Outcome, RestoredGroup,
+    WorkerOptions,
+};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
+use store_redb::{Opened, Store};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use transport_quic::{CallError, Config, NotSent, Sinks, Transport};
+
+/// Whether the host clock keeps advancing while the machine is suspended. Leases are only safe if it does.
+const COUNTS_SUSPENSION: bool = cfg!(target_os = "linux");
+
+/// The parts of a `Bootstrap` that are still needed after the creation of its replicas has been queued.
+pub(super) struct BootstrapState {
+    pub(super) origin: u32,
+    pub(super) founding: Option<Founding>,
+    pub(super) here: Vec<RangeDescriptor>,
+    /// The groups whose replicas this start creates. `None` if the bootstrap was already confirmed, after
+    /// which no start creates missing replicas.
+    pub(super) born: Option<Vec<GroupId>>,
+}
+
+/// The components of a node that start before the gateways: the store, the transport, the workers and request
+/// routing.
+pub(super) struct Core {
+    pub(super) bootstrap: BootstrapState,
+    pub(super) cluster_file: Arc<ClusterFile>,
+    /// The UUID of the state file.
+    pub(super) file: u128,
+    /// The ranges whose changes must be reported to the meta group.
+    pub(super) due: Arc<Due>,
+    /// The ranges that must be checked for missing replicas.
+    pub(super) lacking: Arc<Due>,
+    pub(super) view: View,
+    pub(super) turns: Arc<Turns>,
+    pub(super) host: Host,
+    pub(super) loads: Arc<Loads>,
+    pub(super) audits: Arc<Audits>,
+    pub(super) requests: Requests,
+    pub(super) expiries: Arc<Expiries>,
+    pub(super) transport: Arc<Transport>,
+    pub(super) calls: Arc<sinks::Calls>,
+    pub(super) clients: Arc<sinks::Clients>,
+    pub(super) users: Arc<LocalTable>,
+    pub(super) slow: Arc<SlowLog>,
+    pub(super) cluster_info: ClusterInfo,
+    pub(super) heartbeater: Arc<Heartbeater>,
+    pub(super) store: Arc<Store>,
+    pub(super) resp_counters: Arc<RespCounters>,
+    pub(super) network: Runtime,
+}
+
+/// This node's latest information about the cluster, shared between its tasks.
+#[derive(Clone, Default)]
+pub(super) struct ClusterInfo {
+    pub(super) node_list: watch::Sender<NodeList>,
+    /// The latest placement information from the meta group, including the moves that it has ordered.
+    pub(super) placement: watch::Sender<Option<Placement>>,
+    /// The last backup of each repository, or `None` until the meta group has responded.
+    pub(super) backups: watch::Sender<Option<Vec<LastBackup>>>,
+    pub(super) ids: Arc<Ids>,
+    /// Notified when an unknown node tries to connect.
+    pub(super) unknown_nodes: Arc<Notify>,
+    /// The latest heartbeat from each of the other nodes.
+    pub(super) heartbeats: watch::Sender<Heartbeats>,
+    /// This node's own faults, which it reports in its heartbeats.
+    pub(super) fitness: Arc<Fitness>,
+    /// The learners and recent moves of ranges, which this node adds to its usage report for the scheduler.
+    pub(super) notes: Arc<Notes>,
+    /// Set to a node that knows this node's ID but belongs to another cluster with the same CA.
+    pub(super) rival: Arc<OnceLock<NodeId>>,
+}
+
+impl ClusterInfo {
+    /// Returns `true` if `node` is a suitable leader: its state is `Joined`, and it has reported no faults.
+    pub(super) fn may_lead(&self, node: NodeId) -> bool {
+        let (node_list, heartbeats) = (self.node_list.borrow(), self.heartbeats.borrow());
+        let mut nodes = node_list.news.iter().flat_map(|news| &news.nodes);
+        let is_joined = nodes.any(|record| record.member.node == node && record.state == NodeState::Joined);
+        is_joined
+            && heartbeats
+                .get(&node)
+                .is_none_or(|heard| heard.condition.faults == 0)
+    }
+
+    pub(super) fn usage_source(
+        &self,
+        node: NodeId,
+        loads: &Arc<Loads>,
+        audits: &Arc<Audits>,
+        view: &View,
+    ) -> UsageSource {
+        UsageSource {
+            node,
+            loads: loads.clone(),
+            audits: audits.clone(),
+            view: view.clone(),
+            notes: self.notes.clone(),
+        }
+    }
+
+    fn gossip_source(&self, transport: &Arc<Transport>) -> GossipSource {
+        GossipSource {
+            node_list: self.node_list.subscribe(),
+            transport: Arc::downgrade(transport),
+        }
+    }
+
+    fn heartbeater(
+        &self,
+        transport: &Arc<Transport>,
+        store: &Arc<Store>,
+        cluster_file: &Arc<ClusterFile>,
+        (expiries, host_clock): (&Arc<Expiries>, HostClock),
+    ) -> Arc<Heartbeater> {
+        Arc::new(Heartbeater {
+            heard: self.heartbeats.clone(),
+            cluster_file: cluster_file.clone(),
+            transport: Arc::downgrade(transport),
+            store: Arc::downgrade(store),
+            expiries: expiries.clone(),
+            host_clock,
+            fitness: self.fitness.clone(),
+        })
+    }
+}
+
+/// The handlers for incoming network traffic.
+struct Incoming {
+    intake: Intake,
+    calls: Arc<sinks::Calls>,
+    clients: Arc<sinks::Clients>,
+    unknown_nodes: Arc<Notify>,
+    rival: Arc<OnceLock<NodeId>>,
+}
+
+impl Incoming {
+    fn new(intake: &Intake, cluster_info: &ClusterInfo, users: &Arc<LocalTable>) -> Incoming {
+        Incoming {
+            intake: intake.clone(),
+            calls: Arc::new(sinks::Calls::new(users.clone())),
+            clients: Arc::new(sinks::Clients::new(users.guard.clone())),
+            unknown_nodes: cluster_info.unknown_nodes.clone(),
+            rival: cluster_info.rival.clone(),
+        }
+    }
+
+    /// Starts the transport on the QUIC port, for other nodes and native clients.
+    fn listen(
+        &self,
+        plan: &Plan,
+        opened: &Opened,
+        origin: u32,
+        cluster_file: &Arc<ClusterFile>,
+        network: &Handle,
+    ) -> Result<Arc<Transport>, Failure> {
+        let starts = cluster_file.begin(opened.incarnation, opened.last_record)?;
+        let introduction = Introduction::of(origin, opened.file_uuid, starts);
+        let peers = peers(&plan.options, cluster_file);
+        let config = config(plan, opened.incarnation, &introduction, peers)?;
+        let sinks = self.sinks(&opened.store, origin, cluster_file);
+        Transport::start(config, network, sinks).map_err(transport_failure)
+    }
+
+    fn sinks(&self, store: &Store, origin: u32, cluster_file: &Arc<ClusterFile>) -> Sinks {
+        Sinks {
+            frames: Arc::new(Frames(self.intake.clone())),
+            calls: self.calls.clone(),
+            clients: self.clients.clone(),
+            bulk: Arc::new(self.intake.snapshots(store.staging())),
+            gate: Arc::new(Admission {
+                origin,
+                cluster_file: cluster_file.clone(),
+                unknown_nodes: self.unknown_nodes.clone(),
+                rival: self.rival.clone(),
+                judging: Mutex::default(),
+            }),
+        }
+    }
+}
+
+impl Core {
+    /// Starts the network and the workers.
+    pub(super) fn start(
+        plan: &Plan,
+        metrics: &Arc<Metrics>,
+        opened: Opened,
+        (bootstrap, cluster_file): (Bootstrap, Arc<ClusterFile>),
+    ) -> Result<Core, Failure> {
+        let (id, workers) = (plan.options.node_id, plan.options.workers);
+        let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
+        let network = start_network(&plan.options)?;
+        let intake = Intake::new(workers, InboxLimits::default());
+        let (cluster_info, view) = (ClusterInfo::default(), View::default());
+        let users = open_users(&plan.options, &opened, &cluster_file);
+        let incoming = Incoming::new(&intake, &cluster_info, &users);
+        let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
+        let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
+        let bootstrap = order_births(&view, &intake, bootstrap);
+        let expiries = Expiries::begin(&intake.clock(), cluster_size(&cluster_file, id));
+        let (loads, audits) = (Arc::new(Loads::default()), Arc::new(Audits::default()));
+        opened.store.set_merge_threads(plan.options.threads.merge);
+        opened.store.start(sinks_of(&intake, &transport, &traces));
+        let watch = |trace: &Arc<WriteTrace>| Watch {
+            metrics: metrics.clone(),
+            trace: trace.clone(),
+            expiries: expiries.clone(),
+            view: view.clone(),
+            loads: loads.clone(),
+            audits: audits.clone(),
+        };
+        let parts = worker_parts(&opened.store, opened.groups, &traces, id, watch);
+        let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
+        let host = start_host(network.handle(), &intake, &transport, parts, &options, &turns);
+        let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
+        let requests = Requests::start(Wiring {
+            node: id,
+            incarnation: opened.incarnation,
+            view: view.clone(),
+            worker_of: owner(intake.clone()),
+            push: pusher(intake, expiries.clone(), view.clone()),
+            call: caller(&transport),
+            metrics: metrics.clone(),
+            slow: slow.clone(),
+            traces,
+            now: Arc::new(Instant::now),
+        });
+        let (store, time) = (Arc::new(opened.store), (&expiries, host.intake().clock()));
+        let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
+        let usage = cluster_info.usage_source(id, &loads, &audits, &view);
+        let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
+        calls.set(requests.clone(), gossip, heartbeater.clone(), usage, host.rafts());
+        requests.set_level_check(level_check(&cluster_file));
+        requests.set_peer_list(peer_list(&transport));
+        let [due, lacking] = watch_changes(&view, &audits);
+        Ok(Core {
+            bootstrap,
+            cluster_file,
+            file: u128::from_be_bytes(opened.file_uuid),
+            due,
+            lacking,
+            view,
+            turns,
+            host,
+            loads,
+            audits,
+            requests,
+            expiries,
+            transport,
+            calls,
+            clients: incoming.clients,
+            users,
+            slow,
+            cluster_info,
+            heartbeater,
+            store,
+            resp_counters: Arc::default(),
+            network,
+        })
+    }
+}
+
+fn start_network(options: &NodeOptions) -> Result<Runtime, Failure> {
+    let name = format!("network-{}", options.node_id.0);
+    match options.threads.network {
+        1 => Runtime::start(&name),
+        threads => Runtime::start_pool(&name, threads),
+    }
+}
+
+/// Starts the workers. A single worker runs on a network thread, so that requests need no thread switch. See
+/// docs/reference/performance.md.
+fn start_host(
+    network: &Handle,
+    intake: &Intake,
+    transport: &Arc<Transport>,
+    parts: Vec<WorkerParts<TracedStorage, Machine>>,
+    options: &WorkerOptions,
+    turns: &Arc<Turns>,
+) -> Host {
+    let (to, link, observer) = (intake.clone(), transport.clone(), turns.clone());
+    match parts.len() {
+        1 => Host::start_on(network, to, link, parts, options, observer),
+        _ => Host::start(to, link, parts, options, observer),
+    }
+}
+
+fn open_users(options: &NodeOptions, opened: &Opened, cluster_file: &ClusterFile) -> Arc<LocalTable> {
+    let predates_users = !opened.groups.is_empty() && cluster_file.needed_level() < ACCESS_LEVEL;
+    let state_file = u128::from_be_bytes(opened.file_uuid);
+    Arc::new(LocalTable::open(
+        &options.data_dir,
+        &options.resp,
+        state_file,
+        predates_users,
+    ))
+}
+
+/// Queues the creation of the bootstrap's replicas. Called before the workers' first turn, so that each
+/// worker creates all of its replicas in one durable write.
+fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> BootstrapState {
+    bootstrap.here.iter().for_each(|range| view.expect(range));
+    view.learn(&bootstrap.known());
+    let born = bootstrap.births.iter().map(|birth| birth.group);
+    let born = (!bootstrap.is_confirmed).then(|| born.collect());
+    for birth in bootstrap.births {
+        intake.order(Control::Create(Box::new(birth)));
+    }
+    BootstrapState {
+        origin: bootstrap.origin,
+        founding: bootstrap.founding,
+        here: bootstrap.here,
+        born,
+    }
+}
+
+/// Returns two queues that each receive every range whose descriptor or leader changes. One is for reports to
+/// the meta group, and the other for checks for missing replicas.
+fn watch_changes(view: &View, audits: &Audits) -> [Arc<Due>; 2] {
+    let due = [(); 2].map(|()| Arc::new(Due::default()));
+    let notes = due.clone();
+    view.tell(move |group, _| notes.iter().for_each(|due| due.note(group)));
+    audits.barred().keys().for_each(|group| view.end(*group));
+    due
+}
+
+/// Builds the storage, state machine and restored groups of each worker. A worker's storage and state machine
+/// share one write trace.
+fn worker_parts(
+    store: &Store,
+    restored: Vec<RestoredGroup>,
+    traces: &[Arc<WriteTrace>],
+    node: NodeId,
+    watch: impl Fn(&Arc<WriteTrace>) -> Watch,
+) -> Vec<WorkerParts<TracedStorage, Machine>> {
+    let restored = store_redb::divide(restored, traces.len()).into_iter();
+    let parts = restored.zip(traces).enumerate().map(|(at, (restored, trace))| {
+        let storage = TracedStorage {
+            log: store.storage(at),
+            trace: trace.clone(),
+        };
+        WorkerParts {
+            storage,
+            machine: Machine::new(node, store.state(at), &restored, watch(trace)),
+            restored,
+        }
+    });
+    parts.collect()
+}
+
+/// Returns the addresses of the nodes. `initial_cluster` takes precedence over the addresses saved in the
+/// cluster file. An isolated copy of a node uses only the addresses of the other copies.
+fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, String> {
+    if let Some(copies) = cluster_file.isolated() {
+        return copies;
+    }
+    let stored = cluster_file.nodes().into_iter();
+    stored.chain(options.initial_cluster.iter().cloned()).collect()
+}
+
+fn config(
+    plan: &Plan,
+    incarnation: u64,
+    introduction: &Introduction,
+    peers: BTreeMap<NodeId, String>,
+) -> Result<Config, Failure> {
+    let options = &plan.options;
+    Ok(Config {
+        credentials: plan.credentials.clone(),
+        incarnation,
+        listen: options.listen.quic,
+        peers,
+        secret: sinks::secret(&options.data_dir)?,
+        introduction: introduction.encode(),
+        options: transport_quic::Options {
+            congestion: options.network.congestion,
+            bulk_bytes_per_second: options.network.bulk_bytes_per_second,
+            ..transport_quic::Options::default()
+        },
+    })
+}
+
+/// Builds the workers' options. The random seed depends on the node ID and the incarnation, so that election
+/// timeouts differ between nodes and between restarts.
+fn worker_options(options: &NodeOptions, incarnation: u64, cluster_file: &ClusterFile) -> WorkerOptions {
+    let timing = &options.raft;
+    WorkerOptions {
+        replica: Options {
+            election_timeout_min: timing.election_timeout_min,
+            election_timeout_max: timing.election_timeout_max,
+            heartbeat_interval: timing.heartbeat,
+            rests: timing.rest,
+            leases: timing.lease
+                && COUNTS_SUSPENSION
+                && cluster_file.allow_pledges(timing.election_timeout_min),
+            pledge_max: Some(cluster_file.pledge_max()),
+            kept_bytes_max: match options.storage.kept_log_bytes {
+                0 => u64::MAX,
+                bytes => bytes,
+            },
+            ..Options::default()
+        },
+        patience: timing.election_timeout_max * 2,
+        seed: incarnation << 32 | options.node_id.0,
+        ..WorkerOptions::default()
+    }
+}
+
+fn sinks_of(
+    intake: &Intake,
+    transport: &Arc<Transport>,
+    traces: &[Arc<WriteTrace>],
+) -> Vec<Arc<dyn CompletionSink>> {
+    let sink = |(at, trace): (usize, &Arc<WriteTrace>)| -> Arc<dyn CompletionSink> {
+        Arc::new(TracedSink {
+            sink: intake.sink(at, transport.clone()),
+            trace: trace.clone(),
+        })
+    };
+    traces.iter().enumerate().map(sink).collect()
+}
+
+fn owner(intake: Intake) -> WorkerOf {
+    Arc::new(move |group| intake.worker_of(group))
+}
+
+fn level_check(cluster_file: &Arc<ClusterFile>) -> LevelCheck {
+    let cluster_file = cluster_file.clone();
+    Arc::new(move |level| cluster_file.use_level(level))
+}
+
+fn peer_list(transport: &Arc<Transport>) -> flotilla_request::requests::PeerList {
+    let transport = Arc::downgrade(transport);
+    Box::new(move || {
+        let links = transport.upgrade().map(|transport| transport.links());
+        links.into_iter().flatten().map(|link| link.peer).collect()
+    })
+}
+
+fn pusher(intake: Intake, expiries: Arc<Expiries>, view: View) -> Push {
+    Arc::new(move |group, event| match event {
+        Event::Read { ticket, .. } | Event::Propose { ticket, .. } if must_wait(&expiries, &view, group) => {
+            ticket.answer(Outcome::Refused(refusal_while_waiting(&view, group)));
+        }
+        event => intake.submit(group, [event]),
+    })
+}
+
+fn caller(transport: &Arc<Transport>) -> Call {
+    let transport = Arc::downgrade(transport);
+    Arc::new(move |to, request, done| {
+        let Some(transport) = transport.upgrade() else {
+            return done(Err(CallFailed::NoLink));
+        };
+        transport.call(to, request, |answered| {
+            done(answered.map_err(|error| match error {
+                CallError::NotSent(NotSent::NoLink) => CallFailed::NoLink,
+                CallError::NotSent(NotSent::Full | NotSent::TooLong) => CallFailed::Full,
+                CallError::LinkLost => CallFailed::Lost,
+            }));
+        });
+    })
+}

@@ -1,0 +1,140 @@
+//! Adapters between the Raft workers and the rest of the node. They time log writes with
+//! `stages::WriteTrace`, deliver network frames to the workers' inboxes, and check that the workers are
+//! responsive.
+
+use bytes::Bytes;
+use flotilla_telemetry::stages::WriteTrace;
+use multiraft::host::Intake;
+use multiraft::{
+    AnswerSink, Completion, CompletionSink, CutId, FetchRequest, GroupId, GroupRow, Index, Lane, LogBatch,
+    NodeId, Outcome, RaftStorage, ReplicaId, Room, SnapshotReader, Ticket,
+};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use store_redb::WorkerStorage;
+use transport_quic::FrameSink;
+
+/// How long the liveness check waits for a worker to respond.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A worker's log storage that records each submitted batch in the write trace.
+pub(crate) struct TracedStorage {
+    pub(crate) log: WorkerStorage,
+    pub(crate) trace: Arc<WriteTrace>,
+}
+
+impl RaftStorage for TracedStorage {
+    fn submit(&mut self, batch: LogBatch) {
+        self.trace.handed(batch.id, &batch.writes);
+        self.log.submit(batch);
+    }
+
+    fn fetch(&mut self, request: FetchRequest) {
+        self.log.fetch(request);
+    }
+
+    fn truncate(&mut self, group: GroupId, index: Index) {
+        self.log.truncate(group, index);
+    }
+
+    fn want_checkpoint(&mut self) {
+        self.log.want_checkpoint();
+    }
+
+    fn cut_wanted(&mut self) -> Option<CutId> {
+        self.log.cut_wanted()
+    }
+
+    fn freeze(&mut self, cut: CutId, rows: Vec<GroupRow>) {
+        self.log.freeze(cut, rows);
+    }
+
+    fn room(&self) -> Room {
+        self.log.room()
+    }
+
+    fn may_bear(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.log.may_bear(group, replica)
+    }
+
+    fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
+        self.log.snapshot(group)
+    }
+
+    fn checks_snapshot_space(&self) -> bool {
+        self.log.checks_snapshot_space()
+    }
+
+    fn is_settled(&self, group: GroupId) -> bool {
+        self.log.is_settled(group)
+    }
+
+    fn may_relocate(&self, group: GroupId) -> bool {
+        self.log.may_relocate(group)
+    }
+}
+
+/// A worker's completion sink that records each durable batch in the write trace.
+pub(crate) struct TracedSink {
+    pub(crate) sink: Arc<dyn CompletionSink>,
+    pub(crate) trace: Arc<WriteTrace>,
+}
+
+impl CompletionSink for TracedSink {
+    fn complete(&self, completion: Completion) {
+        if let Completion::Durable { batch, .. } = &completion {
+            self.trace.durable(*batch);
+        }
+        self.sink.complete(completion);
+    }
+}
+
+/// Delivers frames from the transport to the workers' inboxes.
+pub(crate) struct Frames(pub(crate) Intake);
+
+impl FrameSink for Frames {
+    fn deliver(&self, from: NodeId, frame: Bytes) {
+        if let Err(error) = self.0.deliver(from, &frame) {
+            tracing::warn!(from = from.0, %error, "dropped a frame that cannot be decoded");
+        }
+    }
+
+    fn lane_full(&self, peer: NodeId, lane: Lane) {
+        if lane == Lane::Entries {
+            self.0.unreachable(peer);
+        }
+    }
+}
+
+/// Checks that every worker is responsive. Sends each one a read for a group that does not exist, which it
+/// rejects in its next turn.
+pub(crate) fn ping(intake: &Intake) -> Result<(), String> {
+    let workers = intake.workers() as u64;
+    let (sent, answers) = channel();
+    let sink = Arc::new(Signs(Mutex::new(sent)));
+    for worker in 0..workers {
+        let none = GroupId((u64::MAX / workers - 1) * workers + worker);
+        let ticket = Ticket {
+            sink: sink.clone(),
+            number: worker,
+        };
+        intake.read(none, Bytes::new(), ticket);
+    }
+    for _ in 0..workers {
+        answers
+            .recv_timeout(TURN_TIMEOUT)
+            .map_err(|_| "a worker has not responded for a second".to_owned())?;
+    }
+    Ok(())
+}
+
+struct Signs(Mutex<Sender<u64>>);
+
+impl AnswerSink for Signs {
+    fn answer(&self, number: u64, _outcome: Outcome) {
+        let sender = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The liveness check may have timed out and dropped the receiver.
+        let _ = sender.send(number);
+    }
+}

@@ -1,9 +1,0 @@
-//! Everything that a node reports about itself: metrics, health checks, the log, the security log, its
-//! memory use and the timing of each stage of a write.
-
-pub mod checks;
-pub(crate) mod log;
-pub(crate) mod memory;
-pub mod metrics;
-pub(crate) mod security_log;
-pub mod stages;

@@ -1,0 +1,171 @@
+//! Estimates the memory that a node needs from its options, and compares it with the process's limit.
+//! `tests/peers/sustained.py` measures the actual use.
+
+use flotilla_config::options::NodeOptions;
+use std::path::Path;
+
+/// The target of this module's log lines. Users name it in `log.level`, so it must not change.
+const LOG_TARGET: &str = "flotilla::start::memory";
+
+const MIB: u64 = 1 << 20;
+/// Control groups of version 1 show the absence of a limit as a number close to `i64::MAX`.
+const UNLIMITED: u64 = 1 << 62;
+
+/// The memory for the program, its threads and its buffers.
+const BASE: u64 = 48 * MIB;
+/// The memory for each worker's newest entries and requests in flight.
+pub const PER_WORKER: u64 = 48 * MIB;
+
+/// The largest cache that redb gets beside the store's block cache.
+const REDB_CACHE_MAX: u64 = 32 * MIB;
+/// The memory for the buffers of one checkpoint and one merge of runs in the state file.
+const BACKGROUND_BUFFERS: u64 = 32 * MIB;
+
+/// The estimated memory use of a node under full load, in bytes.
+#[derive(Debug, PartialEq, Eq)]
+struct Need {
+    /// The peak while running, when checkpoints fall behind and the memtables hold three times their limit.
+    running: u64,
+    /// The peak at startup, which reads the log. The log usually holds two checkpoint intervals of a quarter
+    /// of the ring each.
+    starting: u64,
+}
+
+impl Need {
+    fn of(options: &NodeOptions) -> Need {
+        let storage = &options.storage;
+        let base = BASE + options.workers as u64 * PER_WORKER;
+        // Add a quarter to the cache size, because threads free each other's allocations, which leaves gaps
+        // in the allocator's pages.
+        let caches = storage.cache_bytes / 4 * 5 + storage.cache_bytes.min(REDB_CACHE_MAX);
+        Need {
+            running: base + caches + storage.memtable_bytes * 3 + BACKGROUND_BUFFERS,
+            starting: base + storage.ring_bytes / 2,
+        }
+    }
+}
+
+/// Logs the estimated memory use, as a warning if it exceeds the limit of the control group.
+pub fn tell(options: &NodeOptions) {
+    let (node, Need { running, starting }) = (options.node_id.0, Need::of(options));
+    let (running_mib, starting_mib) = (running / MIB, starting / MIB);
+    match own_limit().filter(|limit| *limit < running.max(starting)) {
+        None => tracing::info!(
+            target: LOG_TARGET, node,
+            running_mib,
+            starting_mib,
+            "estimated memory use of this node under full load"
+        ),
+        Some(limit) => tracing::warn!(
+            target: LOG_TARGET, node,
+            running_mib,
+            starting_mib,
+            limit_mib = limit / MIB,
+            "this node may exceed its memory limit and be killed; lower storage.memtable_bytes or \
+             storage.cache_bytes to reduce running_mib, or storage.ring_bytes to reduce starting_mib"
+        ),
+    }
+}
+
+/// Returns the estimated bytes of memory that a running node with these options uses under full load.
+pub fn needed(options: &NodeOptions) -> u64 {
+    Need::of(options).running
+}
+
+/// Returns the estimated bytes of memory that a node with these options needs, at its start or under full load.
+pub fn peak(options: &NodeOptions) -> u64 {
+    let need = Need::of(options);
+    need.running.max(need.starting)
+}
+
+/// Returns the resident memory of this process in bytes, or 0 if it is unknown.
+pub fn resident() -> u64 {
+    told("/proc/self/status", "VmRSS:").unwrap_or_default()
+}
+
+/// Returns the lower of the control group's memory limit and the machine's memory in bytes, or 0 if both are
+/// unknown.
+pub fn allowed() -> u64 {
+    let limits = own_limit().into_iter().chain(told("/proc/meminfo", "MemTotal:"));
+    limits.min().unwrap_or_default()
+}
+
+fn told(file: &str, field: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(field))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+fn own_limit() -> Option<u64> {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
+    limit(Path::new("/sys/fs/cgroup"), &groups)
+}
+
+/// Returns the lowest memory limit of the process's control group and its ancestors, in version 1 or 2. `groups` is the
+/// text of `/proc/self/cgroup`.
+///
+/// A container may see its own group as the root, although `groups` has the host's path. The root is an ancestor of
+/// every path, so its limit is still found.
+fn limit(root: &Path, groups: &str) -> Option<u64> {
+    let of_line = |line: &str| {
+        let (controllers, own) = line.split_once(':')?.1.split_once(":/")?;
+        let ancestors = Path::new(own).ancestors();
+        if controllers.is_empty() {
+            let of_group = |group| number_in(&root.join(group).join("memory.max"), "");
+            return ancestors.filter_map(of_group).min();
+        }
+        controllers.split(',').find(|name| *name == "memory")?;
+        let directories = ancestors.map(|group| root.join(controllers).join(group));
+        directories.filter_map(|group| limit_of_version_1(&group)).min()
+    };
+    groups.lines().filter_map(of_line).min()
+}
+
+/// Returns the limit of a control group of version 1. `memory.stat` includes the ancestors that a container cannot see.
+fn limit_of_version_1(group: &Path) -> Option<u64> {
+    let own = number_in(&group.join("memory.limit_in_bytes"), "");
+    let inherited = number_in(&group.join("memory.stat"), "hierarchical_memory_limit ");
+    own.into_iter()
+        .chain(inherited)
+        .filter(|limit| *limit < UNLIMITED)
+        .min()
+}
+
+/// Returns the number that follows `prefix` on a line of `file`.
+fn number_in(file: &Path, prefix: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    text.lines()
+        .find_map(|line| line.strip_prefix(prefix))?
+        .trim()
+        .parse()
+        .ok()
+}
+
+#[test]
+fn limits_of_version_1_count_in_nested_groups_and_in_containers() {
+    let root = tempfile::tempdir().unwrap();
+    let memory = root.path().join("memory");
+    std::fs::create_dir_all(memory.join("slice/service")).unwrap();
+    let set = |file: &str, text: &str| std::fs::write(memory.join(file), text).unwrap();
+    let nested = "5:cpu,cpuacct:/other\n4:memory:/slice/service\n0::/\n";
+    set("slice/service/memory.limit_in_bytes", "9223372036854771712\n");
+    assert_eq!(limit(root.path(), nested), None);
+    set("slice/memory.limit_in_bytes", "2000\n");
+    set("memory.stat", "cache 7\nhierarchical_memory_limit 3000\n");
+    assert_eq!(limit(root.path(), nested), Some(2000));
+    assert_eq!(limit(root.path(), "4:memory:/docker/1f\n"), Some(3000));
+}
+
+#[test]
+fn the_lowest_limit_above_a_process_counts() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(root.path().join("slice/service")).unwrap();
+    let set =
+        |group: &str, text: &str| std::fs::write(root.path().join(group).join("memory.max"), text).unwrap();
+    set("slice/service", "max\n");
+    assert_eq!(limit(root.path(), "0::/slice/service\n"), None);
+    set("slice", "2000\n");
+    set("", "3000\n");
+    assert_eq!(limit(root.path(), "0::/slice/service\n"), Some(2000));
+    assert_eq!(limit(root.path(), "0::/\n"), Some(3000));
+}

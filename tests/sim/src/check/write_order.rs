@@ -1,0 +1,70 @@
+//! The order of a node's writes: once a node has reported the outcome of a write as unknown, that write does not take effect after
+//! a later write that the same process routes to the same key. Linearizability alone allows this, because a write of unknown
+//! outcome may take effect at any later time.
+
+use super::{Call, Kind, Verdict, require};
+use crate::machine::Applied;
+use multiraft::NodeId;
+use std::collections::BTreeMap;
+
+const NAME: &str = "an abandoned write does not follow a later one";
+
+/// A process, as its node and incarnation, and a key.
+type Origin = ((NodeId, u64), u8);
+
+#[derive(Debug)]
+struct Routed {
+    origin: Origin,
+    /// The write's position among all routed writes.
+    position: usize,
+    /// The number of writes that had been routed when this one was abandoned.
+    abandoned: Option<usize>,
+}
+
+/// The writes that nodes have routed for clients.
+#[derive(Debug, Default)]
+pub(super) struct WriteOrder {
+    routed: BTreeMap<u64, Routed>,
+    /// The position and number of the latest write of each origin that has taken effect.
+    latest: BTreeMap<Origin, (usize, u64)>,
+}
+
+impl WriteOrder {
+    pub(super) fn on_routed(&mut self, process: (NodeId, u64), call: Call) {
+        if call.kind == Kind::Write {
+            let routed = Routed {
+                origin: (process, call.key),
+                position: self.routed.len(),
+                abandoned: None,
+            };
+            self.routed.insert(call.number, routed);
+        }
+    }
+
+    pub(super) fn on_abandoned(&mut self, number: u64) {
+        let count = self.routed.len();
+        if let Some(routed) = self.routed.get_mut(&number) {
+            routed.abandoned = Some(count);
+        }
+    }
+
+    /// Checks an entry that was applied for the first time on any node.
+    pub(super) fn on_applied(&mut self, applied: &Applied) -> Verdict {
+        let write = applied.command.map(|command| command.write);
+        let Some((&number, routed)) = write.and_then(|write| self.routed.get_key_value(&write)) else {
+            return Ok(());
+        };
+        let latest = self.latest.entry(routed.origin).or_default();
+        *latest = (routed.position, number).max(*latest);
+        let ((position, later), ((node, _), key)) = (*latest, routed.origin);
+        require(
+            routed.abandoned.is_none_or(|count| position < count),
+            NAME,
+            || {
+                format!(
+                    "key {key}: {node} abandoned write {number} and then routed write {later}, which took effect first"
+                )
+            },
+        )
+    }
+}

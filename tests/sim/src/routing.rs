@@ -1,0 +1,360 @@
+//! Routes requests as the product does.
+//!
+//! Every node has the product's `Requests`, with a simulated clock, links and worker handles. Calls between
+//! nodes may arrive late or not at all, and the caller may never learn the outcome. A delayed request can
+//! arrive after its sender has given up on it, or has lost the link.
+
+use super::bugs::Bug;
+use super::clients::Request;
+use super::clock::{MS, Nanos, Time};
+use super::keys;
+use super::meta_client::MetaProxy;
+use super::options::Options;
+use super::schedule::Happening;
+use super::traffic::kind_of;
+use super::world::World;
+use bytes::Bytes;
+use flotilla_kv::feature_level::FENCING_LEVEL;
+use flotilla_request::requests::{CallFailed, Done, Requests, Wiring};
+use flotilla_request::view::View;
+use flotilla_service::{self as service, Service, Target};
+use flotilla_telemetry::metrics::Api;
+use multiraft::{Event, GroupId, NodeId};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// The interval at which a node checks its open requests.
+const ATTEND_EVERY: Nanos = 4 * MS;
+/// The share of forwarded requests, in permille, that are delayed in their link to expose the seeded bug
+/// `Bug::ForwardsAreUnfenced`.
+const PROVOKED_PERMILLE: u64 = 100;
+
+/// An action that a node's router asks the world to carry out.
+enum Errand {
+    /// An event for one of the node's own workers.
+    Order(GroupId, Event),
+    Call {
+        to: NodeId,
+        request: Bytes,
+        done: Done,
+    },
+    /// The answer to a call from another node.
+    Reply {
+        number: u64,
+        answer: Bytes,
+    },
+}
+
+#[derive(Clone, Default)]
+struct Outbox(Arc<Mutex<Vec<Errand>>>);
+
+impl Outbox {
+    fn lock(&self) -> MutexGuard<'_, Vec<Errand>> {
+        self.0.lock().expect("one thread runs the world")
+    }
+
+    fn push(&self, errand: Errand) {
+        self.lock().push(errand);
+    }
+}
+
+/// The request router of one process.
+pub(super) struct Router {
+    pub(super) requests: Requests,
+    /// The handle through which clients submit requests.
+    pub(super) service: Arc<dyn Service>,
+    pub(super) meta_client: MetaProxy,
+    pub(super) view: View,
+    outbox: Outbox,
+    /// Whether a check of the open requests is scheduled.
+    is_attended: bool,
+}
+
+impl fmt::Debug for Router {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Router")
+    }
+}
+
+impl Drop for Router {
+    /// Empties the outbox, because its items refer back to the outbox, and this cycle would leak memory.
+    fn drop(&mut self) {
+        let left = std::mem::take(&mut *self.outbox.lock());
+        drop(left);
+    }
+}
+
+impl Router {
+    /// Creates the router of a process. It starts with the ranges in `view`, and learns of those that have a
+    /// local replica.
+    pub(super) fn new(
+        (node, life): (NodeId, u64),
+        view: View,
+        time: Time,
+        options: &Options,
+        bug: Option<Bug>,
+    ) -> Router {
+        let known: Vec<_> = keys::groups(options)
+            .map(|group| keys::founded(options, group))
+            .collect();
+        view.learn(&known);
+        let outbox = Outbox::default();
+        let (orders, calls, clock) = (outbox.clone(), outbox.clone(), time.clone());
+        let requests = Requests::unattended(Wiring {
+            node,
+            incarnation: life,
+            view: view.clone(),
+            push: Arc::new(move |group, event| orders.push(Errand::Order(group, event))),
+            call: Arc::new(move |to, request, done| calls.push(Errand::Call { to, request, done })),
+            metrics: super::product::metrics(),
+            slow: Arc::default(),
+            traces: vec![Arc::default()],
+            worker_of: Arc::new(|_| 0),
+            now: Arc::new(move || clock.instant()),
+        });
+        // All simulated nodes run the same version, so they have every feature level unless a seeded bug
+        // disables fences.
+        let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
+        requests.set_level_check(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
+        Router {
+            meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
+            service: requests.service(Api::Native),
+            requests,
+            view,
+            outbox,
+            is_attended: false,
+        }
+    }
+}
+
+/// The calls in flight between nodes.
+#[derive(Default)]
+pub(super) struct Calls {
+    last: u64,
+    open: BTreeMap<u64, Call>,
+}
+
+struct Call {
+    /// The calling process, as its node and incarnation.
+    from: (NodeId, u64),
+    to: NodeId,
+    done: Done,
+}
+
+impl fmt::Debug for Calls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} calls", self.open.len())
+    }
+}
+
+/// The part of a call that is in transit between two nodes.
+#[derive(Debug)]
+pub(super) enum Passing {
+    Request(Bytes),
+    /// A delayed request. It reaches this node even if its call has already completed.
+    Straggler(NodeId, Bytes),
+    Reply(Bytes),
+    /// The notification to the caller that the link was lost.
+    Loss,
+}
+
+impl World {
+    /// Submits a client's request to the node's router.
+    pub(super) fn submit(&mut self, node: NodeId, request: &Request) {
+        let life = self.node(node).life;
+        self.checkers.on_routed((node, life), request.call);
+        let ticket = self.ticket(request.call.number);
+        let request = service::Request {
+            target: Target::Key(keys::name(request.call.key)),
+            kind: kind_of(request.call.kind),
+            payload: request.bytes.clone(),
+            timeout: Duration::from_nanos(self.clients.patience()),
+        };
+        self.router(node).service.submit(request, ticket);
+        self.keep_attended(node);
+        self.route(node);
+    }
+
+    /// Schedules a check of the node's open requests, unless one is already scheduled.
+    pub(super) fn keep_attended(&mut self, node: NodeId) {
+        if !std::mem::replace(&mut self.router(node).is_attended, true) {
+            self.attend_later(node);
+        }
+    }
+
+    pub(super) fn router(&mut self, node: NodeId) -> &mut Router {
+        let router = self.node(node).router.as_mut();
+        router.expect("a process over a store routes")
+    }
+
+    fn attend_later(&mut self, node: NodeId) {
+        let (at, life) = (self.now + ATTEND_EVERY, self.node(node).life);
+        self.schedule.push(at, Happening::Attend { node, life });
+    }
+
+    /// Checks the node's open requests, and schedules the next check if any remain.
+    pub(super) fn attend(&mut self, node: NodeId, life: u64) {
+        if !self.is_life((node, life)) {
+            return;
+        }
+        let is_paused = self.node(node).paused_until > self.now;
+        let router = self.router(node);
+        router.is_attended = is_paused || router.requests.attend();
+        if router.is_attended {
+            self.attend_later(node);
+        }
+        self.route(node);
+    }
+
+    /// Carries out the actions that the node's router requests, until none are left.
+    pub(super) fn route(&mut self, node: NodeId) {
+        while let Some(router) = &self.node(node).router {
+            let errands = std::mem::take(&mut *router.outbox.lock());
+            if errands.is_empty() && !self.go_on(node) {
+                break;
+            }
+            for errand in errands {
+                self.run_errand(node, errand);
+            }
+        }
+        let router = self.node(node).router.as_ref();
+        if router.is_some_and(|router| router.requests.needs_attention()) {
+            self.keep_attended(node);
+        }
+        self.collect_answers();
+    }
+
+    fn run_errand(&mut self, node: NodeId, errand: Errand) {
+        match errand {
+            Errand::Order(group, event) => {
+                let worker = self.nodes[super::trouble::at(node)].way(group, self.bug);
+                self.node(node).seats[worker].sender.push(event);
+                self.wake(node, worker);
+            }
+            Errand::Call { to, request, done } => self.call_node(node, to, request, done),
+            Errand::Reply { number, answer } => self.pass_later(number, Passing::Reply(answer)),
+        }
+    }
+
+    fn call_node(&mut self, from: NodeId, to: NodeId, request: Bytes, done: Done) {
+        if !self.is_linked(from, to) && self.network.is_noticed() {
+            return done(Err(CallFailed::NoLink));
+        }
+        self.totals.forwarded += 1;
+        self.calls.last += 1;
+        let (number, life) = (self.calls.last, self.node(from).life);
+        let from = (from, life);
+        self.calls.open.insert(number, Call { from, to, done });
+        if let Some((delay, what)) = self.disturb_cut(to, &request) {
+            return self
+                .schedule
+                .push(self.now + delay, Happening::Pass { number, what });
+        }
+        let permille = match self.bug {
+            Some(Bug::ForwardsAreUnfenced) if self.is_faulty() => PROVOKED_PERMILLE,
+            _ => self.network.options.late,
+        };
+        let Some(delay) = self.clients.hold_up(permille) else {
+            return self.pass_later(number, Passing::Request(request));
+        };
+        let what = Passing::Straggler(to, request);
+        self.schedule
+            .push(self.now + delay, Happening::Pass { number, what });
+        if self.network.is_noticed() {
+            self.pass_later(number, Passing::Loss);
+        }
+    }
+
+    pub(super) fn is_linked(&self, from: NodeId, to: NodeId) -> bool {
+        let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
+        !is_cut && self.nodes[super::trouble::at(to)].is_up()
+    }
+
+    fn pass_later(&mut self, number: u64, what: Passing) {
+        let delay = match what {
+            Passing::Loss => self.network.time_of_loss(),
+            _ => self.network.pace(),
+        };
+        self.schedule
+            .push(self.now + delay, Happening::Pass { number, what });
+    }
+
+    /// Delivers a part of a call to its node, unless the link is lost.
+    pub(super) fn travel(&mut self, number: u64, what: Passing) {
+        let what = match what {
+            Passing::Straggler(_, request) if self.calls.open.contains_key(&number) => {
+                Passing::Request(request)
+            }
+            Passing::Straggler(to, request) => return self.serve_straggler(number, to, request),
+            other => other,
+        };
+        let Some(&Call {
+            from: (from, life),
+            to,
+            ..
+        }) = self.calls.open.get(&number)
+        else {
+            return; // the caller has already been notified of a lost link
+        };
+        if !self.is_life((from, life)) {
+            self.calls.open.remove(&number);
+            return;
+        }
+        let receiver = if let Passing::Request(_) = what { to } else { from };
+        let until = self.node(receiver).paused_until;
+        if until > self.now {
+            return self.schedule.push(until, Happening::Pass { number, what });
+        }
+        match what {
+            Passing::Request(_) | Passing::Reply(_) if !self.is_linked(from, to) => {
+                self.pass_later(number, Passing::Loss);
+            }
+            Passing::Request(request) | Passing::Straggler(_, request) => {
+                self.serve_call(number, to, request)
+            }
+            // The transport reports an empty reply as a lost link.
+            Passing::Reply(answer) if answer.is_empty() => self.end_call(number, Err(CallFailed::Lost)),
+            Passing::Reply(answer) => self.end_call(number, Ok(answer)),
+            Passing::Loss if self.bug == Some(Bug::LinkDeniesSending) => {
+                self.end_call(number, Err(CallFailed::NoLink));
+            }
+            Passing::Loss => self.end_call(number, Err(CallFailed::Lost)),
+        }
+    }
+
+    fn serve_call(&mut self, number: u64, to: NodeId, request: Bytes) {
+        let outbox = self.router(to).outbox.clone();
+        let reply = Box::new(move |answer| outbox.push(Errand::Reply { number, answer }));
+        let reply = self.rewrite_cut_reply(to, &request, reply);
+        self.router(to).requests.serve(request, reply);
+        self.route(to);
+    }
+
+    /// Delivers a request whose call has already completed, if its receiver is running. The reply is dropped
+    /// in transit.
+    fn serve_straggler(&mut self, number: u64, to: NodeId, request: Bytes) {
+        if self.node(to).is_up() && self.node(to).paused_until <= self.now {
+            self.serve_call(number, to, request);
+        }
+    }
+
+    fn end_call(&mut self, number: u64, answer: Result<Bytes, CallFailed>) {
+        let call = self.calls.open.remove(&number).expect("looked up before");
+        (call.done)(answer);
+        self.route(call.from.0);
+    }
+
+    /// Fails all calls to a process that has exited, as a lost link does.
+    pub(super) fn lose_calls(&mut self, node: NodeId) {
+        let calls = self.calls.open.iter();
+        let lost: Vec<u64> = calls
+            .filter(|(_, call)| call.to == node)
+            .map(|(number, _)| *number)
+            .collect();
+        for number in lost {
+            self.pass_later(number, Passing::Loss);
+        }
+    }
+}

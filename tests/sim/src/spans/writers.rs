@@ -1,0 +1,131 @@
+//! The clients that make the changes that the other clients never make: deadlines, deletions and restores.
+//!
+//! Their keys directly follow those of the other clients, so splits and merges move the borders between them.
+
+use super::bugs;
+use super::tasks::Port;
+use crate::check::FENCE_HOLDS;
+use crate::clock::{MS, Nanos};
+use crate::keys;
+use bytes::Bytes;
+use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest};
+use flotilla_kv::{Answer, Condition, Failure, Lifetime, Query, Slice, StringCommand};
+use flotilla_service::Kind;
+
+const WRITE_PAUSE: Nanos = 30 * MS;
+const RESTORE_PAUSE: Nanos = 1000 * MS;
+/// The maximum number of spans in a restore.
+const RESTORED_SPANS: usize = 3;
+/// The distance between the least versions of two restores.
+const VERSION_STEP: u64 = 100;
+
+/// Writes keys with and without a deadline, and deletes them.
+pub(super) async fn write_volatile(mut port: Port) {
+    let keys: Vec<u8> = port.with(|world| keys::all(&world.options).collect()).await;
+    while !port.is_quiet().await {
+        let name = after_key(port.rng.pick(&keys), " volatile");
+        let (key, value) = (Slice(&name), port.rng.next().to_le_bytes());
+        let set = |lifetime| StringCommand::Set {
+            key,
+            value: Slice(&value),
+            condition: Condition::Always,
+            lifetime,
+            get: false,
+        };
+        let command = match port.rng.below(4) {
+            0 => StringCommand::Take { key },
+            1 => set(Lifetime::Forever),
+            _ => set(Lifetime::After(port.rng.between(1, 300).cast_signed())),
+        };
+        let answer = port.submit(name.clone(), Kind::Write, command.encode()).await;
+        if !matches!(answer.and_then(Answer::decode), None | Some(Answer::Failed(_))) {
+            port.with(|world| world.totals.writes += 1).await;
+        }
+        port.pause(WRITE_PAUSE).await;
+    }
+}
+
+/// Replaces the keys of a few spare prefixes again and again.
+pub(super) async fn restore_repeatedly(mut port: Port) {
+    let keys: Vec<u8> = port.with(|world| keys::all(&world.options).collect()).await;
+    let keys = keys.iter().step_by(keys.len().div_ceil(RESTORED_SPANS));
+    let spans = keys.flat_map(|key| KeySpan::of_prefix(0, &after_key(*key, " spare")));
+    let spans: Vec<KeySpan> = spans.collect();
+    for number in 1.. {
+        port.pause(RESTORE_PAUSE).await;
+        if port.is_quiet().await {
+            return;
+        }
+        restore(&mut port, &spans, number).await;
+    }
+}
+
+/// Fences all `spans`, loads them, and removes the fences. Each span loses the key of the previous restore, and
+/// gets another.
+async fn restore(port: &mut Port, spans: &[KeySpan], number: u64) {
+    let name = format!("restore {number}");
+    let running = Some(name.clone());
+    port.with(|world| world.span_clients().restore = running).await;
+    let record = |span: &KeySpan| Record {
+        collection: None,
+        key: [&span.start[..], (number % 2).to_string().as_bytes()]
+            .concat()
+            .into(),
+        value: name.clone().into(),
+        version: 0,
+        deadline: None,
+    };
+    for span in spans {
+        let fence = |span| SpanRequest::Fence {
+            span,
+            restore: name.clone(),
+            version_min: number * VERSION_STEP,
+            may_have_keys: true,
+        };
+        port.write_all(span, fence).await;
+    }
+    for span in spans {
+        let load = |span| SpanRequest::Load {
+            records: vec![record(&span)],
+            restore: name.clone(),
+            span,
+        };
+        port.write_all(span, load).await;
+        if bugs::unfences_early(port.bug) {
+            port.write_all(span, |part| SpanRequest::Unfence(part, name.clone()))
+                .await;
+        }
+        let probed = port.rng.pick(spans);
+        read_spare(port, record(&probed).key, None).await;
+    }
+    for span in spans {
+        port.write_all(span, |part| SpanRequest::Unfence(part, name.clone()))
+            .await;
+        read_spare(port, record(span).key, Some(name.as_bytes())).await;
+    }
+    port.with(|world| {
+        world.span_clients().restore = None;
+        world.totals.restores += 1;
+    })
+    .await;
+}
+
+/// Reads a key as any client does. If the read succeeds, the fence must be gone and the key must be `restored`.
+async fn read_spare(port: &mut Port, key: Bytes, restored: Option<&[u8]>) {
+    let query = Query::Get { key: Slice(&key) }.encode();
+    let answer = port.submit(key.clone(), Kind::Read, query).await;
+    match answer.and_then(Answer::decode) {
+        Some(Answer::Failed(Failure::Loading)) => port.with(|world| world.totals.fenced_reads += 1).await,
+        None | Some(Answer::Failed(_)) => {}
+        Some(Answer::Record(record)) if Some(&record.value[..]) == restored => {}
+        Some(answer) => {
+            let state = restored.map_or("before its restore is complete", |_| "after its restore");
+            let text = format!("a client reads {key:?} as {answer:?} {state}");
+            port.with(|world| world.checkers.fail(FENCE_HOLDS, text)).await;
+        }
+    }
+}
+
+fn after_key(key: u8, suffix: &str) -> Bytes {
+    [&keys::name(key)[..], suffix.as_bytes()].concat().into()
+}

@@ -1,0 +1,183 @@
+//! The seeded bugs of transactions. Each rewrites the entries that the product's state machine applies, or its
+//! answers. The checkers see the original entry with the rewritten answer, as they would with a faulty machine.
+//!
+//! A rewrite depends only on the entry and the state, so the replicas of a range still agree.
+
+use super::operation::is_list;
+use crate::bugs::Bug;
+use bytes::Bytes;
+use flotilla_kv::answer::failed;
+use flotilla_kv::record::Record;
+use flotilla_kv::txn::locks::Locks;
+use flotilla_kv::txn::protocol::{Message, Reply, Resolve};
+use flotilla_kv::{self as kv, Applier, Command, Failure, Slice};
+use flotilla_request::apply::Machine;
+use flotilla_request::range_ops::split::is_split;
+use multiraft::{Entry, GroupId, Payload, Queried, Stamp, StateMachine};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use store_redb::WorkerState;
+
+/// A bug that could affect most transactions affects only one in this many, so that the others still commit.
+const ONE_IN: u64 = 8;
+
+/// One range of a state machine with a seeded bug.
+pub(crate) struct FaultyRange<'m> {
+    pub(crate) bug: Bug,
+    pub(crate) group: GroupId,
+    pub(crate) machine: &'m mut Machine,
+    pub(crate) rows: &'m mut WorkerState,
+}
+
+impl FaultyRange<'_> {
+    /// Applies an entry, and returns its answer.
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Bytes {
+        let Payload::Command(stamp, payload) = &entry.payload else {
+            return self.apply_all(std::slice::from_ref(entry));
+        };
+        let mut payloads = Vec::new();
+        if self.bug == Bug::SplitDropsIntents && is_split(payload) {
+            payloads = self.releases();
+        }
+        let rewritten = rewrite_entry(self.bug, payload).or_else(|| self.with_current_versions(payload));
+        payloads.push(rewritten.unwrap_or_else(|| payload.clone()));
+        let with_payload = |payload| Entry {
+            id: entry.id,
+            payload: Payload::Command(*stamp, payload),
+        };
+        let answer = self.apply_all(&payloads.into_iter().map(with_payload).collect::<Vec<_>>());
+        if self.bug == Bug::DeleteOrphansMembers {
+            let (start, end) = kv::members::garbage_rows(kv::Span::ALL);
+            self.copy()
+                .range(start..end)
+                .for_each(|(row, _)| self.rows.delete(self.group, row));
+        }
+        let is_locked = answer == failed(Failure::Locked);
+        if self.bug == Bug::WritesIgnoreLocks && is_locked && Command::decode(payload).is_ok() {
+            return self.write_unlocked(*stamp, payload);
+        }
+        let rewritten = rewrite_answer(self.bug, payload, &answer);
+        if rewritten.is_some()
+            && let Some(Message::Abort { attempt, home }) = Message::decode(payload)
+        {
+            // The record is deleted too, because no recovery would do that after this answer.
+            self.apply_all(&[with_payload(Message::Forget { attempt, home }.encode())]);
+        }
+        rewritten.unwrap_or(answer)
+    }
+
+    /// Returns the answer to a read, for which the product's state machine returned `queried`.
+    pub(crate) fn answer(&self, query: &[u8], stamp: Stamp, queried: Queried) -> Queried {
+        let is_locked = matches!(&queried, Queried::Answer(answer) if *answer == failed(Failure::Locked));
+        match self.bug == Bug::ReadsIgnoreLocks && is_locked {
+            true => kv::evaluate(&self.copy(), query, stamp),
+            false => queried,
+        }
+    }
+
+    /// Applies `entries`, and returns the last answer.
+    fn apply_all(&mut self, entries: &[Entry]) -> Bytes {
+        let mut answers = Vec::new();
+        self.machine.apply(self.group, entries, &mut answers);
+        answers.pop().expect("every entry has an answer")
+    }
+
+    /// Returns a copy of the range's rows.
+    fn copy(&self) -> BTreeMap<Bytes, Bytes> {
+        let mut copy = BTreeMap::new();
+        self.rows.scan(self.group, &[], None, &mut |key, value| {
+            copy.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            ControlFlow::Continue(())
+        });
+        copy
+    }
+
+    /// With `Bug::InstallIgnoresVersions`, rewrites an `Install` so that it expects the versions that its keys have.
+    fn with_current_versions(&self, payload: &[u8]) -> Option<Bytes> {
+        let Ok(Command::Once { mark, command }) = Command::decode(payload) else {
+            return None;
+        };
+        let (Bug::InstallIgnoresVersions, Ok(Command::Install(mut install))) =
+            (self.bug, Command::decode(command.0))
+        else {
+            return None;
+        };
+        let rows = self.copy();
+        for check in &mut install.checks {
+            let row = rows
+                .iter()
+                .find(|(row, _)| kv::state::user_key(row) == Some(check.key.0));
+            check.version = row.and_then(|(_, row)| Some(Record::decode(row.clone())?.version));
+        }
+        let command = Slice(&Command::Install(install).encode());
+        Some(Command::Once { mark, command }.encode())
+    }
+
+    /// Returns the payloads that delete all intents and commit records of the range.
+    fn releases(&self) -> Vec<Bytes> {
+        let locks = Locks::load(&self.copy());
+        let resolves = locks.intents().map(|intent| {
+            Message::Resolve(Resolve {
+                attempt: intent.attempt,
+                key: Slice(&intent.keys[0]),
+                number: None,
+                changes: Vec::new(),
+            })
+        });
+        let forgets = locks.records().map(|(attempt, home)| Message::Forget {
+            attempt,
+            home: Slice(home),
+        });
+        resolves.chain(forgets).map(|message| message.encode()).collect()
+    }
+
+    /// Applies a command as if the range had no locks, and returns its answer.
+    fn write_unlocked(&mut self, stamp: Stamp, payload: &[u8]) -> Bytes {
+        let before = self.copy();
+        let mut after = before.clone();
+        let mut applier = Applier::begin(&mut after);
+        let answer = applier.command(stamp, payload);
+        applier.finish();
+        for (key, value) in after {
+            if before.get(&key) != Some(&value) {
+                self.rows.put(self.group, &key, value);
+            }
+        }
+        answer
+    }
+}
+
+/// Returns the payload that a machine with `bug` applies instead of `payload`, if it differs.
+fn rewrite_entry(bug: Bug, payload: &[u8]) -> Option<Bytes> {
+    let mut message = Message::decode(payload)?;
+    match (bug, &mut message) {
+        (Bug::ResolveDropsChanges, Message::Resolve(resolve)) if resolve.attempt.number % ONE_IN == 0 => {
+            resolve.changes.clear();
+        }
+        (Bug::LockIgnoresKeptAnswer, Message::Lock(lock)) => lock.as_home.as_mut()?.once = None,
+        (Bug::RecordOmitsBranches, Message::Commit(commit)) => commit.others.clear(),
+        (Bug::ForgetIsRejected, Message::Forget { attempt, .. }) if attempt.number % ONE_IN == 0 => {
+            return Some(Bytes::new());
+        }
+        _ => return None,
+    }
+    Some(message.encode())
+}
+
+/// Returns the answer that a machine with `bug` gives to `payload` instead of `answer`, if it differs.
+fn rewrite_answer(bug: Bug, payload: &[u8], answer: &[u8]) -> Option<Bytes> {
+    let mut reply = Reply::decode(answer)?;
+    match (bug, Message::decode(payload)?, &mut reply) {
+        (Bug::LockReturnsOldRows, Message::Lock(lock), Reply::Granted { rows, .. })
+            if lock.attempt.number % ONE_IN == 0 && is_list(lock.keys[0].0.0) =>
+        {
+            let row = rows[0].as_mut()?;
+            let (older, _) = row.value.0.split_last_chunk::<8>()?;
+            (row.value, row.length) = (Slice(older), older.len() as u64);
+        }
+        (Bug::AbortIgnoresRecord, Message::Abort { .. }, Reply::Committed(_)) => reply = Reply::Aborted,
+        (Bug::CommitIgnoresAbort, Message::Commit(_), Reply::Aborted) => reply = Reply::Done,
+        _ => return None,
+    }
+    Some(reply.encode())
+}

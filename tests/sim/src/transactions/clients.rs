@@ -1,0 +1,356 @@
+//! The transaction clients. Each runs one operation at a time, and sends its requests to any node's router.
+//!
+//! An operation without a mark is sent once. A marked one is retried through other nodes until a copy is
+//! answered. Its client is often impatient, and retries while an earlier copy is still in flight. A program
+//! retries each of its requests in this way.
+
+use super::dated::Gateway;
+use super::operation::{Operation, Results};
+use super::program::{Next, Program};
+use super::workload::Workload;
+use crate::bugs::Bug;
+use crate::clock::{MS, Nanos, NodeClock, US};
+use crate::schedule::Happening;
+use crate::world::World;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::{Fate, Transaction};
+use flotilla_kv::{Answer, Mark};
+use flotilla_service::{Kind, Request, Target, unheard};
+use multiraft::{NodeId, Outcome, Refusal};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const FITS: &str = "an answer fits its request";
+
+/// The maximum number of copies of a marked request.
+const COPIES_MAX: u64 = 4;
+/// The share of the copies of marked requests, in permille, that are retried before their timeout.
+const IMPATIENT: u64 = 300;
+/// The time for which the answer to a marked request is stored. It exceeds every step of a wall clock.
+const ANSWER_KEPT_MS: u64 = 3 * 60 * 60 * 1000;
+/// The time for which a client waits beyond the timeout of its request, so that it receives a refusal.
+const GRACE: Nanos = 50 * MS;
+
+/// An event of the transaction clients.
+#[derive(Debug)]
+pub(crate) enum ClientEvent {
+    /// A client begins its next operation.
+    Begin,
+    /// The request with this number reaches a node.
+    Arrive(u64, NodeId),
+    /// A client stops waiting for the request with this number.
+    Timeout(u64),
+}
+
+/// The state of all transaction clients.
+#[derive(Debug)]
+pub(crate) struct TransactionClients {
+    rng: Rng,
+    workload: Workload,
+    /// The number of clients that run or pause. The others have stopped for a quiet phase of the run.
+    active: u64,
+    /// The unfinished operations, by ID.
+    open: BTreeMap<u64, Open>,
+    /// The ID of the operation of each request, by request number.
+    requests: BTreeMap<u64, u64>,
+    /// The start of the latest operation that wrote several keys and was answered.
+    pub(super) served: Nanos,
+}
+
+/// An unfinished operation.
+#[derive(Debug)]
+struct Open {
+    operation: Operation,
+    mark: Option<Mark>,
+    began: Nanos,
+    /// The number of the last copy of a program's previous request. The outcomes up to it are ignored.
+    fetched: u64,
+    /// The number of copies that were sent.
+    copies: u64,
+    /// The number of copies that were rejected without effect.
+    rejected: u64,
+    /// The request number and the node of the latest copy.
+    latest: Option<(u64, NodeId)>,
+}
+
+impl Open {
+    /// Passes an answer to the operation's program. Returns `false` if there is none, or if it has taken effect.
+    fn advance(&mut self, answer: &Answer) -> bool {
+        let Operation::Queue(_, Some(program)) = &mut self.operation else {
+            return false;
+        };
+        if *answer == Answer::Done {
+            return false;
+        }
+        program.advance(answer.clone());
+        (self.fetched, self.copies, self.rejected) = (self.latest.map_or(0, |(number, _)| number), 0, 0);
+        true
+    }
+}
+
+impl TransactionClients {
+    pub(crate) fn new(rng: Rng, workload: Workload) -> TransactionClients {
+        TransactionClients {
+            rng,
+            workload,
+            active: 0,
+            open: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            served: 0,
+        }
+    }
+
+    /// Returns `true` if one of these clients sent the request with this number.
+    pub(crate) fn has_sent(&self, number: u64) -> bool {
+        self.requests.contains_key(&number)
+    }
+
+    /// Decides whether a node aborts the attempt whose `Lock` it has applied.
+    pub(super) fn draw_suspicion(&mut self) -> bool {
+        self.rng.chance(self.workload.suspicions)
+    }
+
+    /// Returns the operation of a request with its ID, unless it has finished or gone on to another request.
+    fn open_of(&mut self, number: u64) -> Option<(u64, &mut Open)> {
+        let id = self.requests[&number];
+        Some((id, self.open.get_mut(&id).filter(|open| number > open.fetched)?))
+    }
+}
+
+impl World {
+    pub(super) fn transacting(&mut self) -> &mut TransactionClients {
+        self.transactions.as_mut().expect("the run has transactions")
+    }
+
+    fn later(&mut self, delay: Nanos, event: ClientEvent) {
+        self.schedule
+            .push(self.now + delay, Happening::Transaction(event));
+    }
+
+    /// Starts the transaction clients that are not active, if the run has any.
+    pub(crate) fn begin_transactions(&mut self) {
+        let Some(clients) = &mut self.transactions else {
+            return;
+        };
+        let active = std::mem::replace(&mut clients.active, clients.workload.clients);
+        (active..clients.active).for_each(|_| self.pause_client());
+    }
+
+    /// Runs an event of the transaction clients.
+    pub(crate) fn transact(&mut self, event: &ClientEvent) {
+        match *event {
+            ClientEvent::Begin if self.clients.is_quiet => self.transacting().active -= 1,
+            ClientEvent::Begin => self.begin_operation(),
+            ClientEvent::Arrive(number, node) => self.submit_copy(number, node),
+            ClientEvent::Timeout(number) => self.retry_or_end(number),
+        }
+    }
+
+    fn pause_client(&mut self) {
+        let clients = self.transacting();
+        let pause = clients.rng.between(100 * US, clients.workload.think);
+        self.later(pause, ClientEvent::Begin);
+    }
+
+    fn begin_operation(&mut self) {
+        let (id, began) = (self.clients.number(), self.now);
+        let clients = self.transacting();
+        let operation = clients.workload.operation(&mut clients.rng, id);
+        let is_marked = match &operation {
+            Operation::Queue(queue, _) => !queue.is_upkeep(),
+            _ => operation.writes() && clients.rng.chance(clients.workload.marked),
+        };
+        if let Operation::Queue(queue, _) = &operation
+            && is_marked
+        {
+            self.checkers.on_queue_operation(id, queue.clone());
+        }
+        let mark = is_marked.then(|| Mark {
+            client: 1,
+            number: id,
+            expires: NodeClock::new(0, 0, 0).stamp(began).0 + ANSWER_KEPT_MS,
+        });
+        self.transcript.note(began, "begin", &[id], || {
+            format!("operation {id} begins: {operation:?}, {mark:?}")
+        });
+        let open = Open {
+            operation,
+            mark,
+            began,
+            fetched: 0,
+            copies: 0,
+            rejected: 0,
+            latest: None,
+        };
+        self.transacting().open.insert(id, open);
+        self.send_copy(id);
+    }
+
+    /// Sends an operation's request to a random node, which differs from that of the previous copy if possible.
+    fn send_copy(&mut self, id: u64) {
+        let (number, mut nodes) = (self.clients.number(), self.clients.nodes.clone());
+        let clients = self.transacting();
+        let open = clients.open.get_mut(&id).expect("the operation is open");
+        if let Some((_, previous)) = open.latest.filter(|_| nodes.len() > 1) {
+            nodes.retain(|node| *node != previous);
+        }
+        let node = clients.rng.pick(&nodes);
+        (open.copies, open.latest) = (open.copies + 1, Some((number, node)));
+        clients.requests.insert(number, id);
+        let travel = clients.rng.between(20 * US, 300 * US);
+        let wait = match open.mark.is_some() && open.copies < COPIES_MAX && clients.rng.chance(IMPATIENT) {
+            true => clients.rng.between(MS, 30 * MS),
+            false => clients.workload.timeout + GRACE,
+        };
+        self.later(travel, ClientEvent::Arrive(number, node));
+        self.later(wait, ClientEvent::Timeout(number));
+    }
+
+    fn submit_copy(&mut self, number: u64, node: NodeId) {
+        let timeout = Duration::from_nanos(self.transacting().workload.timeout);
+        let Some((id, open)) = self.transacting().open_of(number) else {
+            return;
+        };
+        let request = open.operation.request(open.mark, timeout);
+        let is_dated = matches!(open.operation, Operation::Balances { is_dated: true, .. });
+        self.transcript.note(self.now, "submit", &[number, node.0], || {
+            format!("{node} gets request {number} of operation {id}")
+        });
+        if !self.node(node).is_up() {
+            return self.finish_copy(number, &Outcome::Refused(Refusal::Stopping));
+        }
+        self.checkers.on_arrived(node, number, self.now);
+        let ticket = self.ticket(number);
+        let service = Arc::clone(&self.router(node).service);
+        if is_dated {
+            let gateway = Gateway {
+                service: Arc::downgrade(&service),
+                time: self.time.clone(),
+                ignores_ages: self.bug == Some(Bug::GatewayIgnoresAges),
+            };
+            gateway.submit(&request, ticket);
+        } else {
+            service.submit(request, ticket);
+        }
+        self.keep_attended(node);
+        self.route(node);
+    }
+
+    /// Delivers the outcome of a request to its transaction client.
+    pub(crate) fn finish_copy(&mut self, number: u64, outcome: &Outcome) {
+        self.transcript.note(self.now, "outcome", &[number], || {
+            format!("request {number} ends: {outcome:?}")
+        });
+        let Some((id, open)) = self.transacting().open_of(number) else {
+            return;
+        };
+        match outcome {
+            Outcome::Unknown => {}
+            Outcome::Refused(_) => open.rejected += 1,
+            Outcome::Answered(answer) => match Answer::decode(answer.clone()) {
+                Some(Answer::Failed(_)) => open.rejected += 1,
+                Some(answer) if open.advance(&answer) => return self.continue_program(id),
+                answer => {
+                    let results = answer.as_ref().and_then(|answer| open.operation.results(answer));
+                    let Some(results) = results else {
+                        let text = format!("operation {id}, {:?}, got {answer:?}", open.operation);
+                        return self.checkers.fail(FITS, text);
+                    };
+                    return self.end_operation(id, Some(results));
+                }
+            },
+        }
+        self.retry_or_end(number);
+    }
+
+    /// Sends the next request of a program, or ends it without an effect.
+    fn continue_program(&mut self, id: u64) {
+        match self.transacting().open[&id].operation {
+            Operation::Queue(_, Some(Program { next: Next::End, .. })) => self.end_operation(id, None),
+            _ => self.send_copy(id),
+        }
+    }
+
+    /// Releases the reservations of a program through `node`. If that fails, they expire.
+    fn release(&mut self, node: NodeId, program: &Program) {
+        let timeout = Duration::from_nanos(self.transacting().workload.timeout);
+        for (key, payload) in program.releases() {
+            let (target, kind) = (Target::Key(key), Kind::Read);
+            self.router(node).service.submit(
+                Request {
+                    target,
+                    kind,
+                    payload,
+                    timeout,
+                },
+                unheard(),
+            );
+        }
+        self.keep_attended(node);
+    }
+
+    /// Retries or ends an operation if the request with this number, which has failed, is its latest copy.
+    fn retry_or_end(&mut self, number: u64) {
+        let is_quiet = self.clients.is_quiet;
+        let Some((id, open)) = self.transacting().open_of(number) else {
+            return;
+        };
+        if open.latest.is_some_and(|(latest, _)| latest != number) {
+            return;
+        }
+        if open.mark.is_some() && open.copies < COPIES_MAX && !is_quiet {
+            self.totals.marked_retries += 1;
+            return self.send_copy(id);
+        }
+        self.end_operation(id, None);
+    }
+
+    /// Ends an operation, with its results if a copy was answered, and passes it to the checkers.
+    fn end_operation(&mut self, id: u64, results: Option<Results>) {
+        let clients = self.transacting();
+        let open = clients.open.remove(&id).expect("the operation is open");
+        if results.is_some() && open.operation.writes() && !open.operation.is_plain() {
+            clients.served = clients.served.max(open.began);
+        }
+        if let (Operation::Queue(_, Some(program)), Some((_, node))) = (&open.operation, open.latest)
+            && self.node(node).is_up()
+        {
+            self.release(node, program);
+        }
+        self.record(id, &open, results);
+        self.pause_client();
+    }
+
+    /// Ends all unfinished operations with an unknown outcome, at the end of a run.
+    pub(super) fn abandon_operations(&mut self) {
+        for (id, open) in std::mem::take(&mut self.transacting().open) {
+            self.record(id, &open, None);
+        }
+    }
+
+    fn record(&mut self, id: u64, open: &Open, results: Option<Results>) {
+        let (fate, count) = match results {
+            Some(_) => (Fate::Committed, &mut self.totals.operations_answered),
+            None if open.rejected == open.copies => (Fate::Rejected, &mut self.totals.operations_rejected),
+            None => (Fate::Unknown, &mut self.totals.operations_unknown),
+        };
+        *count += 1;
+        self.transcript.note(self.now, "end", &[id], || {
+            format!("operation {id} ends: {fate:?}")
+        });
+        let accesses = match results {
+            Some(Results::Balances(balances)) => return self.checkers.on_balances(id, &balances),
+            Some(Results::Queue(numbers)) => return self.checkers.on_queue_answer(id, &numbers),
+            Some(Results::Lists(accesses)) => accesses,
+            Some(Results::Transfer) | None => open.operation.appends(),
+        };
+        let transaction = Transaction {
+            began: open.began,
+            ended: self.now,
+            fate,
+            accesses,
+        };
+        self.checkers.on_transaction(id, transaction);
+    }
+}

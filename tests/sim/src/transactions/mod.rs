@@ -1,0 +1,129 @@
+//! Runs transactions across ranges through the product's routers, beside the other clients and under all
+//! faults.
+//!
+//! The clients append to lists and read them, transfer amounts between accounts, and change queues. Two kinds
+//! of checks judge a run independently of each other. `check/transactions` follows the protocol in the logs of
+//! all ranges, and `check/history.rs` sees only what the clients see.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `workload` | Draws the options of a run, and its operations. |
+//! | `operation` | Encodes an operation as a request, and interprets its answer. |
+//! | `clients` | Sends and retries the requests, and records the history. |
+//! | `queues` | Draws and encodes the operations on collections. |
+//! | `program` | Runs such an operation as a program, which fetches rows and installs its changes. |
+//! | `dated` | Reads all accounts without locks, as the Redis gateway runs MGET. |
+//! | `suspicions` | Aborts running transactions, as a recovery does that wrongly suspects their coordinator. |
+//! | `bugs` | Seeds bugs by rewriting the entries that a state machine applies, or its answers. |
+
+pub(super) mod bugs;
+mod clients;
+mod dated;
+pub(super) mod operation;
+mod program;
+pub(super) mod queues;
+mod suspicions;
+mod workload;
+
+pub(super) use clients::{ClientEvent, TransactionClients};
+pub(super) use workload::{CopyRead, Workload};
+
+use super::bugs::Bug;
+use super::clock::{MS, Nanos, SECOND};
+use super::keys;
+use super::options::{DiskKind, Every, Options};
+use super::world::World;
+use bytes::Bytes;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::{Fate, Transaction};
+use operation::{account_key, balance, list_key, list_read};
+
+/// The share of the runs with the product's state machine and several ranges, in permille, that have
+/// transactions.
+const SHARE: u64 = 600;
+
+/// The number of ranges in a run that must have transactions, if its seed would give it only one.
+const RANGES: u64 = 3;
+
+impl Options {
+    /// Reduces a run with a seeded bug of transactions to a small cluster and the faults that expose the bug,
+    /// because any other fault only makes fewer transactions commit.
+    pub(super) fn provoke_transactions(&mut self, seed: u64, bug: Bug) {
+        let every = |gap, length| {
+            let (gap, length) = (gap * MS, length * MS);
+            Some(Every { gap, length })
+        };
+        *self = Options::calm(seed);
+        (self.nodes, self.founders, self.restless, self.groups) = (3, 3, 3, RANGES);
+        (self.load.clients, self.load.think, self.load.pad) = (2, 40 * MS, 0);
+        (self.load.keys, self.disk.sizes.checkpoint_bytes) = (3, 64 << 10);
+        (self.disk.kind, self.safety) = (DiskKind::NodeFile, 300 * MS + self.election_max());
+        let mut workload = Workload::contended(&keys::all(self).collect::<Vec<_>>());
+        match bug {
+            Bug::AbortIgnoresRecord | Bug::RecordOmitsBranches => {
+                (self.crashes, self.safety) = (every(300, 100), SECOND);
+            }
+            Bug::CommitIgnoresAbort => workload.suspicions = 100,
+            Bug::SplitDropsIntents => {
+                (self.splits, self.merges, self.safety) = (every(60, 60), every(100, 100), 700 * MS);
+            }
+            Bug::GatewayIgnoresAges => (workload.banking, self.safety) = (1000, SECOND),
+            Bug::InstallIgnoresVersions => workload.queueing = 900,
+            Bug::DeleteOrphansMembers => {
+                (self.splits, self.merges, self.crashes) = (every(100, 60), every(100, 100), every(400, 100));
+                (workload.queueing, self.safety) = (900, SECOND);
+            }
+            _ => {}
+        }
+        self.transactions = Some(workload);
+    }
+
+    /// Decides whether the run has transactions, unless `is_wanted` does, and draws their workload. They need
+    /// the product's state machine.
+    pub(super) fn draw_transactions(&mut self, seed: u64, is_wanted: Option<bool>) {
+        let mut rng = Rng::new(seed).fork("transactions");
+        let is_drawn = rng.chance(SHARE);
+        let has_ranges = self.groups > 1 || self.splits.is_some();
+        if is_wanted.unwrap_or(is_drawn && has_ranges) && self.has_meta() {
+            if !has_ranges {
+                self.groups = RANGES;
+            }
+            let keys: Vec<u8> = keys::all(self).collect();
+            self.transactions = Some(Workload::draw(&mut rng, &keys));
+            // With fewer other clients, the run takes about as long as one without transactions.
+            self.load.clients = self.load.clients.min(4);
+        }
+    }
+}
+
+impl World {
+    /// Reports that no transaction has committed that began after `since`, if the run has transactions.
+    pub(super) fn uncommitted(&self, since: Nanos) -> Option<(Nanos, String)> {
+        let is_missing = self.transactions.as_ref()?.served < since;
+        is_missing.then(|| (since, "no transaction commits".to_owned()))
+    }
+
+    /// Completes the history with a read of all lists and accounts, and checks it.
+    pub(super) fn end_transactions(&mut self) {
+        let Some(workload) = self.options.transactions.clone() else {
+            return;
+        };
+        self.abandon_operations();
+        let stored = |key: Bytes| self.checkers.stored(&key);
+        let lists = workload.lists.iter();
+        let reads =
+            lists.map(|key| list_read(*key, stored(list_key(*key))).expect("lists hold whole numbers"));
+        let last = Transaction {
+            began: self.now + 1,
+            ended: self.now + 1,
+            fate: Fate::Committed,
+            accesses: reads.collect(),
+        };
+        let accounts = workload.accounts.iter();
+        let balances = accounts.map(|key| balance(stored(account_key(*key))).expect("accounts hold numbers"));
+        let (balances, id): (Vec<i64>, _) = (balances.collect(), self.clients.number());
+        self.checkers.on_balances(id, &balances);
+        self.checkers.on_transaction(id, last);
+        self.checkers.check_history();
+    }
+}

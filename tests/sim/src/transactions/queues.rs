@@ -1,0 +1,133 @@
+//! The operations on queues, which are collections of the type list. Each queue directly follows one of the other
+//! clients' keys.
+//!
+//! An element is a unique number. Some elements are padded, so that a queue of a few elements is no longer packed.
+//! Every change carries a mark with the ID of its operation, by which `check/transactions` recognizes it in the logs.
+
+use super::operation::NUMBERS_EACH;
+use super::program::Program;
+use crate::keys;
+use bytes::Bytes;
+use flotilla_history::rng::Rng;
+use flotilla_kv::limits::PACKED_BYTES_MAX;
+use flotilla_kv::types::list::{End, ListOperation};
+use flotilla_kv::{Answer, Command, KeyCommand, Slice, StringCommand, Tree, Typed};
+
+const QUEUE: &[u8] = b" queue";
+/// The share of the changes, in permille, that run as programs.
+const PROGRAMS: u64 = 400;
+
+/// Returns `true` if `key` is the key of a queue.
+pub(crate) fn is_queue(key: &[u8]) -> bool {
+    key.ends_with(QUEUE)
+}
+
+/// Returns the element with this number.
+pub(crate) fn element(number: u64) -> Vec<u8> {
+    let mut element = number.to_le_bytes().to_vec();
+    if number.is_multiple_of(2) {
+        element.resize(PACKED_BYTES_MAX / 3, 0xa5);
+    }
+    element
+}
+
+/// Returns the number of an element, or `None` if the element is damaged.
+pub(crate) fn number_of(bytes: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*bytes.first_chunk()?)).filter(|number| element(*number) == bytes)
+}
+
+/// Returns the numbers of the elements in an answer, or `None` if one of them is damaged.
+pub(super) fn numbers_in(answer: &Answer) -> Option<Vec<u64>> {
+    let items = match answer {
+        Answer::Tree(Tree::Array(items)) => &items[..],
+        Answer::Tree(item @ Tree::Bulk(_)) => std::slice::from_ref(item),
+        _ => &[],
+    };
+    let number = |item: &Tree| match item {
+        Tree::Bulk(bytes) => number_of(bytes),
+        _ => None,
+    };
+    items.iter().map(number).collect()
+}
+
+/// The change that an operation makes to its queue.
+#[derive(Clone, Debug)]
+pub(crate) enum QueueChange {
+    /// Adds the elements with these numbers one after the other.
+    Push(End, Vec<u64>),
+    /// Removes up to this many elements.
+    Pop(End, u64),
+    /// Moves the first element to the end of this queue.
+    Move(Bytes),
+    /// Replaces this queue.
+    Rename(Bytes),
+    Delete,
+    /// Changes no queue, but sweeps the members of the deleted queues in the range.
+    Upkeep,
+}
+
+/// An operation on queues.
+#[derive(Clone, Debug)]
+pub(crate) struct QueueOperation {
+    pub(crate) key: Bytes,
+    pub(crate) change: QueueChange,
+}
+
+impl QueueOperation {
+    /// Draws an operation on the queues that follow `keys`, and the program that runs it, if any. `id` must be unique.
+    pub(super) fn draw(rng: &mut Rng, keys: &[u8], id: u64) -> (QueueOperation, Option<Program>) {
+        let [key, other] = [(); 2].map(|()| Bytes::from([&keys::name(rng.pick(keys))[..], QUEUE].concat()));
+        let (end, count) = (rng.pick(&[End::Left, End::Right]), rng.between(1, 4));
+        let change = match rng.below(16) {
+            0..6 => QueueChange::Push(end, (0..count).map(|at| id * NUMBERS_EACH + at).collect()),
+            6..9 => QueueChange::Pop(end, count),
+            9..13 => QueueChange::Move(other),
+            13 => QueueChange::Rename(other),
+            14 => QueueChange::Delete,
+            _ => QueueChange::Upkeep,
+        };
+        let operation = QueueOperation { key, change };
+        let is_program = !operation.is_upkeep() && rng.chance(PROGRAMS);
+        let holder = rng.chance(500).then_some(id);
+        let program = is_program.then(|| Program::new(operation.encode(), holder));
+        (operation, program)
+    }
+
+    /// Returns `true` if the operation is an upkeep entry, which names no key and has no mark.
+    pub(super) fn is_upkeep(&self) -> bool {
+        matches!(self.change, QueueChange::Upkeep)
+    }
+
+    /// Encodes the operation as a command.
+    pub(super) fn encode(&self) -> Bytes {
+        let key = Slice(&self.key);
+        match &self.change {
+            QueueChange::Push(end, numbers) => {
+                let elements: Vec<Vec<u8>> = numbers.iter().copied().map(element).collect();
+                let elements = elements.iter().map(|element| Slice(element)).collect();
+                typed(vec![key], ListOperation::Push(*end, elements))
+            }
+            QueueChange::Pop(end, count) => typed(vec![key], ListOperation::Pop(*end, Some(*count))),
+            QueueChange::Move(to) => typed(vec![key, Slice(to)], ListOperation::Move(End::Left, End::Right)),
+            QueueChange::Rename(to) => {
+                let (to, absent) = (Slice(to), false);
+                KeyCommand::Rename { key, to, absent }.encode()
+            }
+            QueueChange::Delete => KeyCommand::Delete { keys: vec![key] }.encode(),
+            QueueChange::Upkeep => StringCommand::Batch {
+                operations: Vec::new(),
+            }
+            .encode(),
+        }
+    }
+}
+
+fn typed<'a>(keys: Vec<Slice<'a>>, operation: ListOperation<'a>) -> Bytes {
+    let (seed, operation) = (0, operation.into());
+    Command::Typed(Typed {
+        keys,
+        seed,
+        operation,
+    })
+    .encode()
+}

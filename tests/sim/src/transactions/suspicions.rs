@@ -1,0 +1,39 @@
+//! Aborts transactions that are still running, as a recovery does that wrongly suspects their coordinator.
+//!
+//! The product waits half a second before it suspects a coordinator, so its `Abort` seldom races with a `Lock`
+//! or a `Commit`. The protocol must tolerate an `Abort` at any time, and this fault sends one at once.
+
+use crate::machine::Executed;
+use crate::world::World;
+use bytes::Bytes;
+use flotilla_kv::txn::protocol::{Lock, Message};
+use flotilla_service::{Kind, Request, Target, oneshot_ticket};
+use multiraft::NodeId;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+impl World {
+    /// Sometimes lets `node`, which has applied `entry`, abort the attempt that the entry locks keys for.
+    pub(crate) fn suspect(&mut self, node: NodeId, entry: &Executed) {
+        let Some(Message::Lock(Lock { attempt, home, .. })) = Message::decode(&entry.payload) else {
+            return;
+        };
+        if !self.is_faulty() || !self.transacting().draw_suspicion() {
+            return;
+        }
+        self.totals.suspicions += 1;
+        self.transcript.note(self.now, "suspect", &[node.0], || {
+            format!("{node} aborts attempt {attempt}")
+        });
+        let request = Request {
+            target: Target::Key(Bytes::copy_from_slice(home.0)),
+            kind: Kind::Write,
+            payload: Message::Abort { attempt, home }.encode(),
+            timeout: TIMEOUT,
+        };
+        let (ticket, _outcome) = oneshot_ticket();
+        self.router(node).service.submit(request, ticket);
+        self.keep_attended(node);
+    }
+}

@@ -1,0 +1,138 @@
+//! The workload of the transaction clients: the options that a seed determines, and the random operations.
+
+use super::operation::{ListStep, NUMBERS_EACH, Operation, account_key, balance, list_key, list_read};
+use super::queues::QueueOperation;
+use crate::clock::{MS, Nanos};
+use bytes::Bytes;
+use flotilla_history::rng::Rng;
+use flotilla_history::serializable::Access;
+
+/// The options of the transaction clients.
+#[derive(Clone, Debug)]
+pub(crate) struct Workload {
+    /// The number of clients. Each runs one operation at a time.
+    pub(super) clients: u64,
+    /// The numbers of the keys that a list follows.
+    pub(super) lists: Vec<u8>,
+    /// The numbers of the keys that an account follows.
+    pub(super) accounts: Vec<u8>,
+    /// The numbers of the keys that a queue follows.
+    queues: Vec<u8>,
+    /// The share of operations, in permille, that use the queues.
+    pub(crate) queueing: u64,
+    /// The share of the other operations, in permille, that use the accounts.
+    pub(super) banking: u64,
+    /// The share of the operations on lists, in permille, that are plain requests for one key.
+    plain: u64,
+    /// The share of writes, in permille, that are wrapped in `Command::Once` and retried.
+    pub(super) marked: u64,
+    /// The share of the applied `Lock` entries, in permille, after which the replica's node aborts the attempt.
+    pub(super) suspicions: u64,
+    /// The longest pause between two operations of a client.
+    pub(super) think: Nanos,
+    /// The timeout of a request.
+    pub(super) timeout: Nanos,
+}
+
+/// The lists and accounts in a copy of some keys.
+#[derive(Debug)]
+pub(crate) struct CopyRead {
+    /// A read of each list that the copy covers.
+    pub(crate) lists: Vec<Access>,
+    /// The balances of all accounts, or `None` if the copy does not cover all of them.
+    pub(crate) balances: Option<Vec<i64>>,
+}
+
+impl Workload {
+    /// Draws a workload whose lists and accounts follow some of `keys`, of which there must be at least two.
+    pub(super) fn draw(rng: &mut Rng, keys: &[u8]) -> Workload {
+        let (lists, accounts) = (rng.pick(&[3, 5, 8]), rng.pick(&[2, 3, 5]));
+        Workload {
+            clients: rng.pick(&[2, 3, 5]),
+            lists: sample(rng, keys, lists),
+            accounts: sample(rng, keys, accounts),
+            banking: rng.pick(&[100, 400]),
+            plain: rng.pick(&[100, 300, 500]),
+            marked: rng.pick(&[100, 400, 800]),
+            suspicions: rng.pick(&[0, 10, 50]),
+            think: rng.pick(&[10, 40, 80]) * MS,
+            timeout: rng.pick(&[200, 700, 1500]) * MS,
+            queues: sample(rng, keys, 3),
+            queueing: rng.pick(&[0, 300, 500]),
+        }
+    }
+
+    /// Returns a workload on few of `keys` with short pauses, so that its operations often meet.
+    pub(super) fn contended(keys: &[u8]) -> Workload {
+        let spread: Vec<u8> = keys.iter().copied().step_by(2).collect();
+        Workload {
+            clients: 5,
+            lists: spread.clone(),
+            queues: spread[..3].to_vec(),
+            queueing: 0,
+            accounts: spread,
+            banking: 0,
+            plain: 400,
+            marked: 400,
+            suspicions: 0,
+            think: 10 * MS,
+            timeout: 700 * MS,
+        }
+    }
+
+    /// Makes most operations plain requests, and spreads them over many clients. Some clients then go on while
+    /// others wait for a lock or for a held answer.
+    pub(crate) fn avoid_waiting(&mut self) {
+        (self.banking, self.plain, self.marked) = (0, 900, 0);
+        (self.clients, self.think) = (16, 50 * MS);
+    }
+
+    /// Reads the lists and accounts from a copy. `get` returns `None` for a key that the copy does not cover.
+    pub(crate) fn read_copy<'c>(&self, get: impl Fn(&[u8]) -> Option<Option<&'c Bytes>>) -> CopyRead {
+        let list = |key: &u8| Some(list_read(*key, get(&list_key(*key))?).expect("lists hold whole numbers"));
+        let account = |key: &u8| Some(balance(get(&account_key(*key))?).expect("accounts hold numbers"));
+        CopyRead {
+            lists: self.lists.iter().filter_map(list).collect(),
+            balances: self.accounts.iter().map(account).collect(),
+        }
+    }
+
+    /// Draws an operation. `id` must be unique.
+    pub(super) fn operation(&self, rng: &mut Rng, id: u64) -> Operation {
+        if self.queueing > 0 && rng.chance(self.queueing) {
+            let (operation, program) = QueueOperation::draw(rng, &self.queues, id);
+            return Operation::Queue(operation, program);
+        }
+        if rng.chance(self.banking) {
+            let pair = sample(rng, &self.accounts, 2);
+            let (from, to, amount) = (pair[0], pair[1], id.cast_signed());
+            return match rng.chance(500) {
+                true => Operation::Transfer { from, to, amount },
+                false => Operation::Balances {
+                    accounts: sample(rng, &self.accounts, usize::MAX),
+                    is_dated: rng.chance(600),
+                },
+            };
+        }
+        let steps = if rng.chance(self.plain) {
+            1
+        } else {
+            rng.between(2, 4)
+        };
+        let steps = (0..steps).map(|step| {
+            let (key, number) = (rng.pick(&self.lists), id * NUMBERS_EACH + step);
+            match rng.chance(600) {
+                true => ListStep::Append { key, number },
+                false => ListStep::Read { key },
+            }
+        });
+        Operation::Lists(steps.collect())
+    }
+}
+
+/// Returns up to `count` different elements of `keys`, in random order.
+fn sample(rng: &mut Rng, keys: &[u8], count: usize) -> Vec<u8> {
+    let mut left = keys.to_vec();
+    let picks = (0..count.min(keys.len())).map(|_| left.swap_remove(rng.index(left.len())));
+    picks.collect()
+}

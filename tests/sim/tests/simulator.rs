@@ -1,0 +1,487 @@
+//! Tests of the simulator itself: it is deterministic, it finds nothing in correct code, and it finds every
+//! seeded bug.
+
+use flotilla_sim::{Bug, DiskKind, Report, Settings, Totals, run};
+
+#[test]
+fn the_same_seed_is_the_same_run() {
+    for (seed, disk) in [
+        (1, DiskKind::Model),
+        (2, DiskKind::NodeFile),
+        (3, DiskKind::NodeFile),
+    ] {
+        let disk = Some(disk);
+        let settings = Settings {
+            transcript: true,
+            disk,
+            ..Settings::default()
+        };
+        let (first, second) = (run(seed, &settings), run(seed, &settings));
+        assert_eq!(first.hash, second.hash, "seed {seed}");
+        assert_eq!(first.transcript, second.transcript, "seed {seed}");
+        assert_eq!(first.totals, second.totals, "seed {seed}");
+        let silent = Settings {
+            disk,
+            ..Settings::default()
+        };
+        let silent = run(seed, &silent);
+        assert_eq!(first.hash, silent.hash, "writing it down changes seed {seed}");
+    }
+    assert_ne!(
+        run(1, &Settings::default()).hash,
+        run(2, &Settings::default()).hash
+    );
+}
+
+#[test]
+fn sound_code_passes_on_a_model_of_a_disk_and_every_fault_happens() {
+    every_fault_happens(DiskKind::Model);
+}
+
+#[test]
+fn sound_code_passes_on_node_files_and_every_fault_happens() {
+    every_fault_happens(DiskKind::NodeFile);
+}
+
+/// Enough runs to be sure of including the rarest fault, a failed sync, which occurs in one run of four.
+const RUNS: u64 = 40;
+
+fn every_fault_happens(disk: DiskKind) {
+    let mut sum = Totals::default();
+    let settings = Settings {
+        disk: Some(disk),
+        ..Settings::default()
+    };
+    let reports: Vec<Report> = (1..=RUNS).map(|seed| run(seed, &settings)).collect();
+    for report in &reports {
+        assert_eq!(report.violation, None, "seed {}: {}", report.seed, report.options);
+        sum += report.totals;
+    }
+    let invalid = reports.iter().filter(|report| report.invalid.is_some()).count();
+    assert!(invalid <= 2, "{invalid} of {RUNS} runs prove nothing");
+    let counts = [
+        ("elections", sum.elections),
+        ("crashes", sum.crashes),
+        ("partitions", sum.partitions),
+        ("pauses", sum.pauses),
+        ("transfers", sum.transfers),
+        ("changes of memberships", sum.changes),
+        ("splits", sum.splits + u64::from(disk == DiskKind::Model)),
+        ("merges", sum.merges + u64::from(disk == DiskKind::Model)),
+        (
+            "merges that were given up",
+            sum.merges_undone + u64::from(disk == DiskKind::Model),
+        ),
+        (
+            "requests that came to the wrong range",
+            sum.moved + u64::from(disk == DiskKind::Model),
+        ),
+        (
+            "requests that one node sent to another",
+            sum.forwarded + u64::from(disk == DiskKind::Model),
+        ),
+        (
+            "visits to the meta group",
+            sum.visits + u64::from(disk == DiskKind::Model),
+        ),
+        ("replicas made by a message", sum.made),
+        ("replicas that ended", sum.removed),
+        ("snapshots", sum.snapshots),
+        ("snapshots that broke off", sum.snapshots_broken),
+        ("installs", sum.installs),
+        ("replayed frames", sum.replays),
+        ("failed syncs", sum.sync_failures),
+        ("nodes left out while the rest serves", sum.left_out),
+        ("nodes that the verdict allowed to stop", sum.stops_allowed),
+        ("full lanes", sum.full_lanes),
+        ("works that waited for a hung disk", sum.hung),
+        ("orders out of the blue", sum.orders),
+        ("nodes on an old disk", sum.disks_turned_back),
+        ("steps of wall clocks", sum.steps),
+        ("clocks that stood still", sum.halts),
+        ("restarts with other options", sum.revisions),
+        ("lost frames", sum.frames_lost),
+        ("doubled frames", sum.frames_doubled),
+        ("checkpoints", sum.checkpoints),
+        ("truncations", sum.truncations),
+        ("cold entries fetched", sum.fetches),
+        ("entries replayed at a restart", sum.replayed),
+        ("writes", sum.writes),
+        ("reads", sum.reads),
+        ("reads that may be old", sum.bounded_reads),
+        ("reads that were old", sum.old_reads),
+    ];
+    for (name, count) in counts {
+        assert!(count > 0, "{RUNS} runs without {name}: {sum}");
+    }
+    assert!(disk == DiskKind::Model || !of_product(&sum).contains(&0), "{sum}");
+}
+
+/// Returns the counts of the events that need the product's store and state machine.
+fn of_product(sum: &Totals) -> [u64; 9] {
+    [
+        sum.loads,
+        sum.run_merges,
+        sum.sweeps,
+        sum.conversions,
+        sum.commits_across_ranges,
+        sum.kept_answers,
+        sum.lock_waits,
+        sum.recovered_commits,
+        sum.recovered_aborts,
+    ]
+}
+
+/// A slow link fills up too rarely to be expected in a fixed sample of `RUNS` seeds, so this test searches for it.
+#[test]
+fn a_slow_link_runs_out_of_room() {
+    let fills_a_link = |seed| {
+        let report = run(seed, &Settings::default());
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        report.totals.lanes_without_room > 0
+    };
+    assert!((1..=10 * RUNS).any(fills_a_link));
+}
+
+#[test]
+fn replicas_move_and_nodes_die_and_leave_where_the_cluster_places_them_itself() {
+    let settings = Settings {
+        placed: Some(true),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
+    for seed in 1..=12 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+    }
+    let counts = [
+        sum.moves,
+        sum.cancels,
+        sum.drains,
+        sum.labels,
+        sum.decommissions,
+        sum.deaths,
+    ];
+    assert!(!counts.contains(&0), "{sum}");
+    assert_eq!(run(1, &settings).hash, run(1, &settings).hash);
+}
+
+#[test]
+fn nothing_stays_stuck_where_groups_move_away_from_an_absent_node() {
+    let settings = Settings {
+        faults_of: Some(Bug::RemovedReplicaAsksOnlyMembers),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    let mut absences = 0;
+    for seed in 1..=20 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        absences += report.totals.absences;
+    }
+    assert!(absences > 0);
+}
+
+#[test]
+fn children_elect_leaders_although_the_voters_of_their_parents_are_replaced() {
+    let settings = Settings {
+        faults_of: Some(Bug::VotersLeaveBeforeSplit),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    for seed in 1..=20 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+    }
+}
+
+#[test]
+fn reads_that_overtake_entries_during_slow_loads_are_linearizable() {
+    let settings = Settings {
+        faults_of: Some(Bug::ReadOvertakesWriteOfItsKey),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    let mut overtaking_reads = 0;
+    for seed in 1..=10 {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        overtaking_reads += report.totals.overtaking_reads;
+    }
+    assert!(overtaking_reads > 0);
+}
+
+#[test]
+fn children_move_to_their_own_workers_even_while_they_write() {
+    let settings = Settings {
+        faults_of: Some(Bug::RelocationDropsWrites),
+        disk: Some(DiskKind::NodeFile),
+        placed: Some(false),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if sum.relocations >= 30 && sum.relocations_during_writes >= 3 {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("too few relocations in {RUNS} runs: {sum}");
+}
+
+#[test]
+fn splits_and_merges_wait_for_transactions() {
+    let settings = Settings {
+        faults_of: Some(Bug::SplitDropsIntents),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if sum.splits_waited > 0 && sum.merges_waited > 0 {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("no split or no merge waited in {RUNS} runs: {sum}");
+}
+
+#[test]
+fn queues_keep_their_elements_and_every_case_happens() {
+    let settings = Settings {
+        faults_of: Some(Bug::DeleteOrphansMembers),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        let of_queues = [
+            sum.queues_across_ranges,
+            sum.installs_outdated,
+            sum.large_queues_swept,
+        ];
+        if !of_queues.contains(&0) && ![sum.kept_answers, sum.splits, sum.merges, sum.crashes].contains(&0) {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("some case did not happen in {RUNS} runs: {sum}");
+}
+
+#[test]
+fn feeds_and_backups_are_whole_and_every_case_happens() {
+    let settings = Settings {
+        feeds: Some(true),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if !of_feeds(&sum).contains(&0) {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("a case of feeds, cuts or restores is missing in {RUNS} runs: {sum}");
+}
+
+/// Returns the counts of the events of feeds, cuts and restores.
+fn of_feeds(sum: &Totals) -> [u64; 15] {
+    [
+        sum.feed_lists,
+        sum.changes_delivered,
+        sum.deletions_delivered,
+        sum.expiries_delivered,
+        sum.changes_trimmed,
+        sum.compacted,
+        sum.splits_under_feeds,
+        sum.merges_under_feeds,
+        sum.cuts,
+        sum.cuts_failed,
+        sum.cuts_with_pending,
+        sum.pinned_backups,
+        sum.chained_backups,
+        sum.restores,
+        sum.fenced_reads,
+    ]
+}
+
+/// Runs seeds with `bug` until `checker` reports a violation. In some runs, other checkers may report one
+/// first.
+fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
+    let settings = Settings {
+        bug: Some(bug),
+        ..Settings::default()
+    };
+    search(&settings, checker, usual_seeds);
+}
+
+/// Runs seeds with `bug` until the history of the transaction clients shows it without any other checker of
+/// transactions.
+fn history_finds(bug: Bug, usual_seeds: u64) {
+    let checker = "strict serializability";
+    let settings = Settings {
+        bug: Some(bug),
+        only: Some(checker.to_owned()),
+        ..Settings::default()
+    };
+    search(&settings, checker, usual_seeds);
+}
+
+fn search(settings: &Settings, checker: &str, usual_seeds: u64) {
+    let mut others = Vec::new();
+    // Allow four times the usual number of seeds, because any change to the product shifts what each seed
+    // does. The margin costs nothing, because the search ends at the first hit.
+    let seeds_max = 4 * usual_seeds;
+    for seed in 1..=seeds_max {
+        match run(seed, settings).violation {
+            Some(violation) if violation.to_string().contains(checker) => return,
+            other => others.extend(other.map(|violation| violation.invariant)),
+        }
+    }
+    let bug = settings.bug;
+    panic!("{bug:?}: `{checker}` did not fire in {seeds_max} seeds; others: {others:?}");
+}
+
+macro_rules! finds {
+    ($($name:ident: $bug:ident, $checker:literal, $seeds:literal;)*) => {
+        $(
+            #[test]
+            fn $name() {
+                finds(Bug::$bug, $checker, $seeds);
+            }
+        )*
+        const SEEDED: &[Bug] = &[$(Bug::$bug),*];
+    };
+}
+
+finds! {
+    an_early_report_breaks_i1: DiskReportsEarly, "I1 one vote per term", 5;
+    a_forgotten_vote_breaks_i1: DiskForgetsVotes, "I1 one vote per term", 150;
+    an_early_acknowledgement_breaks_i8: DiskReportsEntriesEarly, "I8 acknowledged means durable", 5;
+    an_early_checkpoint_breaks_i3: DiskReportsCheckpointsEarly, "I3 order of positions", 20;
+    a_lost_tail_breaks_leader_completeness: DiskLosesTail, "I5 leader completeness", 40;
+    a_vote_that_a_node_file_forgot_is_missed_at_its_start: FileForgetsVotes, "what was durable is found again", 5;
+    a_row_that_a_node_file_lost_breaks_linearizability: FileLosesRows, "linearizability", 10;
+    a_cold_row_that_seems_absent_breaks_linearizability: ColdRowsSeemAbsent, "linearizability", 10;
+    a_read_that_overtakes_a_write_of_its_key_breaks_linearizability: ReadOvertakesWriteOfItsKey, "linearizability", 10;
+    a_tombstone_that_a_merge_drops_breaks_state_machine_safety: MergeDropsTombstones, "state machine safety", 20;
+    a_row_that_a_conversion_skips_breaks_state_machine_safety: ConversionSkipsRows, "state machine safety", 20;
+    a_skipped_entry_breaks_state_machine_safety: MachineSkipsEntry, "state machine safety", 20;
+    an_entry_applied_twice_breaks_state_machine_safety: CheckpointRunsAhead, "state machine safety", 20;
+    a_tally_over_the_union_breaks_the_commit_quorum: UnionTallied, "I5 commit needs a durable majority", 20;
+    a_learner_that_counts_breaks_the_commit_quorum: LearnersCounted, "I5 commit needs a durable majority", 20;
+    a_membership_that_outlives_its_entry_is_seen: MembershipSurvivesConflict, "the membership is the log's", 200;
+    a_membership_that_outlives_an_install_is_seen: MembershipSurvivesInstall, "the membership is the log's", 40;
+    a_second_change_in_flight_breaks_i9: SecondChangeInFlight, "I9", 60;
+    a_joint_membership_that_stays_leaves_its_order_unanswered: JointNeverLeft, "every request is answered once", 40;
+    an_old_snapshot_breaks_i5: OldSnapshotInstalled, "I5", 400;
+    a_follower_that_sleeps_through_its_leaders_death_is_missed: SleepsThroughLoss, "a group at rest serves though a node dies", 20;
+    entries_that_are_resent_after_a_timeout_are_counted: TimeoutResendsEntries, "entries are resent only after a loss", 40;
+    a_replica_that_ends_too_early_is_missed: NodeBuriesEarly, "liveness after healing", 200;
+    an_id_that_is_used_again_breaks_liveness: IdsUsedAgain, "liveness after healing", 120;
+    a_snapshot_that_is_merged_breaks_linearizability: InstallMergesRows, "linearizability", 40;
+    an_install_that_is_reported_early_breaks_i8: DiskReportsInstallsEarly, "I8 acknowledged means durable", 20;
+    an_id_that_two_splits_use_is_seen: SplitReusesIds, "ids are used once", 10;
+    a_border_that_one_node_moves_is_seen: SplitMovesBorder, "ids are used once", 10;
+    a_key_between_two_ranges_is_missed: SplitLosesKey, "H7 every key is in one range", 10;
+    a_generation_that_a_split_does_not_raise_is_seen: SplitKeepsGeneration, "H6 generations grow", 10;
+    a_range_that_keeps_its_childs_keys_is_seen: SplitKeepsKeys, "H7 a key is in one range of a node", 10;
+    a_node_that_does_not_split_is_seen: SplitIsIgnored, "state machine safety", 10;
+    a_child_with_other_ids_is_seen: ChildHasOtherIds, "a child is what its split says", 10;
+    a_child_that_lacks_a_write_breaks_linearizability: ChildIsOlder, "linearizability", 20;
+    a_child_that_lacks_a_write_on_one_node_breaks_state_machine_safety: ChildIsOlderSomewhere, "state machine safety", 10;
+    a_child_on_two_workers_is_seen: ChildIsMadeTwice, "a group lives on one worker", 500;
+    a_child_that_does_not_wait_for_its_state_is_seen: ChildWaitsForNobody, "state machine safety", 20;
+    a_child_that_is_spoken_to_on_another_worker_breaks_liveness: HostForgetsHomes, "makes progress", 40;
+    a_relocation_that_drops_writes_breaks_state_machine_safety: RelocationDropsWrites, "state machine safety", 10;
+    a_client_that_is_not_told_of_splits_breaks_liveness: GatewayForgetsSplits, "makes progress", 40;
+    a_frozen_range_that_answers_breaks_linearizability: FrozenRangeAnswers, "linearizability", 40;
+    a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
+    a_freeze_that_wakes_nobody_leaves_its_range_frozen: FreezeWakesNobody, "is frozen for", 60;
+    a_removed_replica_that_asks_only_its_members_remains: RemovedReplicaAsksOnlyMembers, "keeps a removed replica", 30;
+    a_child_whose_voters_left_before_the_split_never_serves: VotersLeaveBeforeSplit, "serves no write", 60;
+    a_childs_state_without_a_replica_is_seen: UnbornChildIsKept, "has a state and no replica", 60;
+    a_report_that_is_forgotten_is_missed: ReportsAreForgotten, "the meta group's map has no", 20;
+    a_clock_that_is_trusted_at_a_start_moves_a_range: ClockIsTrustedAtStart, "an unconfirmed clock", 20;
+    an_id_that_is_granted_twice_is_seen: MetaForgetsGrants, "ids are used once", 40;
+    orders_without_their_conditions_do_harm_together: MetaIgnoresConditions, "simultaneous orders", 40;
+    an_operation_that_its_leader_drops_never_ends: LeaderDropsOperations, "every operation ends", 10;
+    a_replica_that_stays_on_a_dead_node_breaks_the_rules: NobodyCountsAsDead, "is dead or leaves", 40;
+    replicas_that_stay_in_one_zone_break_the_rules: SchedulerIgnoresLabels, "is farther from the others", 40;
+    a_live_voter_that_goes_for_a_dead_one_is_seen: LiveVoterGoesForDead, "no live voter goes for a dead one", 20;
+    a_verdict_that_ignores_lag_stops_a_needed_node: SurveyIgnoresLag, "without a node that may stop", 20;
+    a_verdict_that_ignores_cuts_stops_a_needed_node: SurveyIgnoresCuts, "without a node that may stop", 60;
+    a_link_that_denies_what_it_sent_is_found: LinkDeniesSending, "a write takes effect once", 40;
+    a_late_write_without_a_fence_overtakes_a_later_one: ForwardsAreUnfenced, "an abandoned write does not follow", 40;
+    an_old_disk_that_is_taken_for_the_right_one_loses_writes: GateTakesOldDisks, "I5 commit needs a durable majority", 60;
+    a_forged_vote_breaks_election_safety: NetworkForgesVotes, "election safety", 100;
+    a_raised_match_breaks_the_commit_quorum: NetworkRaisesMatches, "I5 commit needs a durable majority", 20;
+    a_raised_commit_breaks_the_commit_quorum: NetworkRaisesCommits, "I5 commit needs a durable majority", 5;
+    a_starved_replica_breaks_liveness: NetworkStarvesNode, "liveness after healing", 20;
+    an_altered_command_breaks_log_matching: NetworkAltersCommands, "I2 log matching", 10;
+    a_local_read_breaks_linearizability: GatewayReadsLocally, "linearizability", 10;
+    an_older_read_breaks_its_bound: GatewayStretchesBounds, "bounded staleness", 20;
+    an_unknown_called_refused_is_found: GatewayRefusesUnknowns, "refused means without effect", 10;
+    a_lost_answer_is_found: GatewayLosesAnswers, "every request is answered once", 10;
+    a_lock_that_returns_old_rows_breaks_changes_fit: LockReturnsOldRows, "changes_fit", 10;
+    a_resolve_without_changes_breaks_one_outcome: ResolveDropsChanges, "one_outcome", 10;
+    an_abort_that_ignores_the_record_breaks_one_outcome: AbortIgnoresRecord, "one_outcome", 10;
+    a_commit_after_an_abort_breaks_one_outcome: CommitIgnoresAbort, "one_outcome", 10;
+    a_lock_that_ignores_the_kept_answer_breaks_once_per_mark: LockIgnoresKeptAnswer, "once_per_mark", 10;
+    a_record_without_its_branches_breaks_record_outlives: RecordOmitsBranches, "record_outlives", 20;
+    a_write_of_a_locked_key_breaks_locks_exclude: WritesIgnoreLocks, "locks_exclude", 10;
+    a_read_of_a_locked_key_breaks_serializability: ReadsIgnoreLocks, "strict serializability", 20;
+    a_split_that_drops_intents_breaks_drained: SplitDropsIntents, "drained", 10;
+    a_record_that_stays_breaks_nothing_left: ForgetIsRejected, "nothing_left", 10;
+    a_read_that_ignores_ages_breaks_the_constant_sum: GatewayIgnoresAges, "constant_sum", 20;
+    an_install_that_ignores_versions_breaks_members_exact: InstallIgnoresVersions, "members_exact", 5;
+    members_without_a_garbage_row_break_no_orphans: DeleteOrphansMembers, "no_orphans", 5;
+    a_page_that_ends_within_a_version_breaks_feed_whole: PageEndsWithinVersion, "feed_whole", 10;
+    an_ignored_floor_breaks_feed_whole: FloorIsIgnored, "feed_whole", 5;
+    a_merge_that_loses_history_breaks_feed_whole: MergeLosesHistory, "feed_whole", 10;
+    an_expiry_that_is_not_recorded_breaks_feed_whole: ExpiryIsNotRecorded, "feed_whole", 5;
+    a_history_that_is_trimmed_early_breaks_feed_whole: HistoryIsTrimmedEarly, "feed_whole", 5;
+    a_history_that_outlives_its_feed_breaks_no_history_left: HistoryOutlivesFeed, "no_history_left", 5;
+    a_cut_that_holds_no_answers_breaks_backup_whole: CutHoldsNoAnswers, "backup_whole", 10;
+    a_cut_without_its_confirmation_breaks_backup_whole: CutSkipsConfirmation, "backup_whole", 20;
+    a_cut_without_its_pending_changes_breaks_backup_whole: CutDropsPending, "backup_whole", 5;
+    a_chain_that_passes_its_cut_breaks_backup_whole: ChainPassesItsCut, "backup_whole", 5;
+    a_fence_that_is_removed_early_breaks_fence_holds: LoadRemovesFence, "fence_holds", 5;
+}
+
+macro_rules! history_finds {
+    ($($name:ident: $bug:ident, $seeds:literal;)*) => {
+        $(
+            #[test]
+            fn $name() {
+                history_finds(Bug::$bug, $seeds);
+            }
+        )*
+    };
+}
+
+history_finds! {
+    the_history_alone_shows_a_lock_that_returns_old_rows: LockReturnsOldRows, 10;
+    the_history_alone_shows_a_resolve_without_changes: ResolveDropsChanges, 10;
+    the_history_alone_shows_an_abort_that_ignores_the_record: AbortIgnoresRecord, 20;
+    the_history_alone_shows_a_commit_after_an_abort: CommitIgnoresAbort, 10;
+    the_history_alone_shows_a_lock_that_ignores_the_kept_answer: LockIgnoresKeptAnswer, 10;
+    the_history_alone_shows_a_record_without_its_branches: RecordOmitsBranches, 20;
+    the_history_alone_shows_a_write_of_a_locked_key: WritesIgnoreLocks, 10;
+    the_history_alone_shows_a_split_that_drops_intents: SplitDropsIntents, 20;
+}
+
+#[test]
+fn every_bug_has_its_checker() {
+    assert!(Bug::ALL.iter().all(|bug| SEEDED.contains(bug)));
+}
