@@ -12,7 +12,7 @@ include:
   - ../../dashboards/compose.yml
 
 x-container: &container
-  image: flotilla:0.1.2
+  image: flotilla:0.1.3
   pull_policy: never
   read_only: true
   cap_drop: [ALL]
