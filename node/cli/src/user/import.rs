@@ -55,7 +55,7 @@ fn read(arguments: &ImportArguments, name: &str) -> Result<AclFile, Failure> {
         .is_some_and(|extension| extension.eq_ignore_ascii_case("conf"));
     let file = acl_file::parse(&small_file::read(&arguments.file)?, is_config).map_err(|problem| {
         Failure::new(Code::Usage, format!("{name}, {problem}"))
-            .hint("nothing was changed; docs/operating/users.md lists the rules")
+            .hint("nothing was changed; docs/operating/security.md lists the rules")
     })?;
     if file.users.is_empty() {
         let hints = ["nothing was changed".to_owned()].into_iter().chain(file.notes);

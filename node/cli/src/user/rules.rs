@@ -49,7 +49,7 @@ pub(super) fn of_arguments(values: &[String]) -> Result<Vec<String>, Failure> {
     let checked: Vec<&String> = rules.iter().filter(|rule| !rule.starts_with('!')).collect();
     apply(&mut User::default(), &checked).map_err(|problem| {
         Failure::new(Code::Usage, problem)
-            .hint("nothing was changed; docs/operating/users.md lists the rules")
+            .hint("nothing was changed; docs/operating/security.md lists the rules")
     })?;
     Ok(rules)
 }

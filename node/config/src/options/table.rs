@@ -200,7 +200,7 @@ pub const TABLE: &[OptionSpec] = &[
         doc: "The TCP address for Redis clients with TLS, such as 0.0.0.0:6381. Any address other than \
              loopback requires `resp.password`, `resp.default_user` set to `false`, or `resp.tls_clients` set \
              to `required`. See \
-             docs/operating/tls.md.",
+             docs/operating/certificates.md.",
         scope: Scope::Node,
         set: |o, v| values::address_or_none(v).map(|at| o.listen.resp_tls = at),
     },
@@ -505,7 +505,7 @@ pub const TABLE: &[OptionSpec] = &[
         default: "true",
         doc: "Let Redis clients use the user `default`, which has all rights. With `false`, only the users from \
              `flotilla user add` can log in. The option has no effect once the cluster has stored a user \
-             `default`. See docs/operating/users.md.",
+             `default`. See docs/operating/security.md.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.resp.default_user = on),
     },
@@ -696,7 +696,7 @@ pub const TABLE: &[OptionSpec] = &[
         form: "FILE",
         default: "",
         doc: "The file to which the node appends a JSON line for each failed login, denial and administrative \
-             change. Its directory must exist. See docs/operating/security-log.md.",
+             change. Its directory must exist. See docs/operating/security.md.",
         scope: Scope::Any,
         set: |o, v| nonempty(v).map(|v| o.security_log = Some(v.into())),
     },
