@@ -4,21 +4,11 @@
 //! the manifest last. If it fails or is stopped, it releases the cut and deletes the backup's files. In a
 //! shared backup, only the first process does that.
 
-mod copy;
-mod job;
-mod slices;
-mod stop;
-
-pub use job::{Job, UserSource};
-pub use stop::Stop;
-
-pub(crate) use copy::{copy_share, index_of};
-pub(crate) use job::Kind;
-
 use crate::cut::PinnedCut;
 use crate::error::Result;
 use crate::format::{BackupId, Contents, Manifest};
-use crate::share::{self, Share};
+use crate::job::{Job, Kind};
+use crate::share::{self, Share, copy_share};
 use flotilla_client::protocol::spans::Position;
 use std::time::Duration;
 

@@ -8,11 +8,12 @@ mod chain;
 mod changes;
 mod incremental;
 
-use crate::create::{Job, Kind, copy_share, full_backup};
+use crate::create::full_backup;
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{BackupId, Manifest, sha256};
-use crate::share::Share;
+use crate::job::{Job, Kind};
+use crate::share::{Share, copy_share};
 use chain::Chain;
 use flotilla_client::Client;
 use flotilla_client::protocol::spans::{Feed, SpanRequest};

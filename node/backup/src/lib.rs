@@ -28,6 +28,7 @@ mod encryption;
 mod error;
 pub mod follow;
 pub mod format;
+mod job;
 pub mod lines;
 mod lock;
 pub mod merge;
@@ -39,6 +40,7 @@ mod rate_limit;
 pub mod repository;
 pub mod restore;
 pub mod share;
+mod stop;
 pub mod target;
 mod task;
 #[cfg(test)]
@@ -47,7 +49,9 @@ pub mod verify;
 
 pub use encryption::{Encryption, Identity};
 pub use error::{Error, ErrorKind, Result};
+pub use job::{Job, UserSource};
 pub use part::{PART_BYTES, PartReader, PartWriter};
 pub use progress::Progress;
 pub use rate_limit::RateLimit;
 pub use repository::{Repository, S3Options};
+pub use stop::Stop;

@@ -12,10 +12,10 @@
 mod tests;
 
 use crate::Repository;
-use crate::create::Stop;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::random_tag;
 use crate::repository::Object;
+use crate::stop::Stop;
 use crate::task::Task;
 use bytes::Bytes;
 use rustix::io::Errno;

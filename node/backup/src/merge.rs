@@ -7,8 +7,10 @@
 //!
 //! All keys here are the stored keys of the target, as the [`Mapping`] gives them.
 
+mod change;
 mod changes;
 mod mapping;
+mod runs;
 mod selection;
 mod sources;
 #[cfg(test)]
@@ -21,12 +23,13 @@ use crate::format::{BackupId, Manifest, Part};
 use crate::pieces::Grouper;
 use crate::target::Limits;
 use crate::{Progress, Result};
+use change::{Change, Form, no_collection};
 use changes::{Changes, Sorter, TABLE_BYTES};
 use flotilla_client::protocol::collections::Member;
 use flotilla_client::protocol::spans::{KeySpan, Record};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use selection::scope_of;
-use sources::{Change, Form, Merged, Source, no_collection};
+use sources::{Merged, Source};
 use std::collections::VecDeque;
 
 /// The number of indexes that are fetched at once.

@@ -6,9 +6,9 @@
 
 mod retention;
 
-use crate::create::Kind;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{BackupId, Manifest};
+use crate::job::Kind;
 use crate::lock;
 use crate::progress::Progress;
 use crate::repository::{Object, Repository, is_temporary};

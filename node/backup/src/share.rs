@@ -8,18 +8,21 @@
 //!
 //! The locks show whether a process is alive, so a backup fails soon after any of its processes has died.
 
+mod copy;
 mod first;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod other;
+mod slices;
 
+pub(crate) use copy::{copy_share, index_of};
 pub(crate) use first::{delete_reports, lead};
 pub(crate) use other::contribute;
 
-use crate::create::Job;
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{BackupId, Contents};
+use crate::job::Job;
 use crate::lock::Lock;
 use flotilla_client::protocol::spans::CutId;
 use serde::de::DeserializeOwned;

@@ -1,9 +1,9 @@
 //! Finds and tracks the chain that `follow` extends.
 
 use crate::Repository;
-use crate::create::Job;
 use crate::error::{ErrorKind, Result};
 use crate::format::Manifest;
+use crate::job::Job;
 use futures_util::StreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 

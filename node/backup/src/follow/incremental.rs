@@ -3,10 +3,11 @@
 use super::ExtendError;
 use super::changes::RangeChanges;
 use crate::PartWriter;
-use crate::create::{Job, index_of};
 use crate::cut::{Scope, divide};
 use crate::error::Error;
 use crate::format::{BackupId, Contents, Manifest};
+use crate::job::Job;
+use crate::share::index_of;
 use flotilla_client::protocol::spans::SpanRefusal;
 use flotilla_client::protocol::spans::{Cut, Position};
 use flotilla_client::{Client, Cursor, SpanError};

@@ -5,16 +5,12 @@
 //! written to a temporary file as a *run*, and [`FAN_IN`] runs of the same level are merged into one of the next.
 //! Memory and open files therefore grow only with the logarithm of the size of the changes.
 
-use super::sources::{Change, Form, Merged, Place, Source, Value};
-use crate::task::Task;
-use crate::{Error, ErrorKind};
-use bytes::{Buf, BufMut, Bytes};
+use super::change::{Change, Place, Value};
+use super::runs::{Run, RunReader, Table, TableReader, encode};
+use super::sources::{Merged, Source};
+use crate::Error;
+use bytes::Bytes;
 use flotilla_client::protocol::spans::KeySpan;
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Write};
-use std::ops::{Bound, Range};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// The memory that the table may take, in bytes.
@@ -25,13 +21,6 @@ const CHANGE_OVERHEAD_BYTES: usize = 200;
 const BLOCK_BYTES: usize = 256 << 10;
 /// The number of runs that are merged into one.
 const FAN_IN: usize = 16;
-
-/// The kinds of changes in a block.
-const DELETED: u8 = 0;
-const PERSISTENT: u8 = 1;
-const EXPIRING: u8 = 2;
-
-type Table = BTreeMap<Place, Option<Value>>;
 
 /// Collects changes in the order of their age.
 pub(super) struct Sorter {
@@ -102,7 +91,7 @@ impl Sorter {
         let table = Arc::new(std::mem::take(&mut self.table));
         let (mut level, mut sources) = (0, vec![Source::Table(TableReader::new(table, &KeySpan::ALL))]);
         loop {
-            self.runs.push((level, Arc::new(Run::write(sources).await?)));
+            self.runs.push((level, Arc::new(write_run(sources).await?)));
             let first = self.runs.len().checked_sub(FAN_IN);
             let Some(first) = first.filter(|first| self.runs[*first].0 == level) else {
                 return Ok(());
@@ -123,6 +112,22 @@ impl Sorter {
     }
 }
 
+/// Merges `sources`, which are ordered from the oldest to the newest, into a new run.
+async fn write_run(sources: Vec<Source>) -> Result<Run, Error> {
+    let (mut merged, mut run) = (Merged::new(sources).await?, Run::new()?);
+    while let Some(first) = merged.next().await? {
+        let mut block = Vec::with_capacity(BLOCK_BYTES);
+        encode(&first, &mut block);
+        while block.len() < BLOCK_BYTES
+            && let Some(change) = merged.next().await?
+        {
+            encode(&change, &mut block);
+        }
+        run.append(&first.key, block).await?;
+    }
+    Ok(run)
+}
+
 /// Returns the approximate memory that a change takes in the table.
 fn size((key, part): &Place, value: Option<&Value>) -> usize {
     key.len() + part.len() + value.map_or(0, |value| value.bytes.len()) + CHANGE_OVERHEAD_BYTES
@@ -140,172 +145,11 @@ impl Changes {
     }
 }
 
-/// Reads the changes of a span from a table.
-pub(super) struct TableReader {
-    table: Arc<Table>,
-    from: Bound<Place>,
-    span: KeySpan,
-}
-
-impl TableReader {
-    fn new(table: Arc<Table>, span: &KeySpan) -> TableReader {
-        TableReader {
-            table,
-            from: Bound::Included((span.start.clone(), Bytes::new())),
-            span: span.clone(),
-        }
-    }
-
-    pub(super) fn next(&mut self) -> Option<Change> {
-        let mut rest = self
-            .table
-            .range::<Place, _>((self.from.as_ref(), Bound::Unbounded));
-        let (place, value) = rest.next().filter(|(place, _)| self.span.contains(&place.0))?;
-        self.from = Bound::Excluded(place.clone());
-        Some(Change {
-            key: place.0.clone(),
-            part: place.1.clone(),
-            value: value.clone(),
-        })
-    }
-}
-
-/// Sorted changes in a temporary file. The file has no name, so it disappears however the process ends.
-struct Run {
-    file: Arc<File>,
-    blocks: Vec<Block>,
-}
-
-/// The first key of a block of a run, and the block's place in the file.
-struct Block {
-    first: Bytes,
-    place: Range<u64>,
-}
-
-impl Run {
-    /// Merges `sources`, which are ordered from the oldest to the newest, into a new run.
-    async fn write(sources: Vec<Source>) -> Result<Run, Error> {
-        let mut merged = Merged::new(sources).await?;
-        let file = Arc::new(tempfile::tempfile().map_err(file_error)?);
-        let (mut blocks, mut offset) = (Vec::new(), 0);
-        while let Some(first) = merged.next().await? {
-            let mut block = Vec::with_capacity(BLOCK_BYTES);
-            encode(&first, &mut block);
-            while block.len() < BLOCK_BYTES
-                && let Some(change) = merged.next().await?
-            {
-                encode(&change, &mut block);
-            }
-            let place = offset..offset + block.len() as u64;
-            offset = place.end;
-            let first = Bytes::copy_from_slice(&first.key);
-            blocks.push(Block { first, place });
-            let file = file.clone();
-            Task::blocking(move || (&*file).write_all(&block))
-                .join()
-                .await
-                .map_err(file_error)?;
-        }
-        Ok(Run { file, blocks })
-    }
-
-    fn read_block(&self, number: usize) -> io::Result<Bytes> {
-        let place = &self.blocks[number].place;
-        let mut block = vec![0; (place.end - place.start) as usize];
-        self.file.read_exact_at(&mut block, place.start)?;
-        Ok(block.into())
-    }
-}
-
-/// Reads the changes of a span from a run.
-pub(super) struct RunReader {
-    run: Arc<Run>,
-    span: KeySpan,
-    /// The numbers of the blocks that are still to be read.
-    blocks: Range<usize>,
-    /// The rest of the current block.
-    block: Bytes,
-}
-
-impl RunReader {
-    fn new(run: Arc<Run>, span: &KeySpan) -> RunReader {
-        // The members of one key may fill several blocks.
-        let first = run.blocks.partition_point(|block| block.first < span.start);
-        let is_before_end = |block: &Block| span.end.as_ref().is_none_or(|end| block.first < *end);
-        RunReader {
-            blocks: first.saturating_sub(1)..run.blocks.partition_point(is_before_end),
-            run,
-            span: span.clone(),
-            block: Bytes::new(),
-        }
-    }
-
-    pub(super) async fn next(&mut self) -> Result<Option<Change>, Error> {
-        loop {
-            if self.block.is_empty() {
-                let Some(number) = self.blocks.next() else {
-                    return Ok(None);
-                };
-                let run = self.run.clone();
-                self.block = Task::blocking(move || run.read_block(number))
-                    .join()
-                    .await
-                    .map_err(file_error)?;
-            }
-            let change = decode(&mut self.block);
-            if self.span.contains(&change.key) {
-                return Ok(Some(change));
-            }
-        }
-    }
-}
-
-fn encode(change: &Change, block: &mut Vec<u8>) {
-    let put_sized = |block: &mut Vec<u8>, bytes: &[u8]| {
-        block.put_u32(u32::try_from(bytes.len()).expect("the format limits keys and values"));
-        block.put_slice(bytes);
-    };
-    put_sized(block, &change.key);
-    put_sized(block, &change.part);
-    let Some(value) = &change.value else {
-        return block.put_u8(DELETED);
-    };
-    match value.deadline {
-        Some(deadline) => {
-            block.put_u8(EXPIRING);
-            block.put_u64(deadline);
-        }
-        None => block.put_u8(PERSISTENT),
-    }
-    put_sized(block, &value.bytes);
-    block.put_u8(value.form as u8);
-}
-
-/// Takes one change from a block. Only this process can reach the file, so the bytes are trusted.
-fn decode(block: &mut Bytes) -> Change {
-    let take_sized = |block: &mut Bytes| {
-        let length = block.get_u32() as usize;
-        block.split_to(length)
-    };
-    let (key, part, kind) = (take_sized(block), take_sized(block), block.get_u8());
-    let value = (kind != DELETED).then(|| Value {
-        deadline: (kind == EXPIRING).then(|| block.get_u64()),
-        bytes: take_sized(block),
-        form: [Form::Plain, Form::NewHead, Form::ChangedHead][usize::from(block.get_u8())],
-    });
-    Change { key, part, value }
-}
-
-fn file_error(error: io::Error) -> Error {
-    let directory = std::env::temp_dir();
-    let message = format!("cannot use a temporary file in {}: {error}", directory.display());
-    Error::new(ErrorKind::Io, message)
-        .with_hint("set TMPDIR to a directory with room for the changes of the incremental backups")
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::change::Form;
     use super::*;
+    use std::collections::BTreeMap;
 
     fn key(number: usize) -> Bytes {
         format!("{number:05}").into()

@@ -1,113 +1,15 @@
 //! The sorted sequences of changes from which a chain is read, and their merge.
 
 use super::Selection;
-use super::changes::{RunReader, TableReader};
-use crate::format::{BackupId, Part, State};
+use super::change::{Change, Place, Value};
+use super::runs::{RunReader, TableReader};
+use crate::format::{BackupId, Part};
 use crate::{Error, ErrorKind, PartReader, Result};
 use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
 use flotilla_client::protocol::spans::KeySpan;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
-
-/// A stored key, and the part of one of its members. The part is empty for the key itself, which so sorts first.
-pub(super) type Place = (Bytes, Bytes);
-
-/// The state that one backup gives a key or a member.
-pub(super) struct Change {
-    pub(super) key: Bytes,
-    /// The member's part, or empty for the key itself.
-    pub(super) part: Bytes,
-    /// The value, or `None` if the key or the member is deleted.
-    pub(super) value: Option<Value>,
-}
-
-/// A string, a head or the value of a member, with the key's deadline.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Value {
-    pub(super) bytes: Bytes,
-    pub(super) deadline: Option<u64>,
-    pub(super) form: Form,
-}
-
-/// The meaning of a [`Value`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
-    /// A string, or the value of a member.
-    Plain,
-    /// The head of a collection that discards the older members of its key.
-    NewHead,
-    /// The head of a collection that keeps the older members of its key.
-    ChangedHead,
-}
-
-impl Change {
-    fn of(key: Bytes, state: State) -> Change {
-        let value = |bytes, deadline, form| {
-            Some(Value {
-                bytes,
-                deadline,
-                form,
-            })
-        };
-        let (part, value) = match state {
-            State::Deleted => (Bytes::new(), None),
-            State::String {
-                value: bytes,
-                deadline,
-            } => (Bytes::new(), value(bytes, deadline, Form::Plain)),
-            State::Collection {
-                head,
-                deadline,
-                is_new,
-            } => (
-                Bytes::new(),
-                value(
-                    head,
-                    deadline,
-                    if is_new { Form::NewHead } else { Form::ChangedHead },
-                ),
-            ),
-            State::Member(member) => (
-                member.part,
-                member.value.and_then(|bytes| value(bytes, None, Form::Plain)),
-            ),
-        };
-        Change { key, part, value }
-    }
-
-    /// Returns `true` if the change makes all older changes of its key and of that key's members obsolete.
-    pub(super) fn replaces_key(&self) -> bool {
-        self.part.is_empty()
-            && self
-                .value
-                .as_ref()
-                .is_none_or(|value| value.form != Form::ChangedHead)
-    }
-
-    /// Combines the change with the `older` value of the same place. A changed head stays new if its collection was.
-    pub(super) fn succeed(&mut self, older: Option<&Value>) -> Result<()> {
-        if let Some(value) = self
-            .value
-            .as_mut()
-            .filter(|value| value.form == Form::ChangedHead)
-        {
-            let form = older.map(|older| older.form).filter(|form| *form != Form::Plain);
-            value.form = form.ok_or_else(|| no_collection(&self.key))?;
-        }
-        Ok(())
-    }
-}
-
-/// Returns the error for a chain that changes a collection which it does not hold.
-pub(super) fn no_collection(key: &[u8]) -> Error {
-    let message = format!(
-        "the backups change the collection `{}`, but do not hold its earlier members",
-        key.escape_ascii()
-    );
-    Error::new(ErrorKind::Damaged, message)
-        .with_hint("choose an earlier backup with --at, or other keys with --prefix")
-}
 
 /// A sequence of changes.
 pub(super) enum Source {

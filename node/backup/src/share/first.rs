@@ -1,10 +1,11 @@
 //! The work of the first process of a shared backup, which collects the files of the others.
 
+use super::copy::copy_share;
 use super::{PLAN, Pauses, Plan, Report, SHARES_FOLDER, Share, read, write};
-use crate::create::{Job, copy_share};
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{BackupId, Contents};
+use crate::job::Job;
 use crate::lock;
 use futures_util::{TryStreamExt, stream::FuturesUnordered};
 use std::time::Duration;

@@ -1,10 +1,11 @@
 //! The work of the processes of a shared backup other than the first.
 
+use super::copy::copy_share;
 use super::{PLAN, Pauses, Plan, Report, Settings, Share, read, write};
-use crate::create::{Job, Kind, copy_share};
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{Contents, Manifest};
+use crate::job::{Job, Kind};
 use crate::lock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -1,10 +1,10 @@
 //! The settings that all kinds of backups share, and the steps with which each of them begins and ends.
 
-use super::Stop;
 use crate::cut::{Cluster, Scope};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{self, BackupId, Contents, Manifest};
 use crate::lock::{self, Lock};
+use crate::stop::Stop;
 use crate::{Encryption, Progress, RateLimit, Repository};
 use flotilla_client::protocol::spans::Position;
 use flotilla_client::{Client, SpanError};

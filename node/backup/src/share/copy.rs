@@ -1,12 +1,12 @@
 //! Copies one share of a pinned cut to parts, with several streams.
 
-use super::Job;
+use super::Share;
 use super::slices::{Slice, slices};
 use crate::PartWriter;
 use crate::cut::{Pages, PinnedCut};
 use crate::error::{Error, Result};
 use crate::format::{BackupId, Contents, Index, Part, Record};
-use crate::share::Share;
+use crate::job::Job;
 use crate::task::Task;
 use flotilla_client::protocol::spans::Cut;
 use futures_util::future::try_join_all;
