@@ -10,6 +10,7 @@ use crate::format::{BackupId, Contents, Manifest};
 use crate::job::{Job, Kind};
 use crate::share::{self, Share, copy_share};
 use flotilla_client::protocol::spans::Position;
+use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
 
 /// Creates a full backup, or one share of it, and returns its manifest once the whole backup is complete.
@@ -21,27 +22,29 @@ use std::time::Duration;
 /// Fails with `Conflict` before it writes anything if the repository belongs to another cluster or scope, if
 /// another such backup is running, or if a restore has fenced some of the keys. Fails if the cluster, the
 /// repository or another share fails, and with the reason of [`Job::stop`].
-pub async fn create(job: &Job, share: Share, share_wait: Duration) -> Result<Manifest> {
-    let cluster = job.stop.guard(job.check()).await?;
-    if !share.is_first() {
-        return share::contribute(job, &cluster, share, share_wait).await;
-    }
-    let lock = job.lock(Kind::Create, &cluster).await?;
-    let copy = async |cut: &PinnedCut, id: &BackupId| match share == Share::WHOLE {
-        true => job.stop.guard(copy_share(job, cut, id, share)).await,
-        false => {
-            let plan = share::Plan::new(job, &cluster, &lock, cut, id, share);
-            share::lead(job, cut, &plan, share_wait).await
+pub fn create<'a>(job: &'a Job, share: Share, share_wait: Duration) -> LocalBoxFuture<'a, Result<Manifest>> {
+    Box::pin(async move {
+        let cluster = job.stop.guard(job.check()).await?;
+        if !share.is_first() {
+            return share::contribute(job, &cluster, share, share_wait).await;
         }
-    };
-    let outcome = full_backup(job, &cluster, |_| Vec::new(), copy).await;
-    if let Ok(manifest) = &outcome
-        && share != Share::WHOLE
-    {
-        share::delete_reports(job, &manifest.id).await;
-    }
-    lock.release().await;
-    outcome
+        let lock = job.lock(Kind::Create, &cluster).await?;
+        let copy = async |cut: &PinnedCut, id: &BackupId| match share == Share::WHOLE {
+            true => job.stop.guard(copy_share(job, cut, id, share)).await,
+            false => {
+                let plan = share::Plan::new(job, &cluster, &lock, cut, id, share);
+                share::lead(job, cut, &plan, share_wait).await
+            }
+        };
+        let outcome = full_backup(job, &cluster, |_| Vec::new(), copy).await;
+        if let Ok(manifest) = &outcome
+            && share != Share::WHOLE
+        {
+            share::delete_reports(job, &manifest.id).await;
+        }
+        lock.release().await;
+        outcome
+    })
 }
 
 /// Pins a cut, lets `copy` write its files, and completes the backup with the positions that `cursor` returns.

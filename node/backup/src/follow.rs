@@ -17,6 +17,7 @@ use crate::share::{Share, copy_share};
 use chain::Chain;
 use flotilla_client::Client;
 use flotilla_client::protocol::spans::{Feed, SpanRequest};
+use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
@@ -88,30 +89,36 @@ pub fn feed_name(location: &str) -> String {
 /// Fails at its start like [`create`](crate::create::create). Afterwards it reports failures and retries, and fails
 /// only if another process takes over the repository, if the nodes belong to another cluster, or if they deny a
 /// request.
-pub async fn follow(job: &Job, options: &FollowOptions, events: UnboundedSender<FollowEvent>) -> Result<()> {
-    let run = async {
-        let cluster = job.stop.guard(job.check()).await?;
-        let lock = job.lock(Kind::Follow, &cluster).await?;
-        let mut follower = Follower {
-            job,
-            options,
-            events,
-            cluster,
-            chain: None,
-            full: None,
+pub fn follow<'a>(
+    job: &'a Job,
+    options: &'a FollowOptions,
+    events: UnboundedSender<FollowEvent>,
+) -> LocalBoxFuture<'a, Result<()>> {
+    Box::pin(async move {
+        let run = async {
+            let cluster = job.stop.guard(job.check()).await?;
+            let lock = job.lock(Kind::Follow, &cluster).await?;
+            let mut follower = Follower {
+                job,
+                options,
+                events,
+                cluster,
+                chain: None,
+                full: None,
+            };
+            let outcome = follower.run().await;
+            // The job is stopped, so a full backup that is in progress only has to clean up.
+            if let Some(full) = follower.full {
+                let _ = full.await;
+            }
+            lock.release().await;
+            outcome
         };
-        let outcome = follower.run().await;
-        // The job is stopped, so a full backup that is in progress only has to clean up.
-        if let Some(full) = follower.full {
-            let _ = full.await;
+        match run.await {
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(()),
+            outcome => outcome,
         }
-        lock.release().await;
-        outcome
-    };
-    match run.await {
-        Err(error) if error.kind() == ErrorKind::Interrupted => Ok(()),
-        outcome => outcome,
-    }
+    })
 }
 
 /// The state of [`follow`].

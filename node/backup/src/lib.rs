@@ -21,6 +21,9 @@
 //! `docs/reference/backup-format.md` specifies it.
 //!
 //! This crate reaches a cluster only through `flotilla-client`, and prints nothing.
+//!
+//! The procedures that work on every key or byte return boxed futures, and are not generic. The body of an
+//! `async fn` is compiled in the crate that awaits it, and the command line is compiled with little optimization.
 
 pub mod create;
 pub mod cut;
@@ -33,7 +36,7 @@ pub mod lines;
 mod lock;
 pub mod merge;
 mod part;
-pub mod pieces;
+mod pieces;
 mod progress;
 pub mod prune;
 mod rate_limit;

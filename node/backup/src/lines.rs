@@ -1,19 +1,22 @@
 //! JSON lines, the text form in which keys are exported and imported.
 //!
-//! docs/reference/json-lines.md defines the form. [`Entry::write_line`] produces it, [`read`] parses it, and
-//! [`import`] writes the parsed keys to a cluster.
+//! docs/reference/json-lines.md defines the form. [`Entry::write_line`] produces it, and [`read`] parses it.
+//! [`export`] writes the keys of a cut or a backup, and [`import`] writes the parsed keys to a cluster.
 
 mod data;
 mod decode;
+pub mod export;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod import;
 mod reader;
+mod sink;
 #[cfg(test)]
 mod tests;
 mod text;
 
 pub use reader::{Ending, Place, ReadError, read};
+pub use sink::Sink;
 pub use text::as_utf8;
 
 use crate::pieces;

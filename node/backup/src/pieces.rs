@@ -16,7 +16,7 @@ const PIECE_BYTES_MAX: usize = 512 << 10;
 
 /// Collects the members of one collection at a time into pieces.
 #[derive(Debug, Default)]
-pub struct Grouper {
+pub(crate) struct Grouper {
     /// The record whose piece is being filled.
     open: Option<Record>,
     bytes: usize,
@@ -24,7 +24,7 @@ pub struct Grouper {
 
 impl Grouper {
     /// Takes the records of a cut in order, and returns those that are complete, divided into regular pieces.
-    pub fn regroup(&mut self, mut record: Record) -> Vec<Record> {
+    pub(crate) fn regroup(&mut self, mut record: Record) -> Vec<Record> {
         let is_first = !record.is_continuation();
         let Some(piece) = record.collection.take() else {
             return vec![record];

@@ -22,6 +22,7 @@ use crate::{Error, ErrorKind, Progress, RateLimit, Result, pieces};
 use fence::{Fence, Fences, Phase};
 use flotilla_client::SpanError;
 use flotilla_client::protocol::spans::{KeySpan, SpanRefusal, SpanRequest};
+use futures_util::future::LocalBoxFuture;
 use load::Deadlines;
 use name::RestoreName;
 
@@ -204,13 +205,15 @@ impl Restore {
     /// # Errors
     ///
     /// Fails like [`Chain::open`], and with `Conflict` if the fence names a backup of another repository.
-    pub async fn open(&self, progress: &Progress) -> Result<Chain> {
-        match Chain::open(self.selection.clone(), progress).await {
-            Err(error) if self.is_resumed() && error.kind() == ErrorKind::NotFound => {
-                Err(other_restore(&self.name()))
+    pub fn open<'a>(&'a self, progress: &'a Progress) -> LocalBoxFuture<'a, Result<Chain>> {
+        Box::pin(async move {
+            match Chain::open(self.selection.clone(), progress).await {
+                Err(error) if self.is_resumed() && error.kind() == ErrorKind::NotFound => {
+                    Err(other_restore(&self.name()))
+                }
+                other => other,
             }
-            other => other,
-        }
+        })
     }
 
     /// Returns `true` if [`Restore::verify`] must precede [`Restore::run`], because the load would delete keys, or
@@ -225,23 +228,29 @@ impl Restore {
     ///
     /// Fails if a part cannot be read, and with `Conflict` if a key exceeds a limit of the cluster. Fails with
     /// `NotFound` if the restore would only delete keys, which suggests a mistyped prefix or the wrong time.
-    pub async fn verify(&self, chain: &Chain, progress: &Progress) -> Result<Tally> {
-        let (tally, needed) = load::survey(chain, self.deadlines(), progress).await?;
-        if self.deletes_keys() && tally.keys == 0 && tally.expired == 0 {
-            let message = format!("backup {} has none of the selected keys", self.name.backup);
-            return Err(Error::new(ErrorKind::NotFound, message)
+    pub fn verify<'a>(
+        &'a self,
+        chain: &'a Chain,
+        progress: &'a Progress,
+    ) -> LocalBoxFuture<'a, Result<Tally>> {
+        Box::pin(async move {
+            let (tally, needed) = load::survey(chain, self.deadlines(), progress).await?;
+            if self.deletes_keys() && tally.keys == 0 && tally.expired == 0 {
+                let message = format!("backup {} has none of the selected keys", self.name.backup);
+                return Err(Error::new(ErrorKind::NotFound, message)
                 .with_hint("nothing was changed, because the restore would only delete keys; check --prefix, --database and --at"));
-        }
-        self.settings
-            .limits
-            .shortfall(needed)
-            .map_or(Ok(tally), |shortfall| {
-                Err(Error::new(
-                    ErrorKind::Conflict,
-                    format!("the backup needs the option {shortfall}"),
-                )
-                .with_hint("raise the option on all nodes, or restore other keys with --prefix"))
-            })
+            }
+            self.settings
+                .limits
+                .shortfall(needed)
+                .map_or(Ok(tally), |shortfall| {
+                    Err(Error::new(
+                        ErrorKind::Conflict,
+                        format!("the backup needs the option {shortfall}"),
+                    )
+                    .with_hint("raise the option on all nodes, or restore other keys with --prefix"))
+                })
+        })
     }
 
     fn deadlines(&self) -> Deadlines {
@@ -254,43 +263,49 @@ impl Restore {
     ///
     /// Fails if the target cannot be fenced, if a part cannot be read, or if a range does not respond for 30
     /// seconds. The hint says whether the fence remains.
-    pub async fn run(&self, chain: &Chain, progress: &Progress) -> Result<Outcome> {
-        let share: Vec<&Section> = self
-            .settings
-            .share
-            .select(chain.sections().iter().collect())
-            .collect();
-        if share.is_empty() {
-            // The others do not wait for this process, so a fence that it raised could outlast the restore.
-            return Ok(Outcome {
-                tally: Tally::default(),
-                is_complete: false,
-            });
-        }
-        if chain.has_collections {
-            let unsupported = |error| Error::from(error).context("cannot load the backup's collections");
-            pieces::check_support(&self.cluster).await.map_err(unsupported)?;
-        }
-        if self.is_target_empty {
-            target_keys::split(&self.cluster, chain.sections()).await;
-        }
-        // Another process may have completed the restore since the inspection, and clients may have written since.
-        if self.is_resumed() && self.own_fence().await?.is_none() {
-            return Err(fence_removed());
-        }
-        if matches!(self.phase, None | Some(Phase::Fencing)) {
-            self.raise_fence(chain.version_max.saturating_add(VERSION_GAP))
-                .await?;
-        }
-        let error = match self.load_and_unfence(chain, &share, progress).await {
-            Ok(outcome) => return Ok(outcome),
-            Err(error) => error,
-        };
-        // Advice to repeat the command would be harmful if the fence is gone, because clients may have written since.
-        if error.kind() == ErrorKind::Conflict && matches!(self.own_fence().await, Ok(None)) {
-            return Err(fence_removed());
-        }
-        Err(self.explain_stop(error))
+    pub fn run<'a>(
+        &'a self,
+        chain: &'a Chain,
+        progress: &'a Progress,
+    ) -> LocalBoxFuture<'a, Result<Outcome>> {
+        Box::pin(async move {
+            let share: Vec<&Section> = self
+                .settings
+                .share
+                .select(chain.sections().iter().collect())
+                .collect();
+            if share.is_empty() {
+                // The others do not wait for this process, so a fence that it raised could outlast the restore.
+                return Ok(Outcome {
+                    tally: Tally::default(),
+                    is_complete: false,
+                });
+            }
+            if chain.has_collections {
+                let unsupported = |error| Error::from(error).context("cannot load the backup's collections");
+                pieces::check_support(&self.cluster).await.map_err(unsupported)?;
+            }
+            if self.is_target_empty {
+                target_keys::split(&self.cluster, chain.sections()).await;
+            }
+            // Another process may have completed the restore since the inspection, and clients may have written since.
+            if self.is_resumed() && self.own_fence().await?.is_none() {
+                return Err(fence_removed());
+            }
+            if matches!(self.phase, None | Some(Phase::Fencing)) {
+                self.raise_fence(chain.version_max.saturating_add(VERSION_GAP))
+                    .await?;
+            }
+            let error = match self.load_and_unfence(chain, &share, progress).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => error,
+            };
+            // Advice to repeat the command would be harmful if the fence is gone, because clients may have written since.
+            if error.kind() == ErrorKind::Conflict && matches!(self.own_fence().await, Ok(None)) {
+                return Err(fence_removed());
+            }
+            Err(self.explain_stop(error))
+        })
     }
 
     async fn raise_fence(&self, version_min: u64) -> Result<()> {

@@ -9,6 +9,7 @@ use crate::format::{BackupId, Manifest, Part};
 use crate::part::PartReader;
 use crate::progress::Progress;
 use crate::repository::Repository;
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::Semaphore;
@@ -52,43 +53,45 @@ impl Verdict {
 ///
 /// Fails if the repository is unreachable or empty, if `id` does not exist, or if the identity does not fit.
 /// Damage is not an error, but a part of the result.
-pub async fn verify(
-    repository: &Repository,
-    id: Option<&BackupId>,
-    identity: Option<&Identity>,
-    progress: &Progress,
-) -> Result<Verification> {
-    let mut verifier = Verifier {
-        repository,
-        identity,
-        progress,
-        readers: Semaphore::new(FILES_AT_ONCE),
-        manifests: repository.survey(repository.ids().await?).await?,
-        verdicts: BTreeMap::new(),
-    };
-    let all: Vec<BackupId> = verifier.manifests.keys().cloned().collect();
-    let wanted = match id {
-        None if all.is_empty() => return Err(repository.empty()),
-        None => all.clone(),
-        Some(id) if all.contains(id) => verifier.unchecked_chain(id),
-        Some(id) => return Err(repository.no_such_backup(id)),
-    };
-    verifier.check_all(&wanted).await?;
-    let mut newest_sound = id.filter(|id| verifier.is_sound(id)).cloned();
-    for candidate in all.iter().rev() {
-        if newest_sound.is_none() {
-            verifier.check_all(&verifier.unchecked_chain(candidate)).await?;
-            newest_sound = verifier.is_sound(candidate).then(|| candidate.clone());
+pub fn verify<'a>(
+    repository: &'a Repository,
+    id: Option<&'a BackupId>,
+    identity: Option<&'a Identity>,
+    progress: &'a Progress,
+) -> LocalBoxFuture<'a, Result<Verification>> {
+    Box::pin(async move {
+        let mut verifier = Verifier {
+            repository,
+            identity,
+            progress,
+            readers: Semaphore::new(FILES_AT_ONCE),
+            manifests: repository.survey(repository.ids().await?).await?,
+            verdicts: BTreeMap::new(),
+        };
+        let all: Vec<BackupId> = verifier.manifests.keys().cloned().collect();
+        let wanted = match id {
+            None if all.is_empty() => return Err(repository.empty()),
+            None => all.clone(),
+            Some(id) if all.contains(id) => verifier.unchecked_chain(id),
+            Some(id) => return Err(repository.no_such_backup(id)),
+        };
+        verifier.check_all(&wanted).await?;
+        let mut newest_sound = id.filter(|id| verifier.is_sound(id)).cloned();
+        for candidate in all.iter().rev() {
+            if newest_sound.is_none() {
+                verifier.check_all(&verifier.unchecked_chain(candidate)).await?;
+                newest_sound = verifier.is_sound(candidate).then(|| candidate.clone());
+            }
         }
-    }
-    let mut verdicts: Vec<Verdict> = wanted
-        .iter()
-        .filter_map(|id| verifier.verdicts.remove(id))
-        .collect();
-    verdicts.sort_by(|a, b| a.id.cmp(&b.id));
-    Ok(Verification {
-        verdicts,
-        newest_sound,
+        let mut verdicts: Vec<Verdict> = wanted
+            .iter()
+            .filter_map(|id| verifier.verdicts.remove(id))
+            .collect();
+        verdicts.sort_by(|a, b| a.id.cmp(&b.id));
+        Ok(Verification {
+            verdicts,
+            newest_sound,
+        })
     })
 }
 

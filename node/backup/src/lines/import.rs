@@ -16,6 +16,7 @@ use flotilla_client::limits::TTL_MS_MAX;
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::{Record, stored_key};
 use flotilla_client::{Client, SpanError, Transaction};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -150,18 +151,24 @@ impl Import {
     ///
     /// Fails if a request fails for good, or if the file has changed since the check. Some entries may have been
     /// written by then.
-    pub async fn write(self, cluster: &Cluster, progress: &Progress) -> Result<(), Error> {
-        progress.set_total(self.summary.bytes);
-        let windows_at_once = if self.is_sorted { 2 } else { 1 };
-        let (sender, mut receiver) = mpsc::channel(1);
-        let reader = tokio::task::spawn_blocking(move || self.send_windows(&sender));
-        let windows = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let writes = windows.map(|window| write_window(cluster, window, progress));
-        writes
-            .buffer_unordered(windows_at_once)
-            .try_collect::<()>()
-            .await?;
-        reader.await.expect("the reader runs to its end")
+    pub fn write<'a>(
+        self,
+        cluster: &'a Cluster,
+        progress: &'a Progress,
+    ) -> LocalBoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            progress.set_total(self.summary.bytes);
+            let windows_at_once = if self.is_sorted { 2 } else { 1 };
+            let (sender, mut receiver) = mpsc::channel(1);
+            let reader = tokio::task::spawn_blocking(move || self.send_windows(&sender));
+            let windows = stream::poll_fn(move |context| receiver.poll_recv(context));
+            let writes = windows.map(|window| write_window(cluster, window, progress));
+            writes
+                .buffer_unordered(windows_at_once)
+                .try_collect::<()>()
+                .await?;
+            reader.await.expect("the reader runs to its end")
+        })
     }
 
     /// Reads the input again, and sends its entries in windows.

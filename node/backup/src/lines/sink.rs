@@ -1,15 +1,15 @@
 //! The destination of an export: standard output, a device or pipe, or a file that appears only when it is complete.
 
-use flotilla_config::exit::{Code, Failure};
+use crate::{Error, ErrorKind, Result};
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempPath;
 
 /// An open destination. Dropping it deletes an incomplete file.
-pub(super) struct Sink {
+pub struct Sink {
     file: Arc<File>,
     /// The name in messages.
     name: String,
@@ -19,7 +19,11 @@ pub(super) struct Sink {
 
 impl Sink {
     /// Opens `path`, or standard output if there is none.
-    pub(super) fn open(path: Option<&Path>) -> Result<Sink, Failure> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be created.
+    pub fn open(path: Option<&Path>) -> Result<Sink> {
         let name = path.map_or_else(|| "standard output".to_owned(), |path| path.display().to_string());
         let opened = match path {
             None => io::stdout()
@@ -36,23 +40,27 @@ impl Sink {
     }
 
     /// Returns `true` if the destination is a regular file other than standard output.
-    pub(super) fn is_file(&self) -> bool {
+    pub fn is_file(&self) -> bool {
         self.rename.is_some()
     }
 
     /// Writes `bytes`. Returns `false` if the reader has closed the pipe, which is not a failure.
-    pub(super) async fn write(&self, bytes: Vec<u8>) -> Result<bool, Failure> {
+    pub(super) async fn write(&self, bytes: Vec<u8>) -> Result<bool> {
         let file = self.file.clone();
         let written = tokio::task::spawn_blocking(move || (&*file).write_all(&bytes));
         match written.await.expect("the write runs to its end") {
             Ok(()) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
             Err(error) => Err(cannot_write(&self.name, &error)),
         }
     }
 
     /// Makes a regular file durable, and gives it its name.
-    pub(super) fn finish(self) -> Result<(), Failure> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be synced or renamed.
+    pub fn finish(self) -> Result<()> {
         let Some((temporary, path)) = self.rename else {
             return Ok(());
         };
@@ -78,6 +86,6 @@ fn create_beside(path: &Path) -> io::Result<(File, (TempPath, PathBuf))> {
     Ok((file, (temporary, path)))
 }
 
-fn cannot_write(name: &str, error: &io::Error) -> Failure {
-    Failure::new(Code::Failed, format!("cannot write {name}: {error}"))
+fn cannot_write(name: &str, error: &io::Error) -> Error {
+    Error::new(ErrorKind::Io, format!("cannot write {name}: {error}"))
 }
