@@ -9,7 +9,7 @@
     delete    deletes 90 % of the loaded keys, and waits for the disk space to return
     slow      three nodes whose disk reads take 1 ms
 
-The first four cases share one load. tests/peers/README.md describes the method. Needs Linux, rustc and cc.
+The first four cases share one load. tests/peers/README.md describes the method. Needs Linux and cc.
 """
 
 import argparse
@@ -30,12 +30,15 @@ import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import accumulate
 from pathlib import Path
+from typing import Any
 
 SOURCES = Path(__file__).resolve().parent / "sustained"
 KEY_BYTES = 16
 START_TIMEOUT = 60
+REQUEST_TIMEOUT = 30
+DELETES_AT_ONCE = 256
 SPACE_AIM = 1.3
 LOADED_CASES = ("puts", "ycsb", "cold", "delete")
 SERIES_HEADER = "system,second,gb,puts_per_second,slowest_ms\n"
@@ -52,6 +55,7 @@ KVROCKS_SETTINGS = {
 }
 
 Figures = dict[str, float]
+Result = dict[str, Any]  # The JSON report of `flotilla bench`.
 
 
 class CaseError(Exception):
@@ -237,25 +241,73 @@ class Report:
                 print(f"| {row} | {' | '.join(cells)} |")
 
 
-def append_series(path: Path, system: System, samples: Sequence[Figures], entry_bytes: int) -> None:
-    """Appends a CSV row for each interval between the client's lines of progress."""
-    samples = [{"second": 0, "done": 0, "longest": 0}, *samples]
+def intervals(load: Result) -> list[tuple[float, int, float]]:
+    """Returns the duration, the number of puts and the slowest put in ms for each second of a load."""
+    seconds = load["eachSecond"]
+    found = [(1.0, second["keys"], second["slowestMicros"] / 1e3) for second in seconds]
+    found[-1] = (max(load["seconds"] - len(seconds) + 1, 1e-3), *found[-1][1:])
     # The last interval ends with the load. If it is too short to give a meaningful rate, it joins the one before.
-    if len(samples) > 2 and samples[-1]["second"] - samples[-2]["second"] < 0.5:
-        samples[-2:] = [{**samples[-1], "longest": max(sample["longest"] for sample in samples[-2:])}]
+    if len(found) > 1 and found[-1][0] < 0.5:
+        durations, puts, slowest = zip(*found[-2:], strict=True)
+        found[-2:] = [(sum(durations), sum(puts), max(slowest))]
+    return found
+
+
+def late_rate(load: Result) -> float:
+    """Returns the rate of puts for the second half of the keys."""
+    left, seconds = load["keys"] / 2, 0.0
+    for duration, puts, _ in reversed(intervals(load)):
+        if puts >= left:
+            return load["keys"] / 2 / (seconds + duration * left / puts)
+        left, seconds = left - puts, seconds + duration
+    raise CaseError("the seconds of the load do not add up to its keys")
+
+
+def append_series(path: Path, system: System, load: Result, entry_bytes: int) -> None:
+    """Appends a CSV row for each second of a load."""
+    rows = intervals(load)
+    ends, totals = accumulate(row[0] for row in rows), accumulate(row[1] for row in rows)
     with path.open("a") as file:
-        for start, end in pairwise(samples):
-            rate = (end["done"] - start["done"]) / (end["second"] - start["second"])
-            gb = end["done"] * entry_bytes / 1e9
-            file.write(f"{system.name},{end['second']:.2f},{gb:.4f},{rate:.0f},{end['longest']:.2f}\n")
+        for (duration, puts, slowest), end, total in zip(rows, ends, totals, strict=True):
+            file.write(f"{system.name},{end:.2f},{total * entry_bytes / 1e9:.4f},{puts / duration:.0f},{slowest:.2f}\n")
+
+
+def summary(result: Result) -> Figures:
+    """Returns the main figures of a workload. Each latency is that of the slowest kind of operation, in ms."""
+    kinds = result["latencyMicros"].values()
+    return {
+        "done": result["operations"],
+        "rate": result["operationsPerSecond"],
+        "errors": sum(result["errors"].values()),
+        **{name: max(kind[name] for kind in kinds) / 1e3 for name in ("p50", "p99", "max")},
+    }
+
+
+def record_key(number: int) -> bytes:
+    """Returns the key that `flotilla bench` gives a record, which is the SplitMix64 hash of its number."""
+    mixed = (number + 0x9E3779B97F4A7C15) % 2**64
+    mixed = (mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9 % 2**64
+    mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EB % 2**64
+    return b"%016x" % (mixed ^ mixed >> 31)
+
+
+def count_keys(port: int, command: bytes, numbers: range, combine: bool) -> Iterator[tuple[int, float]]:
+    """Sends DEL or EXISTS for some records. Yields the sum of the replies and the time in ms for each pipeline."""
+    with socket.create_connection(("127.0.0.1", port), REQUEST_TIMEOUT) as link, link.makefile("rb") as replies:
+        for at in range(0, len(numbers), DELETES_AT_ONCE):
+            keys = [record_key(number) for number in numbers[at : at + DELETES_AT_ONCE]]
+            lines, start = [b" ".join(keys)] if combine else keys, time.monotonic()
+            link.sendall(b"".join(b"%b %b\r\n" % (command, line) for line in lines))
+            answers = [replies.readline() for _ in lines]
+            if errors := [answer for answer in answers if not answer.startswith(b":")]:
+                raise CaseError(f"{command.decode()} failed: {errors[0]!r}")
+            yield sum(int(answer[1:]) for answer in answers), (time.monotonic() - start) * 1e3
 
 
 class Benchmark:
     def __init__(self, options: argparse.Namespace, directory: Path) -> None:
         self.options, self.directory, self.report = options, directory, Report()
-        self.samples: list[Figures] = []  # The lines of progress of the client that ended last.
-        self.client = directory / "client"
-        subprocess.run(["rustc", "-O", "--edition=2024", "-o", self.client, SOURCES / "client.rs"], check=True)
+        self.seed = 1
 
     def start(
         self,
@@ -279,69 +331,67 @@ class Benchmark:
         )
         return servers
 
-    def command(self, servers: Servers, **arguments: object) -> list[object]:
-        arguments = {
-            "mode": "mix",
-            "seconds": self.options.seconds,
-            "ports": ",".join(map(str, servers.ports)),
-            **arguments,
+    def command(self, ports: Sequence[int], **flags: object) -> list[object]:
+        """Returns a command line of `flotilla bench`. A flag without a value is given as True or False."""
+        flags = {
+            "endpoints": ",".join(f"127.0.0.1:{port}" for port in ports),
+            "timeout": f"{REQUEST_TIMEOUT}s",
+            **flags,
         }
-        return [
-            self.client,
-            *(f"{name}={int(value) if isinstance(value, bool) else value}" for name, value in arguments.items()),
-        ]
-
-    def result(self, servers: Servers, client: subprocess.Popen[str], verbose: bool = False) -> Figures:
-        """Returns the result of a client, and prints its progress if `verbose` is set. The client enforces its own time limit."""
-        figures: Figures = {}
-        last = {"second": 0.0, "done": 0.0}
-        self.samples = []
-        for line in client.stdout or ():
-            figures = json.loads(line)
-            if "second" in figures:
-                self.samples.append(figures)
-            if verbose and figures.get("second", 0) >= last["second"] + 5:
-                rate = (figures["done"] - last["done"]) / (figures["second"] - last["second"])
-                disk, memory = servers.disk_bytes() / 1e9, servers.proc_field("status", "VmRSS") >> 10
-                progress(
-                    f"  {figures['second']:4.0f} s: {figures['done']:11,} keys, {rate:8,.0f}/s, {disk:.2f} GB on disk, {memory} MiB resident"
-                )
-                last = figures
-        if client.wait() != 0:
-            raise CaseError(f"the client failed\n{servers.log_tails()}")
-        return figures
-
-    def run(self, servers: Servers, **arguments: object) -> Figures:
-        cpu = servers.cpu_seconds()
-        with child(self.command(servers, **arguments)) as client:
-            figures = self.result(servers, client, verbose="mode" in arguments)
-        return {**figures, "cpu": (servers.cpu_seconds() - cpu) * 1e6 / max(figures["done"], 1)}
-
-    def load(self, servers: Servers, keys: int, value: int, combine: bool = False, mode: str = "load") -> Figures:
-        connections = 4 if len(servers.ports) == 1 else 6
-        return self.run(
-            servers,
-            mode=mode,
-            keys=keys,
-            value=value,
-            connections=connections,
-            depth=64,
-            combine=combine,
-            seconds=self.options.load_seconds,
+        words = (
+            f"--{name.replace('_', '-')}" + ("" if value is True else f"={value}")
+            for name, value in flags.items()
+            if value is not False
         )
+        return [self.options.binary, "bench", "--api=resp", "--workload=c", "--prefix=", "--output=json", *words]
 
-    def beside_hot_reads(self, servers: Servers, each_tick: Callable[[], object], **arguments: object) -> Figures:
-        """Runs a workload while another client reads one key every millisecond."""
-        hot_command = self.command(servers, keys=1, value=arguments["value"], pause_ms=1)
-        with child(hot_command) as hot, child(self.command(servers, **arguments)) as client:
+    def workload(self, ports: Sequence[int], **flags: object) -> list[object]:
+        """Returns the command for a workload on the loaded records. It verifies every value that it reads."""
+        # Each run gets its own seed, so that it does not find the keys of the previous run in a cache.
+        self.seed += 1
+        defaults = {"distribution": "uniform", "duration": f"{self.options.seconds * 1000:.0f}ms", "warmup": "0s"}
+        return self.command(ports, skip_load=True, verify=True, seed=self.seed, **{**defaults, **flags})
+
+    def result(self, servers: Servers, client: subprocess.Popen[str], seconds: float) -> Result:
+        try:
+            output, _ = client.communicate(timeout=seconds)
+        except subprocess.TimeoutExpired:
+            raise CaseError(f"flotilla bench did not finish within {seconds:g} s; --help lists the limits") from None
+        if client.returncode != 0:
+            raise CaseError(f"flotilla bench exited with {client.returncode}: {output}\n{servers.log_tails()}")
+        return json.loads(output)["items"][0]
+
+    def figures(self, servers: Servers, client: subprocess.Popen[str]) -> Figures:
+        return summary(self.result(servers, client, self.options.seconds + 3 * REQUEST_TIMEOUT))
+
+    def run(self, servers: Servers, **flags: object) -> Figures:
+        cpu = servers.cpu_seconds()
+        with child(self.workload(servers.ports, **flags)) as client:
+            figures = self.figures(servers, client)
+        return {**figures, "cpu": (servers.cpu_seconds() - cpu) * 1e6 / figures["done"]}
+
+    def verify(self, servers: Servers, keys: int) -> float:
+        """Reads random records for one second, and returns their number."""
+        return self.run(servers, keys=keys, value_size=self.options.value, connections=4, duration="1s")["done"]
+
+    def load(self, servers: Servers, keys: int, value: int, combine: bool = False) -> Result:
+        connections = 4 if len(servers.ports) == 1 else 6
+        flags = {"load_only": True, "keys": keys, "value_size": value, "connections": connections, "mset": combine}
+        with child(self.command(servers.ports, **flags)) as client:
+            return self.result(servers, client, self.options.load_seconds)
+
+    def beside_hot_reads(self, servers: Servers, each_tick: Callable[[], object], **flags: object) -> Figures:
+        """Runs a workload while another process reads one key 200 times a second."""
+        hot_command = self.workload(servers.ports[:1], keys=1, value_size=flags["value_size"], clients=16, rate=200)
+        with child(hot_command) as hot, child(self.workload(servers.ports, **flags)) as client:
             deadline = time.monotonic() + self.options.seconds
             while time.monotonic() < deadline:
                 each_tick()
                 time.sleep(0.2)
-            found, reads = self.result(servers, client), self.result(servers, hot)
+            found, reads = self.figures(servers, client), self.figures(servers, hot)
         return {
             "requests/s": found["rate"],
-            "longest ms": found["longest"],
+            "longest ms": found["max"],
             "errors": found["errors"] + reads["errors"],
             "hot GET p50 ms": reads["p50"],
             "hot GET p99 ms": reads["p99"],
@@ -357,24 +407,21 @@ class Benchmark:
                     case(system, servers, keys, f"{name}, {label}")
 
     def puts(self, system: System, servers: Servers, gb: float, title: str) -> int:
-        """Loads the data, and returns the number of keys that were written within the time limit."""
+        """Loads the data, and returns the number of keys."""
         value = self.options.value
-        wanted = max(int(gb * 1e9 / (KEY_BYTES + value)), 10)
+        keys = max(int(gb * 1e9 / (KEY_BYTES + value)), 10)
         cpu, written = servers.cpu_seconds(), servers.proc_field("io", "write_bytes")
-        found = self.load(servers, wanted, value, system.is_kvrocks)
-        keys = int(found["done"])
+        found = self.load(servers, keys, value, system.is_kvrocks)
         data = keys * (KEY_BYTES + value)
         if self.options.series:
-            append_series(self.options.series, system, self.samples, KEY_BYTES + value)
-        if keys < wanted:
-            progress(f"  the time limit ended the load after {keys:,} of {wanted:,} keys")
+            append_series(self.options.series, system, found, KEY_BYTES + value)
         self.report.add(title, system, {
             "GB loaded": data / 1e9,
-            "puts/s": found["rate"],
-            "puts/s, second half": found["late_rate"],
-            "p99 ms": found["p99"],
-            "longest ms": found["longest"],
-            "errors": found["errors"],
+            "puts/s": found["keysPerSecond"],
+            "puts/s, second half": late_rate(found),
+            "p99 ms": found["latencyMicros"]["p99"] / 1e3,
+            "longest ms": found["latencyMicros"]["max"] / 1e3,
+            "errors": found["retries"],
         })  # fmt: skip
         self.report.add(title, system, {
             "seconds to settle": servers.settle(self.options.settle_seconds),
@@ -383,7 +430,7 @@ class Benchmark:
             "bytes written per byte": (servers.proc_field("io", "write_bytes") - written) / data,
             "disk per byte": servers.disk_bytes() / data,
             "disk per byte, with log": servers.disk_bytes(with_log=True) / data,
-            "values verified": self.run(servers, keys=keys, value=value, connections=4, depth=16, seconds=1)["verified"],
+            "values verified": self.verify(servers, keys),
             "load average": os.getloadavg()[0],
         })  # fmt: skip
         return keys
@@ -392,11 +439,10 @@ class Benchmark:
         servers.fill_page_cache()
         errors = 0.0
         for letter, reads in (("C", 100), ("B", 95), ("A", 50)):
-            for zipfian in (True, False):
-                found = self.run(
-                    servers, keys=keys, value=self.options.value, connections=32, reads=reads, zipfian=zipfian
-                )
-                name = f"{letter} {'zipfian' if zipfian else 'uniform'}"
+            for distribution in ("zipfian", "uniform"):
+                flags = {"keys": keys, "value_size": self.options.value, "clients": 32, "read_percent": reads}
+                found = self.run(servers, distribution=distribution, **flags)
+                name = f"{letter} {distribution}"
                 self.report.add(
                     title,
                     system,
@@ -413,24 +459,24 @@ class Benchmark:
         servers.drop_page_cache()
         arguments = {
             "keys": keys,
-            "value": self.options.value,
-            "reads": 0,
+            "value_size": self.options.value,
+            "read_percent": 0,
             "connections": 4,
-            "depth": 64,
-            "combine": system.is_kvrocks,
+            "clients": 256,
+            "mset": system.is_kvrocks,
         }
         self.report.add(title, system, self.beside_hot_reads(servers, servers.drop_page_cache, **arguments))
 
     def delete(self, system: System, servers: Servers, keys: int, title: str) -> None:
         value, kept = self.options.value, (keys + 9) // 10
-        found = self.load(servers, keys, value, system.is_kvrocks, mode="delete")
-        self.report.add(
-            title, system, {"deletes/s": found["rate"], "longest ms": found["longest"], "errors": found["errors"]}
-        )
-        if found["done"] != keys - kept:
-            raise CaseError(
-                f"only {found['done']:,} of {keys - kept:,} keys were deleted in time; raise --load-seconds"
-            )
+        doomed, start, deleted, longest = range(kept, keys), time.monotonic(), 0, 0.0
+        for count, milliseconds in count_keys(servers.ports[0], b"DEL", doomed, system.is_kvrocks):
+            deleted, longest = deleted + count, max(longest, milliseconds)
+            if time.monotonic() > start + self.options.load_seconds:
+                raise CaseError(f"only {deleted:,} of {len(doomed):,} keys were deleted in time; raise --load-seconds")
+        self.report.add(title, system, {"deletes/s": deleted / (time.monotonic() - start), "longest ms": longest})
+        if deleted != len(doomed):
+            raise CaseError(f"only {deleted:,} of the {len(doomed):,} keys to delete existed")
         rest, start, polls = kept * (KEY_BYTES + value), time.monotonic(), 0
         while (
             ratio := servers.disk_bytes() / rest
@@ -444,8 +490,11 @@ class Benchmark:
             "seconds waited": time.monotonic() - start,
             "disk per remaining byte": ratio,
             "disk GB": ratio * rest / 1e9,
-            "values verified": self.run(servers, keys=keys, value=value, connections=4, depth=16, deleted=True, seconds=1)["verified"],
+            "values verified": self.verify(servers, kept),
         })  # fmt: skip
+        sample = doomed[:: len(doomed) // 10_000 + 1]
+        if returned := sum(count for count, _ in count_keys(servers.ports[0], b"EXISTS", sample, combine=False)):
+            raise CaseError(f"{returned:,} of {len(sample):,} deleted keys exist again")
 
     def slow(self, system: System) -> None:
         library, path = self.directory / "slow_reads.so", self.directory / "slow_reads.control"
@@ -455,7 +504,7 @@ class Benchmark:
         with ExitStack() as stack:
             control = stack.enter_context(mmap.mmap(stack.enter_context(path.open("r+b")).fileno(), 16))
             servers = self.start(stack, system, 3, ["--storage-cache-bytes=8MiB", "--storage-memtable-bytes=8MiB"], env)
-            keys = int(self.load(servers, self.options.keys, 1000)["done"])
+            keys = self.load(servers, self.options.keys, 1000)["keys"]
             servers.settle(self.options.settle_seconds)
             struct.pack_into("Q", control, 0, 1000)
             for name, reads, connections, depth in (
@@ -468,10 +517,10 @@ class Benchmark:
                     servers,
                     servers.require_running,
                     keys=keys,
-                    value=1000,
-                    reads=reads,
+                    value_size=1000,
+                    read_percent=reads,
                     connections=connections,
-                    depth=depth,
+                    clients=connections * depth,
                 )
                 figures |= {
                     "elections": servers.elections() - elections,
