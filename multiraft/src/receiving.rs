@@ -139,6 +139,11 @@ impl Question {
 const NO_ANSWER: &str = "the group's worker did not respond";
 
 impl Incoming {
+    /// Returns the group whose snapshot is being received.
+    pub fn group(&self) -> GroupId {
+        self.address.group
+    }
+
     /// Consumes the next piece. The first piece returns a [`Question`], and no further piece is accepted
     /// until [`Incoming::welcome`] is called.
     ///

@@ -137,6 +137,10 @@ impl World {
     /// Reports that the cluster has stopped making progress, under the invariant `name` with the reason `text`. If a range
     /// is frozen or a removed replica remains, that is reported first.
     pub(super) fn fail_liveness(&mut self, name: &'static str, text: String) {
+        let text = match self.progress.restarting_snapshot() {
+            Some(restarts) => format!("{text}; {restarts}"),
+            None => text,
+        };
         let frozen = self.checkers.frozen();
         let frozen = frozen.map(|(group, into)| format!("{group} is frozen for {into}"));
         // Check for removed replicas only in these last phases. Earlier, the node of a removed replica may

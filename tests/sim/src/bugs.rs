@@ -139,6 +139,10 @@ pub enum Bug {
     NetworkRaisesCommits,
     /// The network never carries some entries to the replicas of one node.
     NetworkStarvesNode,
+    /// Every snapshot breaks off after its last piece, so the leader sends it again and again.
+    SnapshotRestartsForEver,
+    /// After the clients have stopped, a snapshot delivers only one piece every four seconds.
+    SnapshotCrawls,
     /// The network alters commands in transit.
     NetworkAltersCommands,
     /// A node answers reads from its own state without confirming that it is current.
@@ -201,7 +205,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 92] = [
+    pub const ALL: [Bug; 94] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -265,6 +269,8 @@ impl Bug {
         Bug::NetworkRaisesMatches,
         Bug::NetworkRaisesCommits,
         Bug::NetworkStarvesNode,
+        Bug::SnapshotRestartsForEver,
+        Bug::SnapshotCrawls,
         Bug::NetworkAltersCommands,
         Bug::GatewayReadsLocally,
         Bug::GatewayStretchesBounds,
@@ -338,6 +344,7 @@ impl Bug {
             | Bug::VotersLeaveBeforeSplit
             | Bug::ReportsAreForgotten
             | Bug::MetaForgetsGrants
+            | Bug::SnapshotCrawls
             | Bug::ForwardsAreUnfenced
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
             _ => (self.needs_placement() || self.needs_transactions() || self.needs_feeds())

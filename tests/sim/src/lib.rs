@@ -139,13 +139,15 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     }
     options.provoke_stuck(settings.bug.or(settings.faults_of));
     options.lie_on(settings.disk_kind(options.disk.kind));
-    let is_placed = settings.bug.map(Bug::needs_placement).or(settings.placed);
+    let is_placed = settings.placed.or(settings.bug.map(Bug::needs_placement));
     options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));
     match settings.bug.or(settings.faults_of) {
         Some(bug) if bug.needs_transactions() => options.provoke_transactions(seed, bug),
         Some(bug) if bug.needs_feeds() => options.provoke_feeds(seed, bug),
-        Some(_) => {} // unrelated bugs are found sooner without transactions
-        None => {
+        Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
+        // Unrelated bugs are found sooner without transactions.
+        Some(_) if settings.transactions.or(settings.feeds).is_none() => {}
+        _ => {
             let for_feeds = settings.feeds.filter(|is_wanted| *is_wanted);
             options.draw_transactions(seed, for_feeds.or(settings.transactions));
             options.draw_feeds(seed, settings.feeds);
@@ -190,7 +192,7 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     let panic = panic.filter(|_| !world.past.is_excused());
     let violation = panic.or_else(|| world.checkers.found.take());
     let invalid = match violation {
-        None => (world.unfinished.take()).or_else(|| world.totals.shortfall(&options)),
+        None => world.totals.shortfall(&options),
         Some(_) => None,
     };
     Report {

@@ -2,11 +2,16 @@
 //!
 //! Progress is measured per replica, as the share of the entries agreed at the start of a phase that it has
 //! logged and applied. Repeated elections, or a log that grows with uncommitted entries, do not count. The
+//! pieces of a snapshot count for the replica that receives them, unless its transfer keeps restarting. The
 //! world decides how long a stall may last.
 
 use super::clock::Nanos;
 use multiraft::{GroupId, Index, ReplicaId};
 use std::collections::BTreeMap;
+
+/// The number of snapshot transfers to one replica whose pieces count as progress in one phase. A healthy
+/// cluster can need several, because a change of leader interrupts a transfer.
+const TRANSFERS_MAX: u64 = 4;
 
 /// The positions that each replica has reached, and the time of its last progress.
 #[derive(Debug, Default)]
@@ -24,6 +29,10 @@ struct Mark {
     logged: Index,
     applied: Index,
     moved: Nanos,
+    /// The number of snapshot transfers that have delivered a piece.
+    transfers: u64,
+    /// The number of the stream that delivered the last piece.
+    stream: Option<u64>,
 }
 
 impl Progress {
@@ -45,16 +54,53 @@ impl Progress {
         (logged, applied): (Index, Index),
     ) {
         let goal = self.goals.get(&group).copied().unwrap_or_default();
-        let mark = self.marks.entry((group, replica)).or_insert(Mark {
-            moved: self.since,
-            ..Mark::default()
-        });
+        let mark = self.mark(group, replica);
         let (logged, applied) = (logged.min(goal), applied.min(goal));
         if logged > mark.logged || applied > mark.applied {
             mark.moved = now;
         }
         mark.logged = mark.logged.max(logged);
         mark.applied = mark.applied.max(applied);
+    }
+
+    /// Records that `stream` has delivered a piece of a snapshot to a replica. Returns `true` if the piece
+    /// counts as progress.
+    pub(super) fn receive_piece(
+        &mut self,
+        now: Nanos,
+        group: GroupId,
+        replica: ReplicaId,
+        stream: u64,
+    ) -> bool {
+        let mark = self.mark(group, replica);
+        mark.transfers += u64::from(mark.stream.replace(stream) != Some(stream));
+        self.count_transfer(now, group, replica)
+    }
+
+    /// Counts the progress of a transfer at the time `at` for a replica that receives it or is queued behind it.
+    /// Returns `false`, and counts nothing, if the replica's own snapshot keeps restarting.
+    pub(super) fn count_transfer(&mut self, at: Nanos, group: GroupId, replica: ReplicaId) -> bool {
+        let mark = self.mark(group, replica);
+        let counts = mark.transfers <= TRANSFERS_MAX;
+        if counts {
+            mark.moved = mark.moved.max(at);
+        }
+        counts
+    }
+
+    /// Describes the replica that has received the most snapshot transfers, if they no longer count as progress.
+    pub(super) fn restarting_snapshot(&self) -> Option<String> {
+        let ((group, replica), mark) = self.marks.iter().max_by_key(|(_, mark)| mark.transfers)?;
+        let transfers = mark.transfers;
+        (transfers > TRANSFERS_MAX)
+            .then(|| format!("the snapshot of {group} for {replica} was started {transfers} times"))
+    }
+
+    fn mark(&mut self, group: GroupId, replica: ReplicaId) -> &mut Mark {
+        self.marks.entry((group, replica)).or_insert(Mark {
+            moved: self.since,
+            ..Mark::default()
+        })
     }
 
     /// Returns the time of the replica's last progress, or the start of the phase.
@@ -80,7 +126,7 @@ impl Progress {
 }
 
 #[test]
-fn only_what_comes_nearer_to_what_was_agreed_counts() {
+fn only_new_positions_up_to_the_agreed_index_count() {
     let (group, replica, other) = (GroupId(1), ReplicaId(7), ReplicaId(8));
     let at = |logged, applied| (Index(logged), Index(applied));
     let mut progress = Progress::begin(100, [(group, Index(10))].into_iter());
@@ -99,4 +145,20 @@ fn only_what_comes_nearer_to_what_was_agreed_counts() {
         (progress.of_replica(group, replica), progress.of_group(group)),
         (150, 170)
     );
+}
+
+#[test]
+fn pieces_count_only_for_their_receiver_and_only_for_a_few_transfers() {
+    let (group, replica, other) = (GroupId(1), ReplicaId(7), ReplicaId(8));
+    let mut progress = Progress::begin(100, [(group, Index(10))].into_iter());
+    for stream in 1..=TRANSFERS_MAX {
+        assert!(progress.receive_piece(110, group, replica, stream));
+        assert!(progress.receive_piece(120, group, replica, stream));
+    }
+    assert_eq!(progress.restarting_snapshot(), None);
+    assert!(!progress.receive_piece(130, group, replica, TRANSFERS_MAX + 1));
+    assert!(!progress.count_transfer(140, group, replica));
+    assert!(progress.restarting_snapshot().is_some());
+    assert_eq!(progress.of_replica(group, replica), 120);
+    assert_eq!(progress.of_replica(group, other), 100);
 }

@@ -1,11 +1,13 @@
 //! Carries snapshots between nodes as bulk streams, piece by piece. A stream breaks off when either process
 //! exits, when the link is cut, and occasionally at random.
 
-use super::clock::{MS, Nanos, US};
+use super::bugs::Bug;
+use super::clock::{MS, Nanos, SECOND, US};
 use super::network::Departure;
 use super::schedule::Happening;
 use super::world::World;
-use multiraft::{BulkOutcome, BulkSource, Incoming, NodeId, Question};
+use multiraft::limits::SNAPSHOTS_OUT_MAX;
+use multiraft::{BulkOutcome, BulkSource, GroupId, Incoming, NodeId, Question, ReplicaId, Sending};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,11 +24,10 @@ const WAIT_TIMEOUT: Nanos = 1000 * MS;
 pub(super) struct Streams {
     last: u64,
     open: BTreeMap<u64, Stream>,
-    /// The time at which a piece of any stream last arrived.
-    pub(super) moved: Nanos,
 }
 
 struct Stream {
+    number: u64,
     /// The sending process, as its node and incarnation.
     from: (NodeId, u64),
     to: (NodeId, u64),
@@ -36,6 +37,8 @@ struct Stream {
     stage: Stage,
     /// The time of the last request to the receiving worker.
     asked: Nanos,
+    /// The snapshot's group, and the time of the last piece that counted as progress.
+    progress: Option<(GroupId, Nanos)>,
 }
 
 impl std::fmt::Debug for Stream {
@@ -73,6 +76,7 @@ impl World {
                 format!("{from} > {to} stream {number} begins")
             });
         let stream = Stream {
+            number,
             from: (from, self.node(from).life),
             to: (to, self.node(to).life),
             header: bulk.header,
@@ -80,6 +84,7 @@ impl World {
             cancelled,
             stage: Stage::New,
             asked: self.now,
+            progress: None,
         };
         self.streams.open.insert(number, stream);
         let delay = self.network.pace();
@@ -209,9 +214,15 @@ impl World {
                 if let Err(words) = incoming.take(piece) {
                     return Next::End(BulkOutcome::Refused(words));
                 }
+                self.count_piece(stream, incoming.group());
                 stream.stage = Stage::Body(incoming);
-                self.streams.moved = self.now;
+                if self.bug == Some(Bug::SnapshotCrawls) && self.clients.is_quiet {
+                    return Next::Step(4 * SECOND);
+                }
                 return Next::Step(self.network.pace() + 10 * US);
+            }
+            Ok(None) if self.bug == Some(Bug::SnapshotRestartsForEver) => {
+                return Next::End(BulkOutcome::Lost("the end is missing".to_owned()));
             }
             Ok(None) => incoming.arrive(),
         };
@@ -224,5 +235,46 @@ impl World {
                 Next::Step(POLL_EVERY.min(MS))
             }
         }
+    }
+
+    /// Counts a piece as progress of the replica that has received it.
+    ///
+    /// Pieces count only in runs with automatic placement, transactions or a feed, because their state makes a
+    /// snapshot take seconds in the simulator.
+    fn count_piece(&mut self, stream: &mut Stream, group: GroupId) {
+        let has_large_snapshots =
+            self.is_placed || self.options.transactions.is_some() || self.options.feeds.is_some();
+        if has_large_snapshots
+            && let Some(replica) = self.node(stream.to.0).replica(group)
+            && self
+                .progress
+                .receive_piece(self.now, group, replica, stream.number)
+        {
+            stream.progress = Some((group, self.now));
+        }
+    }
+
+    /// Returns the time of the last progress of the transfers behind which the snapshot for `replica` on `node`
+    /// is queued, or `None` if it is not queued.
+    ///
+    /// The leader's worker sends only `SNAPSHOTS_OUT_MAX` snapshots at a time. The receiving node also limits
+    /// their number, and rejects a child's snapshot until the snapshot of its parent has released the keys.
+    pub(super) fn queue_progress(&self, group: GroupId, replica: ReplicaId, node: NodeId) -> Option<Nanos> {
+        let streams = self.streams.open.values();
+        streams.clone().find_map(|stream| stream.progress)?;
+        let leader = self.leader(group)?;
+        let peers = self.replica_status(leader, group)?.peers;
+        peers
+            .iter()
+            .find(|peer| peer.id == replica && peer.sending == Sending::Snapshot)?;
+        let sender = &self.nodes[super::trouble::at(leader)];
+        let sent = streams.clone().filter(|stream| stream.from.0 == leader);
+        let is_sender_busy = sent.count() >= SNAPSHOTS_OUT_MAX;
+        let ahead = streams.filter_map(|stream| {
+            let (other, moved) = stream.progress?;
+            let shares_worker = stream.from.0 == leader && sender.home(other) == sender.home(group);
+            (stream.to.0 == node || is_sender_busy && shares_worker).then_some(moved)
+        });
+        ahead.max()
     }
 }

@@ -400,12 +400,15 @@ impl World {
                 let applied = self.checkers.applied(node, group);
                 let has = (log.unwrap_or_default(), applied);
                 self.progress.look(self.now, group, replica, has);
+                if let Some(moved) = self.queue_progress(group, replica, node) {
+                    self.progress.count_transfer(moved, group, replica);
+                }
             }
         }
     }
 
     /// Advances to the next phase once the current one has reached its goal. Reports a violation if progress
-    /// has stalled. A run that is still progressing after a long time is invalid.
+    /// has stalled, or if the phase has not reached its goal after a long time.
     pub(super) fn judge(&mut self) {
         self.recall_needed();
         self.switch_off_some();
@@ -439,33 +442,20 @@ impl World {
                 None => (since, self.disagreement(since)),
             },
         };
-        let carried = self.snapshot_progress();
         match missing {
-            Some((moved, text)) if now - moved.max(carried) > self.options.recovery_max() => {
+            Some((moved, text)) if now - moved > self.options.recovery_max() => {
                 self.fail_liveness(name, text);
             }
             Some((_, text)) if now - since > LONGEST * self.options.recovery_max() => {
-                self.unfinished = Some(format!("{text}, though it comes nearer all the time"));
-                self.phase = Phase::Over;
+                self.fail_liveness(
+                    name,
+                    format!("{text}, and was still making progress at the time limit"),
+                );
             }
             Some(_) => {}
             None => self.advance_phase(),
         }
         self.schedule.push(now + JUDGE_EVERY, Happening::Judge);
-    }
-
-    /// Returns the last time at which a snapshot's transfer counted as progress.
-    ///
-    /// Transfers count only in runs with automatic placement, transactions or a feed, because their state makes
-    /// a snapshot take seconds in the simulator.
-    fn snapshot_progress(&self) -> Nanos {
-        let has_large_snapshots =
-            self.is_placed || self.options.transactions.is_some() || self.options.feeds.is_some();
-        if has_large_snapshots {
-            self.streams.moved
-        } else {
-            0
-        }
     }
 
     /// Describes the locks, the history or the client of a feed that should be gone in a quiet cluster, and returns

@@ -58,7 +58,7 @@ impl World {
         self.is_running(from) && (from == to || self.hears(from, to))
     }
 
-    fn replica_status(&self, node: NodeId, group: GroupId) -> Option<Status> {
+    pub(super) fn replica_status(&self, node: NodeId, group: GroupId) -> Option<Status> {
         let process = &self.nodes[at(node)];
         process.seats.get(process.home(group))?.worker.status(group)
     }

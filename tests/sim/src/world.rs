@@ -77,8 +77,6 @@ pub(super) struct World {
     pub(super) spoken: Nanos,
     /// The progress of the recovery.
     pub(super) progress: Progress,
-    /// The condition that the run gave up waiting for, which makes the run invalid.
-    pub(super) unfinished: Option<String>,
     /// Whether ranges merge in this run.
     pub(super) merges: bool,
     /// Whether the run uses automatic placement, which can also move the meta group.
@@ -130,7 +128,6 @@ impl World {
             core: Core::default(),
             spoken: 0,
             progress: Progress::default(),
-            unfinished: None,
             merges: options.merges.is_some(),
             is_placed: options.placement.is_some(),
             first_id: None,

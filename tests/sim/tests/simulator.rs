@@ -352,6 +352,33 @@ fn search(settings: &Settings, checker: &str, usual_seeds: u64) {
     panic!("{bug:?}: `{checker}` did not fire in {seeds_max} seeds; others: {others:?}");
 }
 
+/// In these runs, the pieces of a snapshot count as progress. The restarts must be reported as a stall, long
+/// before the time limit of the phase.
+#[test]
+fn a_snapshot_that_restarts_for_ever_is_a_stall_where_snapshots_are_large() {
+    let kinds = [
+        (Some(true), None, None),
+        (None, Some(true), None),
+        (None, None, Some(true)),
+    ];
+    for (transactions, feeds, placed) in kinds {
+        let settings = Settings {
+            bug: Some(Bug::SnapshotRestartsForEver),
+            transactions,
+            feeds,
+            placed,
+            ..Settings::default()
+        };
+        let found = (1..=RUNS).find_map(|seed| run(seed, &settings).violation);
+        let found = found.unwrap_or_else(|| panic!("no run failed with {settings:?}"));
+        let text = found.to_string();
+        assert!(
+            text.contains("was started") && !text.contains("time limit"),
+            "{text}"
+        );
+    }
+}
+
 macro_rules! finds {
     ($($name:ident: $bug:ident, $checker:literal, $seeds:literal;)*) => {
         $(
@@ -428,6 +455,8 @@ finds! {
     a_raised_match_breaks_the_commit_quorum: NetworkRaisesMatches, "I5 commit needs a durable majority", 20;
     a_raised_commit_breaks_the_commit_quorum: NetworkRaisesCommits, "I5 commit needs a durable majority", 5;
     a_starved_replica_breaks_liveness: NetworkStarvesNode, "liveness after healing", 20;
+    a_snapshot_that_restarts_for_ever_breaks_liveness: SnapshotRestartsForEver, "does not catch up", 10;
+    a_snapshot_that_crawls_reaches_the_time_limit: SnapshotCrawls, "still making progress at the time limit", 10;
     an_altered_command_breaks_log_matching: NetworkAltersCommands, "I2 log matching", 10;
     a_local_read_breaks_linearizability: GatewayReadsLocally, "linearizability", 10;
     an_older_read_breaks_its_bound: GatewayStretchesBounds, "bounded staleness", 20;

@@ -14,9 +14,6 @@ static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The maximum share of invalid runs, in permille. Above it, the whole test fails.
 const INVALID_PERMILLE_MAX: u64 = 80;
-/// The share varies more by chance among fewer runs than this, so their limit is `FEW_INVALID_PERMILLE_MAX`.
-const FEW_RUNS: u64 = 500;
-const FEW_INVALID_PERMILLE_MAX: u64 = 120;
 
 /// The maximum number of failures that are shown in full.
 const SHOWN_MAX: usize = 10;
@@ -201,11 +198,7 @@ fn conclude(sum: &Sum, arguments: &Arguments) -> ExitCode {
     for (seed, why) in sum.invalid.iter().take(SHOWN_MAX) {
         println!("INVALID seed {seed}: {why}");
     }
-    let permille_max = match sum.runs < FEW_RUNS {
-        true => FEW_INVALID_PERMILLE_MAX,
-        false => INVALID_PERMILLE_MAX,
-    };
-    let too_few = sum.invalid.len() as u64 * 1000 > sum.runs * permille_max;
+    let too_few = sum.invalid.len() as u64 * 1000 > sum.runs * INVALID_PERMILLE_MAX;
     println!(
         "{} ok, {} failed, {} invalid{}",
         sum.runs - sum.failed.len() as u64 - sum.invalid.len() as u64,
