@@ -3,7 +3,7 @@
 
 use super::Plan;
 use super::record::Record;
-use super::transactions::draw_prefix;
+use super::transactions::{Ledger, draw_prefix};
 use super::workload::{key_in_use, key_name};
 use flotilla_client::{Client, ClientOptions, Error, SplitOrder, Tls};
 use flotilla_history::rng::Rng;
@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 const SPLITS: u64 = 300;
 /// The share of splits, in permille, that are aimed between the keys of transactions.
 const AT_TRANSACTIONS: u64 = 200;
+/// One split in this many may go to a border that a valid run still needs. The others are drawn, because the listing
+/// that shows the new border can be seconds late.
+const NEEDED_EVERY: usize = 4;
 /// The minimum pause between two splits.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The timeout of one split. Some requests go to nodes that cannot serve them.
@@ -89,7 +92,7 @@ impl Cuts {
 }
 
 /// Splits ranges until the run stops.
-pub(super) async fn run(record: &Record, cuts: &Cuts, endpoints: &[String], tls: &Tls, plan: Plan) {
+async fn run(record: &Record, cuts: &Cuts, ledger: &Ledger, endpoints: &[String], tls: &Tls, plan: Plan) {
     let mut rng = Rng::new(plan.seed).fork("cutter");
     let pause = PAUSE.max(Duration::from_secs(plan.seconds) / u32::try_from(SPLITS).expect("few"));
     let mut clients: Vec<Option<Client>> = vec![None; endpoints.len()];
@@ -102,7 +105,10 @@ pub(super) async fn run(record: &Record, cuts: &Cuts, endpoints: &[String], tls:
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         }
-        let key = draw_key(record, &mut rng);
+        let key = match ledger.needed_split(plan.border_changes_min()) {
+            Some(key) if turn % NEEDED_EVERY == 0 => key.into(),
+            _ => draw_key(record, &mut rng),
+        };
         let begun = record.now();
         if clients[node].is_none() {
             let mut options = ClientOptions::new([endpoints[node].clone()], tls.clone());
@@ -157,14 +163,15 @@ fn draw_key(record: &Record, rng: &mut Rng) -> Vec<u8> {
 pub(super) fn start(
     record: &Arc<Record>,
     cuts: &Arc<Cuts>,
+    ledger: &Arc<Ledger>,
     endpoints: Vec<String>,
     tls: Tls,
     plan: Plan,
 ) -> std::thread::JoinHandle<()> {
-    let (record, cuts) = (Arc::clone(record), Arc::clone(cuts));
+    let (record, cuts, ledger) = (Arc::clone(record), Arc::clone(cuts), Arc::clone(ledger));
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let cut = run(&record, &cuts, &endpoints, &tls, plan);
+        let cut = run(&record, &cuts, &ledger, &endpoints, &tls, plan);
         runtime.expect("a runtime").block_on(cut);
     })
 }

@@ -150,9 +150,9 @@ impl Plan {
     }
 
     /// Returns how often a border between the keys of transactions must appear, and how often one must
-    /// disappear, for a valid run. A run of three minutes sees about six of each, and could see none by chance.
+    /// disappear, for a valid run. The test orders these splits and merges until it has seen enough of them.
     fn border_changes_min(&self) -> u64 {
-        self.seconds.min(600) / 200
+        (self.seconds.min(600) / 200).max(1)
     }
 
     /// Returns the minimum number of checkpoints for a valid run. Without checkpoints, the nodes would keep
@@ -367,7 +367,7 @@ impl Clients {
         let mut threads = vec![
             transactions::start_native(record, ledger, options, seed),
             start_natives(record, endpoints.clone(), tls.clone(), seed, natives),
-            cutter::start(record, cuts, endpoints, tls, *plan),
+            cutter::start(record, cuts, ledger, endpoints, tls, *plan),
             mover::start(record, moves, ledger, cluster, *plan),
         ];
         let ports = resp_ports(cluster);

@@ -190,7 +190,12 @@ pub(super) fn start(
                     ledger.update_ranges(&known);
                 }
             }
-            if let Some(line) = draw(&mut rng, &known, &running)
+            // A needed merge is ordered only once for each listing, because only a listing shows its effect.
+            let needed = ledger.needed_merge(plan.border_changes_min());
+            let needed = needed
+                .filter(|_| turn % LOOK == 0)
+                .map(|id| format!("range merge {id}"));
+            if let Some(line) = needed.or_else(|| draw(&mut rng, &known, &running))
                 && let Err(refusal) = say(&dir, door, &line)
             {
                 moves.refused(&record, refusal);

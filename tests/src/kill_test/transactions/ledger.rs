@@ -107,6 +107,16 @@ impl Ledger {
         self.lock().counts.borders.update(listing);
     }
 
+    /// Returns a key at which to split, if the run still needs that to see `least` borders appear and disappear.
+    pub(in crate::kill_test) fn needed_split(&self, least: u64) -> Option<&'static str> {
+        self.lock().counts.borders.needed_split(least)
+    }
+
+    /// Returns a range to merge, if the run still needs that to see `least` borders appear and disappear.
+    pub(in crate::kill_test) fn needed_merge(&self, least: u64) -> Option<u64> {
+        self.lock().counts.borders.needed_merge(least)
+    }
+
     /// Returns the generation of lists that is in use, and starts the next one when it is due.
     pub(super) fn generation(&self) -> usize {
         let generations = &mut self.lock().generations;

@@ -50,27 +50,69 @@ impl Borders {
         }
     }
 
+    /// Returns a key at which a split separates a pair of sites, while fewer than `least` borders were added, or
+    /// while a merge is still needed and no pair is separated.
+    pub(super) fn needed_split(&self, least: u64) -> Option<&'static str> {
+        let is_needed = self.added < least || self.removed < least && self.pair(true).is_none();
+        Some(PREFIXES[self.pair(false).filter(|_| is_needed)? + 1])
+    }
+
+    /// Returns the range that must absorb its right neighbour to join a pair of sites, while fewer than `least`
+    /// borders were removed, or while a split is still needed and all pairs are separated.
+    pub(super) fn needed_merge(&self, least: u64) -> Option<u64> {
+        let is_needed = self.removed < least || self.added < least && self.pair(false).is_none();
+        Some(self.ranges?[self.pair(true).filter(|_| is_needed)?])
+    }
+
+    /// Returns the first site of a pair that lies in two ranges if `is_separated`, or else in one.
+    fn pair(&self, is_separated: bool) -> Option<usize> {
+        let mut firsts = (0..SITES).step_by(2);
+        firsts.find(|&site| self.separate(&[site, site + 1]) == is_separated)
+    }
+
     /// Returns `true` if `sites` lie in more than one range.
     pub(super) fn separate(&self, sites: &[usize]) -> bool {
         (self.ranges).is_some_and(|ranges| sites.iter().any(|&site| ranges[site] != ranges[sites[0]]))
     }
 }
 
-#[test]
-fn borders_follow_splits_and_merges() {
-    let range = |(id, start): (u64, &&str)| Range {
-        id,
-        start: (*start).to_owned(),
-        leader: 0,
-        voters: Vec::new(),
-        learners: Vec::new(),
-    };
-    let mut borders = Borders::default();
-    let mut list = |starts: &[&str]| {
-        borders.update(&(1..).zip(starts).map(range).collect::<Vec<_>>());
-        (borders.separate(&[0, 1]), borders.added, borders.removed)
-    };
-    assert_eq!(list(&["", "40"]), (false, 0, 0));
-    assert_eq!(list(&["", "28:txn-b", "40"]), (true, 1, 0));
-    assert_eq!(list(&["", "28:txn-a", "40"]), (false, 1, 1));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a listing of ranges with these first keys and the IDs from 1.
+    fn listing(starts: &[&str]) -> Vec<Range> {
+        let range = |(id, start): (u64, &&str)| Range {
+            id,
+            start: (*start).to_owned(),
+            leader: 0,
+            voters: Vec::new(),
+            learners: Vec::new(),
+        };
+        (1..).zip(starts).map(range).collect()
+    }
+
+    #[test]
+    fn borders_follow_splits_and_merges() {
+        let mut borders = Borders::default();
+        let mut list = |starts: &[&str]| {
+            borders.update(&listing(starts));
+            (borders.separate(&[0, 1]), borders.added, borders.removed)
+        };
+        assert_eq!(list(&["", "40"]), (false, 0, 0));
+        assert_eq!(list(&["", "28:txn-b", "40"]), (true, 1, 0));
+        assert_eq!(list(&["", "28:txn-a", "40"]), (false, 1, 1));
+    }
+
+    #[test]
+    fn a_split_and_a_merge_are_needed_until_a_listing_has_shown_each() {
+        let mut borders = Borders::default();
+        let mut list = |starts: &[&str]| {
+            borders.update(&listing(starts));
+            (borders.needed_split(1), borders.needed_merge(1))
+        };
+        assert_eq!(list(&["", "20", "40"]), (Some("28:txn-b"), None));
+        assert_eq!(list(&["", "20", "28:txn-b", "40"]), (None, Some(2)));
+        assert_eq!(list(&["", "20", "40"]), (None, None));
+    }
 }
