@@ -1,7 +1,7 @@
 //! Describes why a write is slow after a fault. The logs of a run that passes are deleted, so the report itself
 //! must explain a slow recovery.
 
-use super::orders::{Range, number, ranges, say};
+use super::orders::{Range, Refusal, number, say};
 use super::redis::connect;
 use super::serving::show_range;
 use crate::cluster::{Node, threads};
@@ -18,10 +18,15 @@ const WRITES_MAX: usize = 3;
 type SlowRequest = (u64, u64, u64, Vec<String>, String, String);
 
 /// Describes the range that holds `key`, with its running and most recent operations, as `node` reports them now.
-pub(super) fn describe_range(dir: &Path, node: &Node, key: &str) -> String {
+pub(super) fn describe_range(
+    dir: &Path,
+    node: &Node,
+    listing: &Result<Vec<Range>, Refusal>,
+    key: &str,
+) -> String {
     let describe = || {
-        let listing = ranges(dir, node).map_err(|refusal| refusal.why)?;
-        let range = Range::holding(&listing, key).ok_or("no range holds the key")?.id;
+        let listing = listing.as_ref().map_err(|refusal| refusal.why.clone())?;
+        let range = Range::holding(listing, key).ok_or("no range holds the key")?.id;
         let state = show_range(dir, node, range);
         let operations = say(dir, node, "ops ls").map_or_else(
             |refusal| vec![refusal.why],

@@ -87,7 +87,7 @@ const PAUSE_US: u64 = 15_000;
 /// The request timeout of an ordinary client.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The service must be back this soon after a fault was healed and all processes run again. A merge
-/// can extend this time (see `merge_pauses.rs`).
+/// can extend this time for the keys that it copies (see `merge_pauses.rs`).
 const SERVICE_BACK_MAX: Duration = Duration::from_secs(5);
 /// The time within which restarted processes must be up. Their disks hold little data.
 const UP_MAX: Duration = Duration::from_secs(20);

@@ -3,11 +3,13 @@
 //! the machine and the disk.
 
 use super::diagnosis::{describe_disk_waits, describe_range, describe_writes};
-use super::merge_pauses::LogPositions;
+use super::merge_pauses::{LogPositions, unexplained};
+use super::orders::{self, Range};
 use super::record::Record;
 use super::redis::connect;
 use crate::cluster::{Cluster, Node, get};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 /// The timeout of one attempt.
@@ -28,8 +30,8 @@ pub(super) struct Comeback {
     /// The time from `up` until every range accepted a write through every node, or `None` if that never
     /// happened.
     pub(super) served: Option<Duration>,
-    /// The time for which a merge that completed during `served` may have kept keys out of service.
-    pub(super) merge_pause: Duration,
+    /// The longest time until a key accepted a write, not counting the time that a merge of its range justifies.
+    pub(super) unexplained: Duration,
     /// The delay and the last error of each node that did not serve at once, and the diagnosis of a slow recovery.
     pub(super) obstacles: Vec<String>,
 }
@@ -42,12 +44,23 @@ struct Attempts {
     obstacle: Option<String>,
 }
 
+/// The state that the probes of all nodes share.
+#[derive(Default)]
+struct Probes {
+    /// The time at which a key accepted a write, for each key and node.
+    served: Mutex<Vec<(String, Duration)>>,
+    /// Whether a probe has started the inspection of a slow range.
+    is_inspected: AtomicBool,
+    /// The ranges at the time of that inspection.
+    listing: OnceLock<Vec<Range>>,
+}
+
 /// Waits until the service is back.
 pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Comeback {
     let mut back = Comeback {
         up: None,
         served: None,
-        merge_pause: Duration::ZERO,
+        unexplained: Duration::ZERO,
         obstacles: Vec::new(),
     };
     let clock = Clock::start(record);
@@ -63,8 +76,8 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
     }
     back.up = Some(clock.spent());
     // All nodes are probed at once. In turns, the result would be the sum of their unrelated delays.
-    let (clock, diagnosed) = (Clock::start(record), AtomicBool::new(false));
-    let probe = |node| wait_for_writes(&clock, (cluster, node), ranges, &diagnosed);
+    let (clock, probes) = (Clock::start(record), Probes::default());
+    let probe = |node| wait_for_writes(&clock, (cluster, node), ranges, &probes);
     let logs = LogPositions::now(&cluster.nodes);
     back.served = Some(Duration::ZERO);
     std::thread::scope(|scope| {
@@ -79,27 +92,33 @@ pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Com
                 .extend(attempts.obstacle.into_iter().chain(diagnosis));
         }
     });
-    back.merge_pause = logs.merge_pause();
+    let served = probes.served.into_inner().expect("no client panics");
+    let listing = probes.listing.into_inner().unwrap_or_default();
+    back.unexplained = unexplained(&served, &listing, &logs.added());
     back
 }
 
 /// Waits until every range has accepted a write through `node`. If that takes longer than `SLOW`, also returns a
-/// diagnosis. Only the node that sets `diagnosed` inspects the range, because that adds to the machine's load.
+/// diagnosis. Only the first node that is slow inspects the range, because that adds to the machine's load.
 fn wait_for_writes(
     clock: &Clock<'_>,
     (cluster, node): (&Cluster, &Node),
     ranges: usize,
-    diagnosed: &AtomicBool,
+    probes: &Probes,
 ) -> (Attempts, Vec<String>) {
     let since = SystemTime::now();
+    let on_written = |key: &str| {
+        let mut served = probes.served.lock().expect("no client panics");
+        served.push((key.to_owned(), clock.spent()));
+    };
     std::thread::scope(|scope| {
         let (mut pending, mut slow_key, mut inspection) = (probe_keys(ranges), None, None);
         let attempts = repeat(clock, node, || {
-            let written = write_pending(node.resp_port, &mut pending);
+            let written = write_pending(node.resp_port, &mut pending, &on_written);
             if let Some(key) = pending.first().filter(|_| clock.spent() >= SLOW).cloned() {
                 slow_key = Some(key.clone());
-                if !diagnosed.swap(true, Ordering::Relaxed) {
-                    inspection = Some(scope.spawn(move || inspect(clock, (cluster, node), &key)));
+                if !probes.is_inspected.swap(true, Ordering::Relaxed) {
+                    inspection = Some(scope.spawn(move || inspect(clock, (cluster, node), &key, probes)));
                 }
             }
             written
@@ -110,11 +129,18 @@ fn wait_for_writes(
     })
 }
 
-/// Describes the nodes' disk waits and the range of `key`. The text gives the times of the inspection,
-/// because a stalled node may delay it until the stall is over.
-fn inspect(clock: &Clock<'_>, (cluster, node): (&Cluster, &Node), key: &str) -> String {
+/// Lists the ranges for `probes`, and describes the nodes' disk waits and the range of `key`. The text gives the
+/// times of the inspection, because a stalled node may delay it until the stall is over.
+fn inspect(clock: &Clock<'_>, (cluster, node): (&Cluster, &Node), key: &str, probes: &Probes) -> String {
     let (began, waits) = (clock.spent(), describe_disk_waits(&cluster.nodes));
-    let range = describe_range(cluster.dir.path(), node, key);
+    // A merge excuses no key without a listing, so the other nodes are asked if this one fails.
+    let dir = cluster.dir.path();
+    let others = cluster.nodes.iter().filter(|other| other.id != node.id);
+    let listing = others.fold(orders::ranges(dir, node), |listing, other| {
+        listing.or_else(|_| orders::ranges(dir, other))
+    });
+    let range = describe_range(dir, node, &listing, key);
+    probes.listing.get_or_init(|| listing.unwrap_or_default());
     format!("from {began:.2?} to {:.2?}: {waits}, {range}", clock.spent())
 }
 
@@ -161,7 +187,7 @@ impl Clock<'_> {
 
 /// Checks that every range accepts a write through `port`.
 pub(super) fn takes_writes(port: u16, ranges: usize) -> Result<(), String> {
-    write_pending(port, &mut probe_keys(ranges))
+    write_pending(port, &mut probe_keys(ranges), &|_| {})
 }
 
 /// Returns one key of each founding range.
@@ -171,16 +197,22 @@ fn probe_keys(ranges: usize) -> Vec<String> {
         .collect()
 }
 
-/// Writes the `pending` keys through `port`, and removes those that succeed. Fails if any remain.
+/// Writes the `pending` keys through `port`, and removes those that succeed. Calls `on_written` at the moment
+/// of each success. Fails if any key remains.
 ///
 /// Each write has its own connection. A pipeline would add up the delays of its writes whenever a split or a
 /// merge makes the node order them, and one slow range would hide the responses of the others.
-fn write_pending(port: u16, pending: &mut Vec<String>) -> Result<(), String> {
+fn write_pending(
+    port: u16,
+    pending: &mut Vec<String>,
+    on_written: &(dyn Fn(&str) + Sync),
+) -> Result<(), String> {
     let write = |key: &String| {
         redis::cmd("SET")
             .arg(key)
             .arg(1)
             .exec(&mut connect(port, ATTEMPT)?)
+            .inspect(|()| on_written(key))
     };
     let failed: Vec<(String, redis::RedisError)> = std::thread::scope(|scope| {
         let start = |key| scope.spawn(move || write(key).err().map(|error| (key.clone(), error)));
@@ -224,12 +256,11 @@ mod tests {
                 std::thread::spawn(move || serve(&stream));
             }
         });
-        let mut pending = probe_keys(4);
-        assert!(
-            write_pending(port, &mut pending)
-                .unwrap_err()
-                .contains("00:probe")
-        );
+        let (mut pending, written) = (probe_keys(4), Mutex::new(Vec::new()));
+        let on_written = |key: &str| written.lock().unwrap().push(key.to_owned());
+        let failure = write_pending(port, &mut pending, &on_written).unwrap_err();
+        assert!(failure.contains("00:probe"));
+        assert_eq!(written.into_inner().unwrap().len(), 3);
         assert_eq!(pending, ["00:probe"]);
     }
 }

@@ -210,9 +210,11 @@ fn late(fault: &Fault) -> Option<String> {
         (None, _) => "a process never came up".to_owned(),
         (Some(up), _) if up > UP_MAX => format!("the last process was up after {up:.2?}"),
         (_, None) => "the service never came back".to_owned(),
-        (_, Some(served)) if served > SERVICE_BACK_MAX + fault.back.merge_pause => {
-            let pause = fault.back.merge_pause;
-            format!("the service was back after {served:.2?}, of which a merge explains {pause:.2?}")
+        (_, Some(served)) if fault.back.unexplained > SERVICE_BACK_MAX => {
+            let unexplained = fault.back.unexplained;
+            format!(
+                "the service was back after {served:.2?}, and no merge explains {unexplained:.2?} of that"
+            )
         }
         _ => return None,
     };
@@ -323,8 +325,8 @@ impl Report {
                 _ => break,
             };
             writeln!(f, "{title}: {served:.2?}, after `{name}` at {at:.1} s")?;
-            if !fault.back.merge_pause.is_zero() {
-                writeln!(f, "  a merge explains {:.2?}", fault.back.merge_pause)?;
+            if served > SERVICE_BACK_MAX {
+                writeln!(f, "  no merge explains {:.2?} of that", fault.back.unexplained)?;
             }
             for obstacle in &fault.back.obstacles {
                 writeln!(f, "  {obstacle}")?;
