@@ -32,8 +32,8 @@ const BORDERS: [&str; 9] = [
 ];
 /// The prefixes of the keys of single jobs. The next character is a digit or a hexadecimal digit.
 const JOB_PREFIXES: [&str; 3] = ["bull:jobs:", "rq:job:", "rq:results:"];
-/// The time during which nodes are killed.
-const FAULTS_DURATION: Duration = Duration::from_secs(60);
+/// The number of jobs that each producer must have enqueued before its jobs are checked.
+const ACKNOWLEDGED_MIN: usize = 20;
 
 #[test]
 fn workers_do_each_job_once() {
@@ -63,15 +63,24 @@ fn workers_do_each_job_once() {
     );
 }
 
-/// The workers of Celery and RQ use the first node, which is never killed. With any server, these libraries lose
-/// or fail a job if the connection breaks while the server sends it. BullMQ delivers such a job again.
 #[test]
 fn acknowledged_jobs_are_done_while_nodes_die_and_ranges_split() {
+    run_jobs_under_faults(2, Duration::ZERO);
+}
+
+#[test]
+fn long_run_acknowledged_jobs_are_done_during_a_minute_of_faults() {
+    run_jobs_under_faults(4, Duration::from_secs(60));
+}
+
+/// Splits ranges and kills nodes at least `kills_min` times and for at least `duration`, and checks that all
+/// acknowledged jobs are done.
+///
+/// The workers of Celery and RQ use the first node, which is never killed. With any server, these libraries lose
+/// or fail a job if the connection breaks while the server sends it. BullMQ delivers such a job again.
+fn run_jobs_under_faults(kills_min: usize, duration: Duration) {
     // The workers of Celery and RQ also write strings, and exit if such a write fails with UNKNOWN.
     const EXACTLY_ONCE: &str = "--resp-exactly-once=true";
-    if std::env::var_os("FLOTILLA_THOROUGH").is_none() {
-        return;
-    }
     let Some(mut cluster) = start(|borders| start_with(borders, &[EXACTLY_ONCE])) else {
         return;
     };
@@ -81,14 +90,21 @@ fn acknowledged_jobs_are_done_while_nodes_die_and_ranges_split() {
         queue.start_producer(&cluster.nodes[producer], &[]);
     }
     queues[2].start_worker(&cluster.nodes[2]);
+    for queue in &queues {
+        // The libraries take seconds to start, and the faults must not be over by then.
+        wait_until(&format!("{} does a job", queue.script), || {
+            !numbers(&queue.done).is_empty()
+        });
+    }
     let (started, mut kills) = (Instant::now(), 0);
-    while kills < 4 || started.elapsed() < FAULTS_DURATION {
+    while kills < kills_min || started.elapsed() < duration {
         split_and_kill(&mut cluster, kills);
         kills += 1;
     }
     let splits = ranges(&cluster).len() - BORDERS.len() - 1;
     println!("{kills} kills and {splits} splits in {:?}", started.elapsed());
     assert!(splits >= 2, "few ranges were split");
+    queues.iter_mut().for_each(Queue::wait_for_producer);
     queues.iter_mut().for_each(Queue::kill_producer);
     queues.iter().for_each(Queue::wait_for_acknowledged_jobs);
 }
@@ -98,7 +114,9 @@ fn acknowledged_jobs_are_done_while_nodes_die_and_ranges_split() {
 fn split_and_kill(cluster: &mut Cluster, round: usize) {
     let victim = 1 + round % 2;
     let border = format!("{}{}", JOB_PREFIXES[round % 3], 1 + round / 3 % 9);
-    succeeds(cluster, &format!("range split --at {border}"));
+    wait_until("a range is split", || {
+        succeeds(cluster, &format!("range split --at {border}"))
+    });
     for range in ranges(cluster) {
         if (range + round as u64).is_multiple_of(3) {
             succeeds(
@@ -224,6 +242,15 @@ impl Queue {
         status.is_some()
     }
 
+    /// Waits until the producer has enqueued another job, and `ACKNOWLEDGED_MIN` in all.
+    fn wait_for_producer(&mut self) {
+        let wanted = ACKNOWLEDGED_MIN.max(numbers(&self.acknowledged).len() + 1);
+        wait_until(&format!("{} has enqueued {wanted} jobs", self.script), || {
+            assert!(!self.has_produced(), "the producer of {} exited", self.script);
+            numbers(&self.acknowledged).len() >= wanted
+        });
+    }
+
     fn kill_producer(&mut self) {
         assert!(!self.has_produced(), "the producer of {} exited", self.script);
         let mut producer = self.producer.take().expect("the producer was started");
@@ -234,10 +261,6 @@ impl Queue {
     /// Waits until all acknowledged jobs are done. Fails the test if the workers stop making progress before.
     fn wait_for_acknowledged_jobs(&self) {
         let (script, acknowledged) = (self.script, numbers(&self.acknowledged));
-        assert!(
-            acknowledged.len() >= 20,
-            "{script} enqueued only {acknowledged:?}"
-        );
         let mut missing = BTreeSet::from_iter(&acknowledged);
         while !missing.is_empty() {
             let before = missing.len();
