@@ -4,7 +4,7 @@
 //! within the budget violates the expected property.
 //!
 //! Every run executes all scripts of the ledger, and runs chaos for a sample of bugs that depends on
-//! `FLOTILLA_RUN_SEED`. `FLOTILLA_LEDGER=all` runs chaos for every bug. `FLOTILLA_LEDGER=measure` prints
+//! `FLOTILLA_RUN_SEED`. The long run does so for every bug. With `FLOTILLA_LEDGER=measure`, it first prints
 //! which scripts and which seed detect each bug.
 
 use super::chaos;
@@ -401,17 +401,22 @@ fn a_response_that_serves_later_reads_is_found_by_its_script() {
 
 #[test]
 fn a_sample_of_the_known_bugs_is_found_by_chaos() {
-    let wanted = std::env::var("FLOTILLA_LEDGER").unwrap_or_default();
-    if wanted == "measure" {
-        return measure();
+    assert_chaos_finds(SAMPLE);
+}
+
+#[test]
+fn long_run_every_known_bug_is_found_by_chaos() {
+    if std::env::var("FLOTILLA_LEDGER").is_ok_and(|wanted| wanted == "measure") {
+        measure();
     }
+    assert_chaos_finds(LEDGER.len());
+}
+
+/// Checks that chaos detects `count` of the bugs that the ledger assigns to it, or all if there are fewer.
+fn assert_chaos_finds(count: usize) {
     let rows: Vec<&Row> = LEDGER.iter().filter(|row| row.chaos.is_some()).collect();
     let seed = std::env::var("FLOTILLA_RUN_SEED").map_or(0, |seed| seed.parse().expect("a number"));
-    let count = if wanted == "all" {
-        rows.len()
-    } else {
-        SAMPLE.min(rows.len())
-    };
+    let count = count.min(rows.len());
     let missed = (0..count).filter_map(|number| {
         let Row { bug, chaos, .. } = rows[(seed % rows.len() * SAMPLE + number) % rows.len()];
         let (rule, seeds) = chaos.expect("only these");

@@ -196,10 +196,12 @@ fn restart_with_wrong_clocks(count: usize, wrong: usize, errors: &[i64]) {
 fn a_wrong_clock_at_a_full_restart_moves_no_range() {
     restart_with_wrong_clocks(3, 1, &[30_000, 24 * HOUR]);
     restart_with_wrong_clocks(2, 1, &[240_000]);
-    if std::env::var_os("FLOTILLA_THOROUGH").is_some() {
-        restart_with_wrong_clocks(3, 1, &[240_000, -60_000]);
-        restart_with_wrong_clocks(5, 2, &[30_000, 24 * HOUR, -60_000]);
-    }
+}
+
+#[test]
+fn long_run_late_clocks_and_two_wrong_clocks_at_a_full_restart_move_no_range() {
+    restart_with_wrong_clocks(3, 1, &[240_000, -60_000]);
+    restart_with_wrong_clocks(5, 2, &[30_000, 24 * HOUR, -60_000]);
 }
 
 #[test]

@@ -1,7 +1,4 @@
 //! Tests the native client against real nodes. It uses the blocking client, which calls the asynchronous one.
-//!
-//! If `FLOTILLA_TESTS_RELEASED_BINARY` names the binary of 0.1.0, as under `tests/run --long`, the cluster
-//! starts with that binary. Only the node that the client connects to is upgraded.
 
 use bytes::Bytes;
 use flotilla_client::blocking::{Client, Rows};
@@ -45,17 +42,22 @@ fn options(cluster: &Cluster, nodes: usize, exactly_once: bool) -> ClientOptions
 }
 
 #[test]
-fn every_call_works_through_a_node_that_was_upgraded() -> Checked {
+fn long_run_nodes_of_the_first_release_serve_old_calls_and_reject_newer_ones() -> Checked {
     let released = std::env::var_os("FLOTILLA_TESTS_RELEASED_BINARY").map(PathBuf::from);
-    let mut cluster = cluster(released.as_ref());
+    let released = released.ok_or("set FLOTILLA_TESTS_RELEASED_BINARY to the binary of 0.1.0")?;
+    let cluster = cluster(Some(&released));
     let client = Client::connect(options(&cluster, 1, false))?;
     scans(&client)?;
-    if released.is_some() {
-        newer_calls_are_refused(&client)?;
-        newer_calls_are_refused(&Client::connect(options(&cluster, 1, true))?)?;
-    }
+    newer_calls_are_refused(&client)?;
+    newer_calls_are_refused(&Client::connect(options(&cluster, 1, true))?)
+}
+
+#[test]
+fn every_call_works_through_a_node_that_was_restarted() -> Checked {
+    let mut cluster = cluster(None);
+    let client = Client::connect(options(&cluster, 1, false))?;
+    scans(&client)?;
     cluster.nodes[0].stop();
-    cluster.nodes[0].binary = None;
     cluster.nodes[0].spawn();
     cluster.wait_ready();
     wait_until("the client is back", || client.ttl(b"k").is_ok());

@@ -1,6 +1,6 @@
 //! A node that was down catches up over a slow link. The proxies count every byte that the other nodes send to it,
 //! including packet headers, heartbeats, and packets that the link drops. The sum may be at most 1.2 times the values
-//! that the node missed. `FLOTILLA_THOROUGH=1` adds larger and slower scenarios.
+//! that the node missed.
 
 use flotilla_tests::cluster::{Cluster, Links, Node, WAIT_TIMEOUT, ask, wait_until};
 use flotilla_tests::proxy::Faults;
@@ -209,7 +209,19 @@ fn large_values_are_sent_once_over_a_slow_link() {
 }
 
 #[test]
-fn larger_and_slower_scenarios() {
+fn very_large_values_are_sent_once_over_a_link_with_a_long_delay() {
+    Scenario {
+        ranges: 2,
+        values: 2,
+        value_bytes: 3_000_000,
+        delay_ms: 100,
+        ..BASIC
+    }
+    .run();
+}
+
+#[test]
+fn long_run_larger_and_slower_scenarios() {
     let more_than_a_lane_holds = Scenario {
         ranges: 64,
         values: 1600,
@@ -236,23 +248,6 @@ fn larger_and_slower_scenarios() {
         by_snapshot: true,
         ..BASIC
     };
-    let all = [
-        Scenario {
-            ranges: 2,
-            values: 2,
-            value_bytes: 3_000_000,
-            delay_ms: 100,
-            ..BASIC
-        },
-        more_than_a_lane_holds,
-        very_slow,
-        small_values,
-        many_snapshots,
-    ];
-    let count = if std::env::var_os("FLOTILLA_THOROUGH").is_some() {
-        all.len()
-    } else {
-        1
-    };
-    all.into_iter().take(count).for_each(Scenario::run);
+    let all = [more_than_a_lane_holds, very_slow, small_values, many_snapshots];
+    all.into_iter().for_each(Scenario::run);
 }
