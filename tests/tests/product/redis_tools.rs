@@ -2,7 +2,7 @@
 //! cluster. The differential test checks the meaning of each command, and `redis_clients.rs` checks what each
 //! client needs.
 
-use flotilla_tests::cluster::{Cluster, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
@@ -48,8 +48,9 @@ fn redis_cli_works_on_every_node(ports: &[u16]) {
     assert!(redis_cli(ports[0], &["nosuchcommand"]).starts_with("ERR unknown command"));
 }
 
-fn redis_benchmark_runs_clean(port: u16) {
-    let port = port.to_string();
+/// Sends `requests` of each of three commands with redis-benchmark, and checks that none fails.
+fn redis_benchmark_runs_clean(port: u16, requests: u32) {
+    let (port, requests) = (port.to_string(), requests.to_string());
     let arguments = [
         "-p",
         &port,
@@ -60,7 +61,7 @@ fn redis_benchmark_runs_clean(port: u16) {
         "-r",
         "100000",
         "-n",
-        "30000",
+        &requests,
         "--csv",
     ];
     let report = tool("redis-benchmark", &arguments);
@@ -146,6 +147,36 @@ fn the_tools_people_have_work_on_a_cluster() {
         "{}",
         tool("/usr/bin/python3", &["-c", REDIS_PY, &ports[1].to_string()]).trim_end()
     );
-    redis_benchmark_runs_clean(ports[0]);
+    redis_benchmark_runs_clean(ports[0], 30_000);
     an_import_loses_no_row(&ports);
+}
+
+/// Returns the number of elections that followed a timeout, and not a leadership transfer.
+fn elections(cluster: &Cluster) -> f64 {
+    let of_node = |node: &Node| {
+        node.metric("flotilla_raft_elections_won_total") - node.metric("flotilla_raft_handovers_total")
+    };
+    cluster.nodes.iter().map(of_node).sum()
+}
+
+/// The long run tests an optimized binary. With it, ordinary load must not delay heartbeats for as long as the
+/// default election timeout.
+#[test]
+fn long_run_redis_benchmark_causes_few_elections_with_the_default_timeouts() {
+    /// A node leads five or six of the 17 groups, so the limit is exceeded if one node stalls once.
+    const ELECTIONS_MAX: f64 = 2.0;
+    let cluster = Cluster::start(3, 16, &[]);
+    let port = cluster.nodes[0].resp_port;
+    wait_until("all ranges have a leader", || redis_cli(port, &["dbsize"]) == "0");
+    let before = elections(&cluster);
+    assert!(before > 0.0, "the metrics do not count the first elections");
+    // An election can fail the benchmark, so the elections are reported first.
+    let benchmark = std::panic::catch_unwind(|| redis_benchmark_runs_clean(port, 1_000_000));
+    let during = elections(&cluster) - before;
+    println!("{during} elections during the benchmark");
+    assert!(
+        during <= ELECTIONS_MAX,
+        "{during} elections, but the limit is {ELECTIONS_MAX}"
+    );
+    assert!(benchmark.is_ok(), "the benchmark failed");
 }
