@@ -100,6 +100,10 @@ fn may_mount(test: &str) -> bool {
     let told = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     println!("{}", told(&inside.stdout));
     assert!(inside.status.success(), "{}", told(&inside.stderr));
+    assert!(
+        told(&inside.stdout).contains(" 1 passed;"),
+        "no test is named {test}"
+    );
     false
 }
 

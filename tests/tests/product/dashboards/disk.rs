@@ -49,6 +49,7 @@ pub(super) fn may_mount(test: &str) -> bool {
         "{}",
         String::from_utf8_lossy(&inside.stderr)
     );
+    assert!(told.contains(" 1 passed;"), "no test is named {test}");
     assert!(told.contains(" 1 passed"), "there is no test {test}");
     false
 }
