@@ -1,5 +1,5 @@
 //! Tests the whole gateway without sockets: ordering, limits, authentication and errors. Also generates and
-//! checks docs/reference/redis.md.
+//! checks docs/reference/redis-commands.md.
 
 use crate::commands::table::specs;
 use crate::connection::session::Session;
@@ -820,10 +820,9 @@ struct Exception {
     test_only: bool,
 }
 
-/// Returns the expected contents of docs/reference/redis.md.
+/// Returns the expected contents of docs/reference/redis-commands.md.
 fn documentation() -> String {
-    let (start, differences) = TEMPLATE.split_once("<!-- commands -->").expect("the marker");
-    let mut text = String::from(start);
+    let mut text = String::from(PAGE_INTRODUCTION);
     let mut groups: Vec<&str> = specs().map(|spec| spec.group).collect();
     groups.sort_unstable();
     groups.dedup();
@@ -847,7 +846,7 @@ fn documentation() -> String {
             let _ = writeln!(text, "| {name}{subcommands} | {arity} | {summary} |");
         }
     }
-    text.push_str(differences);
+    text.push_str(DIFFERENCES_INTRODUCTION);
     let Exceptions { exception } =
         toml::from_str(include_str!("../../../tests/redis_exceptions.toml")).expect("a list of exceptions");
     for Exception { command, reason, .. } in exception.into_iter().filter(|one| !one.test_only) {
@@ -856,13 +855,34 @@ fn documentation() -> String {
     text
 }
 
-/// The template of docs/reference/redis.md. The generated tables of commands replace a placeholder in it, and
-/// the differences from Redis are appended.
-const TEMPLATE: &str = include_str!("../manual.md");
+/// The text before the tables of commands.
+const PAGE_INTRODUCTION: &str = "\
+# Redis commands
+
+<!-- Generated from node/resp/src/commands and tests/redis_exceptions.toml by
+`UPDATE_GOLDENFILES=1 cargo test -p flotilla-resp documentation`. -->
+
+This page lists the supported commands, and their [differences from Redis](#differences-from-redis-7015).
+[The Redis gateway](redis.md) describes pipelines, limits and errors. The arity is the number of arguments,
+including the command's name. A negative arity is a minimum, so -2 means at least two.
+";
+
+/// The text between the tables of commands and the rows of the differences.
+const DIFFERENCES_INTRODUCTION: &str = "
+## Differences from Redis 7.0.15
+
+A command that the tables above do not list is missing. That includes the geospatial commands, `FUNCTION`,
+`DUMP`, `RESTORE`, `SWAPDB`, `LCS`, `MONITOR` and the commands of replication. There are no keyspace
+notifications, and no key is ever evicted.
+
+| command | difference |
+|---|---|
+";
 
 #[test]
 fn the_documentation_is_current() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/redis.md");
+    let path =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/redis-commands.md");
     let expected = documentation();
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -871,6 +891,6 @@ fn the_documentation_is_current() {
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == expected,
-        "docs/reference/redis.md is not current: run this test with UPDATE_GOLDENFILES=1"
+        "docs/reference/redis-commands.md is not current: run this test with UPDATE_GOLDENFILES=1"
     );
 }

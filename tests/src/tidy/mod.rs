@@ -158,9 +158,8 @@ fn what_looks_for_faults_exists() {
 #[test]
 fn links_and_named_pages_exist() {
     let mut complaints = Vec::new();
-    // Skip two files. `resp/manual.md` is a template whose links are relative to the page generated from it,
-    // and the changelog names pages of old releases.
-    let is_checked = |path: &PathBuf| !path.ends_with("resp/manual.md") && !path.ends_with("CHANGELOG.md");
+    // The changelog is skipped because it names pages of old releases.
+    let is_checked = |path: &PathBuf| !path.ends_with("CHANGELOG.md");
     for path in files(&root(), &[".md", ".rs", ".yml", ".json", ".toml"])
         .into_iter()
         .filter(is_checked)

@@ -1,8 +1,8 @@
 //! The table of all commands, which is collected from the files of the command families.
 //!
 //! The table holds each command's arity, flags, key positions and summary. It is the only source for arity
-//! errors, for the replies of COMMAND, and for the command list in docs/reference/redis.md. This file also
-//! implements COMMAND, ACL CAT and ACL DRYRUN, which report on the table.
+//! errors, for the replies of COMMAND, and for the command list in docs/reference/redis-commands.md. This
+//! file also implements COMMAND, ACL CAT and ACL DRYRUN, which report on the table.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::{
