@@ -1,7 +1,7 @@
 //! The load of `flotilla bench`. The command line has its flags, opens its connections and prints its results.
 //!
 //! By default the load is a closed loop, in which each client sends its next request when it receives a
-//! response. With `--rate` it is an open loop: requests are scheduled at fixed times, and latency is measured
+//! response. With `--request-rate` it is an open loop: requests are scheduled at fixed times, and latency is measured
 //! from the scheduled time. A server stall therefore shows up in the latencies even while all clients are
 //! blocked.
 //!

@@ -64,7 +64,7 @@ pub(super) struct FileArguments {
 #[derive(Debug, Default, Args)]
 struct LogDirectory {
     /// The node's storage.log_dir, if that option is set.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "storage-log-dir", alias = "log-dir", value_name = "DIR")]
     log_dir: Option<PathBuf>,
 }
 
@@ -182,7 +182,7 @@ fn check(files: &Files, output: Format) -> Result<(), Failure> {
 }
 
 const DAMAGED: &str = "do not start a node on these files. If the log is in another directory, pass it with \
-     --log-dir. If these are the node's own complete files, move them away and replace the node \
+     --storage-log-dir. If these are the node's own complete files, move them away and replace the node \
      (docs/operating/disks.md)";
 
 fn open(files: &Files) -> Result<Offline, Failure> {

@@ -25,7 +25,7 @@ pub(super) struct ExportArguments {
     #[arg(long)]
     file: Option<PathBuf>,
     /// Read a backup in this repository instead of a cluster: a directory, or s3://BUCKET/PREFIX.
-    #[arg(long, value_name = "REPOSITORY")]
+    #[arg(long = "repository", alias = "from", value_name = "REPOSITORY")]
     from: Option<String>,
     #[command(flatten)]
     choice: ChoiceArguments,

@@ -45,13 +45,13 @@ pub(super) struct AddArguments {
     /// The prefix of the keys, or '' for all keys of the database.
     prefix: String,
     /// The number of the database, as Redis clients choose it with SELECT.
-    #[arg(long, visible_alias = "db", default_value_t = 0, value_name = "N")]
+    #[arg(long, alias = "db", default_value_t = 0, value_name = "N")]
     database: u16,
     /// The name of the feed [default: the prefix, after `dbN:` unless the database is 0].
     #[arg(long)]
     name: Option<String>,
     /// Keep each change for this long.
-    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = keep)]
+    #[arg(long = "keep-changes", alias = "keep", default_value = "1h", value_name = "DURATION", value_parser = keep)]
     keep: Duration,
     /// Delete the oldest changes of a range early if it keeps more than this.
     #[arg(long, default_value = "64MiB", value_name = "SIZE", value_parser = max_bytes)]
@@ -241,7 +241,7 @@ fn scope(feed: &Feed, key_format: KeyFormat) -> [String; 2] {
     }
 }
 
-/// Formats milliseconds in the largest unit that divides them, so that the text can be passed to `--keep`.
+/// Formats milliseconds in the largest unit that divides them, so that the text can be passed to `--keep-changes`.
 fn exact_duration(ms: u64) -> String {
     let units = [("h", 3_600_000), ("m", 60_000), ("s", 1000)];
     let fitting = units.into_iter().find(|(_, factor)| ms.is_multiple_of(*factor));

@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 #[derive(Debug, Args)]
 pub(super) struct HotArguments {
     /// Show at most this many ranges.
-    #[arg(long, default_value_t = 10, value_parser = values::positive::<u32>)]
+    #[arg(long, default_value_t = 10, value_name = "N", value_parser = values::positive::<u32>)]
     limit: u32,
     /// Sort the ranges by this measure.
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long = "sort", alias = "by", value_enum, default_value_t, value_name = "MEASURE")]
     by: By,
     /// The encoding of keys in the table.
     #[arg(long, value_enum, default_value_t)]

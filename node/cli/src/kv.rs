@@ -111,7 +111,7 @@ pub(super) enum KvCommand {
     /// each key are printed in order. The command keeps retrying while the cluster is unavailable.
     ///
     /// Each line has the type (`put`, `delete`, `expire`, `exists` or `listed`), the key and the value,
-    /// separated by tabs. With `-o json`, each line is one JSON object. After --count or Ctrl-C, the command prints
+    /// separated by tabs. With `-o json`, each line is one JSON object. After --limit or Ctrl-C, the command prints
     /// its cursor on standard error, unless it has a cursor file.
     Watch(watch::WatchArguments),
 }
@@ -120,7 +120,7 @@ pub(super) enum KvCommand {
 #[derive(Debug, Args)]
 pub(super) struct Shared {
     /// The number of the database, as Redis clients choose it with SELECT.
-    #[arg(long, alias = "database", default_value_t = 0, value_name = "N")]
+    #[arg(long = "database", alias = "db", default_value_t = 0, value_name = "N")]
     db: u16,
     /// The encoding of keys and values in arguments and tables.
     #[arg(long, value_enum, default_value_t)]
@@ -152,7 +152,7 @@ pub(super) struct Expected {
     #[arg(long)]
     present: bool,
     /// Require that the key has this version, as shown by `kv get -o json`.
-    #[arg(long, value_name = "N")]
+    #[arg(long = "version-is", alias = "version", value_name = "N")]
     version: Option<u64>,
     /// Require that the key has this value.
     #[arg(long = "value-is", value_name = "VALUE")]

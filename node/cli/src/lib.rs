@@ -164,7 +164,7 @@ enum Command {
     /// includes the keys that have expired since. A collection has `type` and the opaque `dataBase64` instead of a
     /// value, and may take several lines. `flotilla import` reads the lines.
     ///
-    /// Example: `flotilla export --from /backups/prod --prefix cart:7`
+    /// Example: `flotilla export --repository /backups/prod --prefix cart:7`
     Export(export::ExportArguments),
     /// Write keys from JSON lines to a cluster.
     ///

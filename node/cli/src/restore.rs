@@ -48,7 +48,7 @@ pub(super) struct RestoreArguments {
     #[arg(long, conflicts_with = "abort")]
     users: bool,
     /// Do not ask for confirmation before keys are deleted.
-    #[arg(long)]
+    #[arg(long, short)]
     yes: bool,
     /// Add the backup's age to each deadline, so that keys get the time to live that they had then.
     ///

@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 #[derive(Debug, Args)]
 pub(super) struct SlowArguments {
     /// Show at most this many requests.
-    #[arg(long, default_value_t = 20, value_parser = values::positive::<u32>)]
+    #[arg(long, default_value_t = 20, value_name = "N", value_parser = values::positive::<u32>)]
     limit: u32,
     /// Sort by duration, the slowest first, instead of showing the newest first.
     #[arg(long)]

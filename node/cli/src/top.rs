@@ -13,7 +13,7 @@ use serde_json::json;
 #[derive(Debug, Args)]
 pub(super) struct TopArguments {
     /// Show at most this many keys, tags and clients each.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
+    #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     limit: u32,
     /// Print the lists once and exit. By default, they refresh on a terminal until Ctrl-C.
     #[arg(long, conflicts_with = "watch")]

@@ -27,7 +27,7 @@ pub(super) enum TxnCommand {
 #[derive(Debug, Args)]
 pub(super) struct ListArguments {
     /// Show at most this many rows.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,
     /// The encoding of keys in the table.
     #[arg(long, value_enum, default_value_t)]

@@ -157,7 +157,7 @@ pub enum Refused {
     /// it must not change.
     #[error(
         "node {node} is known with another node file: a disk that was lost, emptied or copied comes back as a new node \
-             (make a certificate for an unused id, `flotilla cert node --id N`, and join with it)"
+             (make a certificate for an unused id, `flotilla cert node --node-id N`, and join with it)"
     )]
     UsedNode {
         /// The ID with which the node tried to join.
@@ -222,7 +222,7 @@ pub enum Refused {
     /// The node has been decommissioned. The journal stores this error's message, so it must not change.
     #[error(
         "node {node} has left the cluster for good: to bring the machine back, make a certificate for an unused id \
-             (`flotilla cert node --id N`) and start it with an empty data directory and --join"
+             (`flotilla cert node --node-id N`) and start it with an empty data directory and --join"
     )]
     Left {
         /// The node's ID.
@@ -243,7 +243,7 @@ impl Refused {
     /// it, so its wording may change.
     pub fn explanation(&self) -> String {
         const AS_NEW_NODE: &str = "To add the machine as a new node, create a certificate with an unused ID \
-             (`flotilla cert node --id N`), and start it with --join and an empty data directory";
+             (`flotilla cert node --node-id N`), and start it with --join and an empty data directory";
         match self {
             // Nodes search for the phrase "is known with another node file", so it must stay.
             Refused::UsedNode { node } => format!(

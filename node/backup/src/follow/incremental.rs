@@ -99,7 +99,7 @@ async fn read_page(job: &Job, changes: &mut RangeChanges<'_>) -> Result<bool, Ex
     let page = job.cluster.retry(Some(changes.node()), request).await.map_err(|error| match error {
         SpanError::Refused(SpanRefusal::NoFeed) => ExtendError::Broken("the feed was removed".to_owned()),
         SpanError::Refused(SpanRefusal::Compacted) => ExtendError::Broken(
-            "the feed no longer has all changes since the last backup (if this recurs, raise --keep or --max-bytes)"
+            "the feed no longer has all changes since the last backup (if this recurs, raise --keep-changes or --max-bytes)"
                 .to_owned(),
         ),
         error => Error::from(error).context("cannot read the changes").into(),

@@ -25,9 +25,9 @@ pub(crate) struct FollowArguments {
     /// How long the cluster keeps a change. After a longer outage, the next backup is a full one.
     ///
     /// It must be at least twice --every, and longer than a full backup takes.
-    #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = values::some_time)]
+    #[arg(long = "keep-changes", alias = "keep", value_name = "DURATION", default_value = "6h", value_parser = values::some_time)]
     keep: Duration,
-    /// The size of the changes that each range keeps at most, even if they are younger than --keep.
+    /// The size of the changes that each range keeps at most, even if they are younger than --keep-changes.
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = values::size)]
     max_bytes: u64,
     /// Start a new chain with a full backup after this many incremental ones.
@@ -48,7 +48,7 @@ impl FollowArguments {
         let problem = if every < EVERY_MIN {
             format!("--every is {every:?}, but must be at least {EVERY_MIN:?}")
         } else if keep / 2 < every {
-            format!("--keep is {keep:?}, but must be at least twice --every, which is {every:?}")
+            format!("--keep-changes is {keep:?}, but must be at least twice --every, which is {every:?}")
         } else if self.max_bytes == 0 {
             "--max-bytes must not be zero".to_owned()
         } else {

@@ -22,19 +22,19 @@ pub(crate) struct IsolateArguments {
     #[command(flatten)]
     log: LogDirectory,
     /// The new addresses of all copies, including this one. Use the same list for each copy.
-    #[arg(long, value_name = "N=HOST:PORT,...")]
+    #[arg(long = "addresses", alias = "nodes", value_name = "N=HOST:PORT,...")]
     nodes: String,
 }
 
 pub(super) fn run(arguments: &IsolateArguments, format: Format) -> Result<(), Failure> {
     let IsolateArguments { data_dir, log, nodes } = arguments;
-    let copies = members(nodes).map_err(|why| Failure::new(Code::Usage, format!("--nodes: {why}")))?;
+    let copies = members(nodes).map_err(|why| Failure::new(Code::Usage, format!("--addresses: {why}")))?;
     // Opening the store locks it, which prevents a node from starting on this directory meanwhile.
     let offline = open(&log.files(data_dir))?;
     let node = offline.identity().node;
     if !copies.iter().any(|(id, _)| *id == node) {
         let message = format!(
-            "{} belongs to node {}, which --nodes does not list",
+            "{} belongs to node {}, which --addresses does not list",
             data_dir.display(),
             node.0
         );

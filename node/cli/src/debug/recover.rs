@@ -117,8 +117,8 @@ pub(crate) struct ApplyArguments {
     data_dir: PathBuf,
     #[command(flatten)]
     log: LogDirectory,
-    /// Write the changes. Without this flag they are only shown.
-    #[arg(long)]
+    /// Confirm the changes, and write them. Without this flag they are only shown.
+    #[arg(long, short)]
     yes: bool,
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct WatchArguments {
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
     /// Exit after N lines. With 0, only report the current cursor.
-    #[arg(long, value_name = "N")]
+    #[arg(long = "limit", alias = "count", value_name = "N")]
     count: Option<usize>,
     #[command(flatten)]
     shared: Shared,
@@ -105,10 +105,10 @@ impl WatchArguments {
                 Failure::new(Code::NotFound, message).hint(format!("add one with `{}`", self.feed_command()))
             }
             WatchError::Compacted => Failure::new(Code::Conflict, message).hint(format!(
-                "{again}; `flotilla feed add` with a higher --keep or --max-bytes keeps changes for longer"
+                "{again}; `flotilla feed add` with a higher --keep-changes or --max-bytes keeps changes for longer"
             )),
             WatchError::OtherKeys => Failure::new(Code::Usage, message).hint(format!(
-                "pass the prefix and --db of the earlier watch, or {again}"
+                "pass the prefix and --database of the earlier watch, or {again}"
             )),
             WatchError::OtherCluster => {
                 Failure::new(Code::Conflict, message).hint(format!("check --endpoints, or {again}"))
@@ -140,7 +140,7 @@ impl WatchArguments {
 /// The reason why the command stops without an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stop {
-    /// The command has printed `--count` lines, or has received SIGTERM.
+    /// The command has printed `--limit` lines, or has received SIGTERM.
     Finished,
     /// The command has received SIGINT.
     Interrupted,

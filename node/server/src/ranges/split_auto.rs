@@ -526,7 +526,7 @@ impl AutoSplit {
         halve(range.span(), &self.loads.take_drawn(group)).map_err(|why| {
             let id = group.0;
             bad(format!(
-                "no key divides the load of range {id}: {why}. Split it with `--by size` or `--at KEY`"
+                "no key divides the load of range {id}: {why}. Split it with `--by size` or `--at-key KEY`"
             ))
         })
     }
