@@ -103,6 +103,7 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
         listeners: Listeners::bind(&options.listen)?,
         store: store_options(&options.storage, options.workers, SEGMENT_BYTES_MAX),
         options,
+        is_dev: false,
     };
     let listen = plan.options.listen.clone();
     let (id, joins) = (plan.options.node_id, Joins::of(&plan.options)?);

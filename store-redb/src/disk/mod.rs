@@ -20,6 +20,7 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
@@ -197,6 +198,10 @@ pub struct FileDisk {
     scattered: OnceLock<Option<File>>,
     /// Whether the store has locked `file`, and must unlock it when the disk is dropped.
     is_locked: bool,
+    /// Whether `allocate` does nothing, so that the file takes space only where it is written.
+    is_sparse: bool,
+    /// The path of a sparse log, whose holes `space` does not report as free.
+    sparse_log: Option<PathBuf>,
 }
 
 impl FileDisk {
@@ -208,6 +213,8 @@ impl FileDisk {
             direct: OnceLock::new(),
             scattered: OnceLock::new(),
             is_locked: false,
+            is_sparse: false,
+            sparse_log: None,
         }
     }
 
@@ -216,6 +223,25 @@ impl FileDisk {
         let mut disk = FileDisk::new(file);
         disk.is_locked = true;
         disk
+    }
+
+    /// Turns off the allocation of space in advance if `is_sparse` is `true`.
+    pub(crate) fn sparse(mut self, is_sparse: bool) -> FileDisk {
+        self.is_sparse = is_sparse;
+        self
+    }
+
+    /// Makes the disk report less free space, so that the log at this path can fill its holes.
+    pub(crate) fn leaving_space_for(mut self, sparse_log: Option<PathBuf>) -> FileDisk {
+        self.sparse_log = sparse_log;
+        self
+    }
+
+    /// Returns the bytes that the sparse log will still take from the file system on `device`.
+    fn log_holes(&self, device: u64) -> u64 {
+        let log = self.sparse_log.as_ref().and_then(|path| path.metadata().ok());
+        let log = log.filter(|log| log.dev() == device);
+        log.map_or(0, |log| log.len().saturating_sub(log.blocks() * STAT_BLOCK_BYTES))
     }
 
     fn direct(&self) -> Option<&Direct> {
@@ -322,20 +348,23 @@ impl Disk for FileDisk {
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
-        let system = fstatvfs(&self.file)?;
+        let (system, file) = (fstatvfs(&self.file)?, self.file.metadata()?);
         let free = match system.f_blocks {
             // Some file systems, such as ramfs, report no size, so their free space is unknown.
             0 => DiskSpace::UNKNOWN.free,
-            _ => system.f_bavail.saturating_mul(system.f_frsize),
+            _ => (system.f_bavail.saturating_mul(system.f_frsize)).saturating_sub(self.log_holes(file.dev())),
         };
         Ok(DiskSpace {
             free,
-            used: self.file.metadata()?.blocks() * STAT_BLOCK_BYTES,
+            used: file.blocks() * STAT_BLOCK_BYTES,
         })
     }
 
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
-        system::allocate(&self.file, range)
+        match self.is_sparse {
+            true => Ok(()),
+            false => system::allocate(&self.file, range),
+        }
     }
 
     fn write_out(&self) -> io::Result<()> {

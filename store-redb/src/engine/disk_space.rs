@@ -12,7 +12,8 @@
 //!   always fit. Deletes are flushed as tombstones, merges drop the rows that they hide, and the sweep
 //!   returns the pages. So deleting always frees space.
 //!
-//! The log needs no accounting, because its space is allocated when it is created.
+//! The log needs no accounting, because its space is allocated when it is created. If the log is sparse,
+//! the disk of the state file subtracts the log's holes from the free space.
 
 use super::Engine;
 use crate::limits::{

@@ -39,6 +39,7 @@ pub struct Files {
     pub state: PathBuf,
     /// The path of the write-ahead log that all groups share.
     pub log: PathBuf,
+    is_log_sparse: bool,
 }
 
 /// The mode in which a file is opened and locked.
@@ -57,6 +58,7 @@ impl Files {
         Files {
             state: directory.join(STATE),
             log: directory.join(LOG),
+            is_log_sparse: false,
         }
     }
 
@@ -70,6 +72,7 @@ impl Files {
             false => Files {
                 state: path.to_path_buf(),
                 log: with_suffix(path, ".log"),
+                is_log_sparse: false,
             },
         }
     }
@@ -79,6 +82,19 @@ impl Files {
     pub fn with_log_in(self, directory: &Path) -> Files {
         let log = directory.join(LOG);
         Files { log, ..self }
+    }
+
+    /// Makes the log take its disk space one segment at a time as it is used, instead of all at once when the
+    /// store is opened. A log that already has its space keeps it.
+    ///
+    /// The store does not count the space that the log will still take as free. But it cannot keep other programs
+    /// from using that space, and a log that cannot grow is a fatal error. So use this only for development.
+    #[must_use]
+    pub fn with_sparse_log(self) -> Files {
+        Files {
+            is_log_sparse: true,
+            ..self
+        }
     }
 
     /// Returns the path of `node.redb` if that format 1 file still holds the state. Opening the store
@@ -160,8 +176,8 @@ impl Files {
         options: &Options,
     ) -> Result<Recovery, OpenError> {
         let mut disks = Disks {
-            state: open(state, Access::Write)?,
-            log: open(&self.log, Access::Write)?,
+            state: self.open_state(state)?,
+            log: self.open_log(&self.log)?,
         };
         convert(&disks, identity, options)?;
         let recovered = Recovery::find(&disks, identity, options)?;
@@ -173,7 +189,7 @@ impl Files {
         if !recovered.wants_ring_of(options) {
             return Ok(recovered);
         }
-        let log = open(&next, Access::Write)?;
+        let log = self.open_log(&next)?;
         match recovered.move_log(log.clone(), options) {
             Ok(()) => {
                 let renamed = fs::rename(&next, &path).and_then(|()| sync_name(&path));
@@ -190,6 +206,15 @@ impl Files {
             }
         }
         Recovery::find(&disks, identity, options)
+    }
+
+    fn open_state(&self, path: &Path) -> Result<Arc<dyn Disk>, OpenError> {
+        let sparse_log = self.is_log_sparse.then(|| self.log.clone());
+        Ok(Arc::new(open_file(path, Access::Write)?.leaving_space_for(sparse_log)))
+    }
+
+    fn open_log(&self, path: &Path) -> Result<Arc<dyn Disk>, OpenError> {
+        Ok(Arc::new(open_file(path, Access::Write)?.sparse(self.is_log_sparse)))
     }
 
     /// Gives the state file its final name, and replaces `node.redb` with the signpost. The name `node.redb`
@@ -216,6 +241,10 @@ impl Files {
 
 /// Opens a file and locks it.
 pub(crate) fn open(path: &Path, access: Access) -> Result<Arc<dyn Disk>, OpenError> {
+    Ok(Arc::new(open_file(path, access)?))
+}
+
+fn open_file(path: &Path, access: Access) -> Result<FileDisk, OpenError> {
     let failed = |action: &str, source| io_error(&format!("{action} {}", path.display()), source);
     if path.is_symlink() && !path.exists() {
         let what = format!(
@@ -240,7 +269,7 @@ pub(crate) fn open(path: &Path, access: Access) -> Result<Arc<dyn Disk>, OpenErr
     if writes {
         sync_name(path).map_err(|source| failed("sync the directory of", source))?;
     }
-    Ok(Arc::new(FileDisk::locked(file)))
+    Ok(FileDisk::locked(file))
 }
 
 fn is_lack_of_space(error: &OpenError) -> bool {

@@ -21,11 +21,13 @@ use std::time::{Duration, Instant};
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The polling interval while waiting for leaders.
 const LOOK: Duration = Duration::from_millis(2);
-/// Upper limits for each node's log ring, memtables and cache, because the nodes share one machine.
+/// Upper limits for each node's log ring, memtables and cache, because the nodes share one machine. The log is
+/// sparse instead of smaller, because a ring below 128 MiB would lower the size of the largest write.
 const RING_BYTES_MAX: u64 = 256 << 20;
 const MEMTABLE_BYTES_MAX: u64 = 32 << 20;
 const CACHE_BYTES_MAX: u64 = 64 << 20;
-/// The maximum bytes of the log ring to prepare at a time. Kept small so that the first start is fast.
+/// The maximum bytes of the log ring to prepare at a time. Kept small so that the first start is fast, and
+/// because an empty node takes this much disk space.
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 
 /// Runs a development cluster until SIGINT or SIGTERM, then shuts it down cleanly. A second signal exits the
@@ -184,6 +186,7 @@ fn plan(mut options: NodeOptions, listeners: Listeners, nodes: usize) -> Result<
         listeners,
         store: store_options(&options.storage, options.workers, SEGMENT_BYTES_MAX),
         options,
+        is_dev: true,
     })
 }
 

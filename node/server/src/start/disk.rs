@@ -45,7 +45,10 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
         fatal: log::exit,
         ..plan.store.clone()
     };
-    let (files, begun) = (files(directory, log_dir), Instant::now());
+    let (mut files, begun) = (files(directory, log_dir), Instant::now());
+    if plan.is_dev {
+        files = files.with_sparse_log();
+    }
     let unconverted = files.unconverted();
     if let Some(file) = &unconverted {
         tracing::info!(node, file = %file.display(), "converting the node file into a state file and a log; older versions cannot open it afterwards");

@@ -14,4 +14,7 @@ pub(crate) struct Plan {
     pub(crate) listeners: Listeners,
     /// The options with which the store is opened.
     pub(crate) store: store_redb::Options,
+    /// Whether the node is part of `flotilla dev`. Its log is then sparse, and its removal from the cluster does
+    /// not exit the process, which also runs the other nodes.
+    pub(crate) is_dev: bool,
 }
