@@ -4,10 +4,10 @@
 use super::profile::{DEV_DIRECTORY, Profile};
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_config::options::{DevOptions, Layers, OptionSpec, Scope, TABLE, resolve, resolve_shared};
+use flotilla_config::options::{DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared};
 use flotilla_server::start;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The flags of `flotilla start`.
 #[derive(Debug, Args)]
@@ -123,20 +123,19 @@ pub(super) fn start(arguments: &StartArguments) -> Result<(), Failure> {
 /// Runs a `dev` cluster until it is shut down.
 pub(super) fn dev(arguments: &DevArguments) -> Result<(), Failure> {
     let options = dev_options(arguments)?;
-    leave_profile(&options)?;
-    start::run_dev(options)
+    let directory = &arguments.data_dir;
+    leave_profile(directory, &options.all())?;
+    start::run_dev(options, |nodes| leave_profile(directory, nodes))
 }
 
 /// Writes the client profile, so that the other commands find the `dev` cluster without flags.
-fn leave_profile(options: &DevOptions) -> Result<(), Failure> {
-    let nodes = options.all();
+fn leave_profile(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Failure> {
     let quic = nodes.iter().map(|node| node.advertise.clone()).collect();
     let resp = nodes.iter().filter_map(|node| node.listen.resp);
     let resp = resp.map(|address| address.to_string()).collect();
-    let written = start::make_data_dir(&options.data_dir)
-        .and_then(|()| Profile::of_dev(quic, resp).write(&options.data_dir));
+    let written = start::make_data_dir(directory).and_then(|()| Profile::of_dev(quic, resp).write(directory));
     written.map_err(|error| {
-        let message = format!("cannot write to {}: {error}", options.data_dir.display());
+        let message = format!("cannot write to {}: {error}", directory.display());
         Failure::new(Code::Configuration, message)
             .hint("use --data-dir to choose a directory that this user can write to")
     })

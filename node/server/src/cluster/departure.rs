@@ -5,13 +5,18 @@ use flotilla_meta::{NodeList, NodeState};
 use multiraft::NodeId;
 use tokio::sync::watch;
 
-/// Waits until `node` has left, and logs it once.
-pub(crate) async fn log(mut node_list: watch::Receiver<NodeList>, node: NodeId) {
+/// Waits until `node` has left, and logs it once. A node of `flotilla dev` needs no action from the operator.
+pub(crate) async fn log(mut node_list: watch::Receiver<NodeList>, node: NodeId, is_dev: bool) {
     let has_left = |node_list: &NodeList| {
         let mut records = node_list.news.iter().flat_map(|news| &news.nodes);
         records.any(|record| record.member.node == node && record.state == NodeState::Left)
     };
-    if node_list.wait_for(has_left).await.is_ok() {
+    if node_list.wait_for(has_left).await.is_err() {
+        return;
+    }
+    if is_dev {
+        tracing::info!(node = node.0, "this node has left the cluster, and will not be started again");
+    } else {
         tracing::warn!(
             node = node.0,
             "this node has left the cluster. Stop it and delete its data directory"

@@ -78,6 +78,8 @@ pub(crate) struct MetaSync {
     pub(crate) fixed: BTreeSet<NodeId>,
     /// Whether the data directory was empty when this process started.
     pub(crate) is_new: bool,
+    /// Whether other nodes run in this process, so that it must not exit because this node has left the cluster.
+    pub(crate) shares_process: bool,
     /// The time at which this process started.
     pub(crate) began: Instant,
     /// Set to a node that knows this node but belongs to another cluster with the same CA.
@@ -170,6 +172,7 @@ impl MetaSync {
         loop {
             self.exit_if_refused(done.has_joined);
             match self.visit(&mut done).await {
+                Err(Failed::Refused(Refused::Left { .. })) if self.shares_process => {}
                 Err(Failed::Refused(
                     why @ (Refused::UsedNode { .. } | Refused::UsedFile { .. } | Refused::Left { .. }),
                 )) => {
@@ -256,12 +259,8 @@ impl MetaSync {
             self.found().await?;
         }
         if !done.has_joined {
-            self.client.join(self.file, self.member.clone()).await?;
+            self.register().await?;
             done.has_joined = true;
-            tracing::info!(
-                node = self.member.node.0,
-                "registered this node with the meta group"
-            );
             node_list = self.client.node_list(known).await?;
         }
         let ranges = node_list.ranges;
@@ -292,6 +291,20 @@ impl MetaSync {
             done.backups = Some(Instant::now());
         }
         Ok(())
+    }
+
+    /// Registers this node with the meta group. If the node has left and shares its process, it continues like a
+    /// node that leaves while it runs.
+    async fn register(&self) -> Result<(), Failed> {
+        match self.client.join(self.file, self.member.clone()).await {
+            Err(Failed::Refused(Refused::Left { .. })) if self.shares_process => Ok(()),
+            joined => joined.map(|_| {
+                tracing::info!(
+                    node = self.member.node.0,
+                    "registered this node with the meta group"
+                )
+            }),
+        }
     }
 
     /// Returns the number of nodes that have not left the cluster.

@@ -12,6 +12,7 @@ use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{DEV, DevOptions, NodeOptions};
 use flotilla_config::tls::{self, Files, LEAF_LIFETIME};
 use flotilla_placement::words::counted;
+use multiraft::NodeId;
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -19,6 +20,9 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for all groups to elect leaders before failing.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for the meta group's list of nodes once all groups have leaders. The cluster is usable without
+/// that list, which may never arrive if the disk is full.
+const NODE_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval while waiting for leaders.
 const LOOK: Duration = Duration::from_millis(2);
 /// Upper limits for each node's log ring, memtables and cache, because the nodes share one machine. The log is
@@ -32,18 +36,30 @@ const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 
 /// Runs a development cluster until SIGINT or SIGTERM, then shuts it down cleanly. A second signal exits the
 /// process immediately.
-pub fn run_dev(mut options: DevOptions) -> Result<(), Failure> {
+///
+/// If nodes have been removed from the cluster, `on_fewer_nodes` receives the remaining ones before the banner is
+/// printed.
+pub fn run_dev(
+    mut options: DevOptions,
+    on_fewer_nodes: impl FnOnce(&[NodeOptions]) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let started = Instant::now();
     start_logging(&options.shared.log)?;
     introduce(&options.shared);
     let clients_max = &mut options.shared.resp.connections_max;
     *clients_max = open_files::room_for_clients(*clients_max, options.nodes);
     let signals = Signals::listen()?;
-    let cluster = Cluster::start(&options)?;
-    if !cluster.wait_for_leaders(&signals)? {
+    let mut cluster = Cluster::start(&options)?;
+    if !cluster.wait_until_ready(&signals)? {
         return cluster.stop();
     }
-    say(&welcome(&options, cluster.ranges(), started.elapsed()));
+    let nodes: Vec<NodeOptions> = cluster.nodes.iter().map(|node| options.node(node.id())).collect();
+    if nodes.len() < options.nodes
+        && let Err(failure) = on_fewer_nodes(&nodes)
+    {
+        return cluster.stop().and(Err(failure));
+    }
+    say(&welcome(&options, &nodes, cluster.ranges(), started.elapsed()));
     cluster
         .nodes
         .iter()
@@ -102,22 +118,39 @@ impl Cluster {
         }
     }
 
-    /// Waits until every node knows the leader of every group. Returns `false` if a signal arrives first.
-    fn wait_for_leaders(&self, signals: &Signals) -> Result<bool, Failure> {
-        let started = Instant::now();
-        while !self.knows_leaders() {
-            if signals.wait_for(LOOK) {
-                return Ok(false);
-            }
-            if started.elapsed() > LEADERS_TIMEOUT {
+    /// Waits until only members of the cluster run, and each knows the leader of every group. Returns `false` if a
+    /// signal arrives first.
+    fn wait_until_ready(&mut self, signals: &Signals) -> Result<bool, Failure> {
+        let (started, mut led_since) = (Instant::now(), None);
+        loop {
+            // A node records the removals in a list before it publishes that list, so this order misses none.
+            let has_node_list = self.nodes.iter().any(Node::has_node_list);
+            self.stop_removed_nodes()?;
+            if self.knows_leaders() {
+                if has_node_list || led_since.get_or_insert_with(Instant::now).elapsed() > NODE_LIST_TIMEOUT {
+                    return Ok(true);
+                }
+            } else if started.elapsed() > LEADERS_TIMEOUT {
                 return Err(Failure::new(
                     Code::NotHealthy,
                     format!("some groups have no leader after {} s", LEADERS_TIMEOUT.as_secs()),
                 )
                 .hint("check the log above, or restart with --log-level debug"));
             }
+            if signals.wait_for(LOOK) {
+                return Ok(false);
+            }
         }
-        Ok(true)
+    }
+
+    /// Stops the nodes that have left the cluster. Such a node was started because the previous process stopped
+    /// after the meta group had committed the removal, but before any node had recorded it in its `cluster.json`.
+    fn stop_removed_nodes(&mut self) -> Result<(), Failure> {
+        let has_left = |id: &NodeId| self.nodes.iter().any(|node| node.knows_has_left(*id));
+        let left: Vec<NodeId> = self.nodes.iter().map(Node::id).filter(has_left).collect();
+        let removed = self.nodes.extract_if(.., |node| left.contains(&node.id()));
+        let nodes = removed.collect();
+        Cluster { nodes }.stop()
     }
 
     /// Returns `true` if every node knows the leader of every group.
@@ -151,8 +184,7 @@ impl Cluster {
     }
 }
 
-/// Returns the options of the nodes that have not been removed from the cluster. A removed node would be
-/// rejected by its peers, which would exit the whole process.
+/// Returns the options of all nodes except those whose removal from the cluster some node has recorded.
 fn members(options: &DevOptions) -> Vec<NodeOptions> {
     let mut nodes = options.all();
     // Ignore unreadable files here. Each node reports such an error when it starts.
@@ -209,8 +241,7 @@ fn make_certificates(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Fail
 }
 
 /// Returns the message that is printed once the cluster is ready.
-fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
-    let nodes = members(options);
+fn welcome(options: &DevOptions, nodes: &[NodeOptions], ranges: usize, took: Duration) -> String {
     let mut text = format!(
         "flotilla dev: {}, {}, ready in {} ms\n\n  data    {} (kept across restarts)\n",
         counted(nodes.len(), "node"),
@@ -219,7 +250,7 @@ fn welcome(options: &DevOptions, ranges: usize, took: Duration) -> String {
         options.data_dir.display()
     );
     let resp = |node: &NodeOptions| node.listen.resp.expect("a dev node has a Redis port");
-    for node in &nodes {
+    for node in nodes {
         let listen = &node.listen;
         writeln!(
             text,

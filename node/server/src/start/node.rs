@@ -154,6 +154,20 @@ impl Node {
         self.view.known_leaders()
     }
 
+    pub(crate) fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// Returns `true` if this node has received the meta group's list of nodes since it started.
+    pub(crate) fn has_node_list(&self) -> bool {
+        self.cluster_info.node_list.borrow().version > 0
+    }
+
+    /// Returns `true` if this node knows that `node` has left the cluster.
+    pub(crate) fn knows_has_left(&self, node: NodeId) -> bool {
+        self.cluster_file.has_left(node)
+    }
+
     /// Returns the number of ranges in this node's route table.
     pub(crate) fn ranges(&self) -> usize {
         self.view.routes().descriptors().count()

@@ -41,6 +41,7 @@ pub(super) struct Tasks {
     /// The state that the tasks share with the admin API.
     pub(super) overview: Arc<Overview>,
     journal_writer: JournalWriter,
+    is_dev: bool,
 }
 
 impl Core {
@@ -53,6 +54,7 @@ impl Core {
         Tasks {
             overview: Arc::new(overview),
             journal_writer,
+            is_dev: plan.is_dev,
         }
     }
 
@@ -61,6 +63,7 @@ impl Core {
         let Tasks {
             overview,
             journal_writer,
+            is_dev,
         } = tasks;
         let runtime = &overview.runtime;
         self.start_range_tasks(&overview, stopping.clone());
@@ -68,12 +71,13 @@ impl Core {
         runtime.spawn(departure::log(
             self.cluster_info.node_list.subscribe(),
             overview.node,
+            is_dev,
         ));
         if let Some(born) = &self.bootstrap.born {
             let born = born.iter().map(|group| self.host.raft(*group));
             runtime.spawn(bootstrap::confirm(born.collect(), self.cluster_file.clone()));
         }
-        self.start_cluster_tasks(&overview, stopping.clone());
+        self.start_cluster_tasks(&overview, stopping.clone(), is_dev);
     }
 
     /// Starts the tasks that maintain the ranges that this node leads, and the scheduler.
@@ -117,9 +121,9 @@ impl Core {
     }
 
     /// Starts the tasks that keep this node's view of the cluster up to date.
-    fn start_cluster_tasks(&self, overview: &Arc<Overview>, stopping: watch::Receiver<bool>) {
+    fn start_cluster_tasks(&self, overview: &Arc<Overview>, stopping: watch::Receiver<bool>, is_dev: bool) {
         let service = self.requests.service(Api::Internal);
-        let meta_sync = self.meta_sync(&overview.options, service.clone());
+        let meta_sync = self.meta_sync(&overview.options, service.clone(), is_dev);
         let heartbeater = self.heartbeater.clone();
         let (runtime, overview) = (&overview.runtime, overview.clone());
         runtime.spawn(async move {
@@ -319,7 +323,7 @@ impl Core {
         })
     }
 
-    fn meta_sync(&self, options: &NodeOptions, service: Arc<dyn Service>) -> MetaSync {
+    fn meta_sync(&self, options: &NodeOptions, service: Arc<dyn Service>, is_dev: bool) -> MetaSync {
         MetaSync {
             client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),
             member: meta_sync::member(options),
@@ -336,6 +340,7 @@ impl Core {
             transport: Arc::downgrade(&self.transport),
             fixed: options.initial_cluster.iter().map(|(node, _)| *node).collect(),
             is_new: self.bootstrap.born.as_ref().is_some_and(|born| !born.is_empty()),
+            shares_process: is_dev,
             began: Instant::now(),
             rival: self.cluster_info.rival.clone(),
         }
