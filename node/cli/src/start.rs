@@ -4,7 +4,7 @@
 use super::profile::{DEV_DIRECTORY, Profile};
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_config::options::{DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared};
+use flotilla_config::options::{DEV_LOG_LEVEL, DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared};
 use flotilla_server::start;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ impl<const ALL: bool> TableFlags<ALL> {
 impl<const ALL: bool> Args for TableFlags<ALL> {
     fn augment_args(command: clap::Command) -> clap::Command {
         Self::specs().fold(command.next_help_heading("Options"), |command, spec| {
-            command.arg(flag(spec))
+            command.arg(flag(spec, !ALL))
         })
     }
 
@@ -95,8 +95,9 @@ impl<const ALL: bool> FromArgMatches for TableFlags<ALL> {
 
 /// Returns the flag for an option. The flag does not parse its value, so that an invalid value gives the same
 /// error in a flag, a variable and a file.
-fn flag(spec: &'static OptionSpec) -> Arg {
+fn flag(spec: &'static OptionSpec, is_dev: bool) -> Arg {
     let default = match spec.default {
+        _ if is_dev && spec.key == "log.level" => format!(" [default: {DEV_LOG_LEVEL}]"),
         "" => String::new(),
         default => format!(" [default: {default}]"),
     };

@@ -549,16 +549,24 @@ pub fn resolve(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
 }
 
 /// Returns the validated options that the nodes of a `dev` cluster share. Ignores node-specific options.
-/// FLUSHALL is allowed unless `resp.allow_flush` is set explicitly.
+/// FLUSHALL is allowed unless `resp.allow_flush` is set explicitly, and `log.level` defaults to
+/// [`DEV_LOG_LEVEL`].
 pub fn resolve_shared(layers: Layers<'_>) -> Result<NodeOptions, ConfigError> {
     let (mut options, origins) = layered(layers, |spec| spec.scope == Scope::Any)?;
     if origins["resp.allow_flush"] == Origin::Default {
         options.resp.allow_flush = true;
         options.note("resp.allow_flush", true, DEV);
     }
+    if origins["log.level"] == Origin::Default {
+        DEV_LOG_LEVEL.clone_into(&mut options.log.level);
+        options.note("log.level", DEV_LOG_LEVEL, DEV);
+    }
     check_shared(&options, &origins)?;
     Ok(options)
 }
+
+/// The default of `log.level` in `flotilla dev`, whose banner replaces the routine log lines.
+pub const DEV_LOG_LEVEL: &str = "warn";
 
 /// The origin that is shown for values that `flotilla dev` sets itself.
 pub const DEV: &str = "flotilla dev";

@@ -60,6 +60,7 @@ pub(crate) fn hold(nodes: &BTreeMap<u64, Node>, ranges: &BTreeMap<u64, Range>) -
     });
     match live * 2 > all {
         true => String::new(),
+        false if all == 0 => "no node has joined the cluster yet".to_owned(),
         false => format!(
             "only {live} of {} responded recently, but a majority is required",
             counted(all, "node")

@@ -25,6 +25,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which a new leader of the meta group measures load before it rebalances ranges that receive
 /// requests.
 const MEASURING: Duration = Duration::from_secs(10);
+/// The time for which a new leader of the meta group does not log that moves are on hold. They always are directly
+/// after a start, until the nodes have registered and sent their first heartbeats.
+const HOLD_LOG_DELAY: Duration = Duration::from_secs(5);
 
 /// The task that plans placement while this node leads the meta group.
 pub(crate) struct Scheduler {
@@ -55,14 +58,15 @@ impl Scheduler {
             }
             match self.gatherer.cluster_state().await {
                 Ok(mut cluster_state) => {
-                    if leads_since.get_or_insert_with(Instant::now).elapsed() < MEASURING {
+                    let led_for = leads_since.get_or_insert_with(Instant::now).elapsed();
+                    if led_for < MEASURING {
                         let used = cluster_state
                             .ranges
                             .values_mut()
                             .filter(|range| range.requests > 0);
                         used.for_each(|range| range.rest = Rest::FromBalancing);
                     }
-                    if cluster_state.hold != told {
+                    if cluster_state.hold != told && led_for >= HOLD_LOG_DELAY {
                         told.clone_from(&cluster_state.hold);
                         match &told[..] {
                             "" => {

@@ -91,7 +91,8 @@ pub fn run_node(options: NodeOptions) -> Result<(), Failure> {
 }
 
 fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
-    options.resp.connections_max = open_files::room_for_clients(options.resp.connections_max, 1);
+    let clients = options.resp.connections_max;
+    options.resp.connections_max = open_files::room_for_clients(clients, clients, 1);
     let signals = Signals::listen_for_reloads_too()?;
     let certs = options.certs.clone();
     let files = Baseline::read([&*certs.ca, &certs.cert, &certs.key]);

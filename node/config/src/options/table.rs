@@ -660,7 +660,8 @@ pub const TABLE: &[OptionSpec] = &[
         form: "FILTER",
         default: "info",
         doc: "The log level: error, warn, info, debug or trace. Levels can be set per module, as in \
-             `info,transport_quic=debug`. `flotilla node log-level` changes the level of a running node.",
+             `info,transport_quic=debug`. `flotilla node log-level` changes the level of a running node. \
+             `flotilla dev` uses `warn` by default.",
         scope: Scope::Any,
         set: |o, v| values::log_filter(v).map(|filter| o.log.level = filter),
     },

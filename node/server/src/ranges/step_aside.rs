@@ -135,6 +135,8 @@ impl StepAside {
     fn tell(&self, why: Option<&str>) {
         let node = self.node.0;
         match why {
+            // A check can coincide with a shutdown, which is logged elsewhere and is no fault.
+            Some(_) if self.fitness.condition().faults & Fault::Stopping as u8 != 0 => {}
             Some(why) => tracing::warn!(
                 node,
                 why,

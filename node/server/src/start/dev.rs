@@ -33,6 +33,9 @@ const CACHE_BYTES_MAX: u64 = 64 << 20;
 /// The maximum bytes of the log ring to prepare at a time. Kept small so that the first start is fast, and
 /// because an empty node takes this much disk space.
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
+/// The number of Redis clients per node that is enough for development. The nodes share one limit on open files,
+/// which often has no room for the default of `resp.connections_max` on each.
+const CLIENTS_NEEDED: usize = 100;
 
 /// Runs a development cluster until SIGINT or SIGTERM, then shuts it down cleanly. A second signal exits the
 /// process immediately.
@@ -46,8 +49,7 @@ pub fn run_dev(
     let started = Instant::now();
     start_logging(&options.shared.log)?;
     introduce(&options.shared);
-    let clients_max = &mut options.shared.resp.connections_max;
-    *clients_max = open_files::room_for_clients(*clients_max, options.nodes);
+    options.shared.resp.connections_max = room_for_clients(&options);
     let signals = Signals::listen()?;
     let mut cluster = Cluster::start(&options)?;
     if !cluster.wait_until_ready(&signals)? {
@@ -73,6 +75,14 @@ pub fn run_dev(
         options.data_dir.display()
     ));
     cluster.stop().and(ended)
+}
+
+/// Returns the number of Redis clients for which each node has file descriptors.
+fn room_for_clients(options: &DevOptions) -> usize {
+    let (wanted, mut settings) = (options.shared.resp.connections_max, options.shared.settings.iter());
+    let is_set = settings.any(|setting| setting.key == "resp.connections_max" && setting.is_set());
+    let needed = if is_set { wanted } else { CLIENTS_NEEDED };
+    open_files::room_for_clients(wanted, needed, options.nodes)
 }
 
 /// Writes `text` to stdout. Ignores errors, so that the cluster keeps running if stdout is closed.

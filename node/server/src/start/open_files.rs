@@ -10,8 +10,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const KEPT: usize = 256;
 
 /// Raises the soft limit on open files to the hard limit. Returns how many concurrent Redis clients each of
-/// the `nodes` nodes in this process can serve, up to `wanted`.
-pub(crate) fn room_for_clients(wanted: usize, nodes: usize) -> usize {
+/// the `nodes` nodes in this process can serve, up to `wanted`. Logs a warning if that is fewer than `needed`.
+pub(crate) fn room_for_clients(wanted: usize, needed: usize, nodes: usize) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum {
         // macOS rejects a soft limit above OPEN_MAX, whatever the hard limit is.
@@ -26,7 +26,7 @@ pub(crate) fn room_for_clients(wanted: usize, nodes: usize) -> usize {
     }
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let room = share(usize::try_from(limit).unwrap_or(usize::MAX), nodes);
-    if room < wanted {
+    if room < needed {
         tracing::warn!(
             limit,
             wanted,
@@ -53,6 +53,6 @@ mod tests {
         assert_eq!(share(1024, 1), 1024 - KEPT);
         assert_eq!(share(3 * 1024, 3), 1024 - KEPT);
         assert_eq!(share(100, 1), 50);
-        assert_eq!(room_for_clients(10, 1), 10);
+        assert_eq!(room_for_clients(10, 10, 1), 10);
     }
 }
