@@ -23,6 +23,7 @@ mod export;
 mod feed;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod help;
 mod hot;
 mod import;
 mod init;
@@ -64,10 +65,13 @@ use output::Format;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+/// The width at which help text is wrapped in a wide terminal.
+const HELP_COLUMNS_MAX: usize = 110;
+
 /// A sharded, strongly consistent key-value store.
 #[derive(Debug, Parser)]
-#[command(name = "flotilla", version, max_term_width = 110)]
 #[command(long_version = format!("{} (commit {})", env!("CARGO_PKG_VERSION"), flotilla_config::build::commit()))]
+#[command(name = "flotilla", version, max_term_width = HELP_COLUMNS_MAX)]
 #[command(after_help = "To try Flotilla on this machine, run `flotilla dev`.")]
 struct Arguments {
     /// The format of results and errors.
@@ -255,7 +259,7 @@ fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn parse(words: impl Iterator<Item = OsString>) -> Result<Arguments, clap::Error> {
-    let mut command = without_blanks(Arguments::command());
+    let mut command = without_blanks(help::grouped(Arguments::command()));
     let matches = command.try_get_matches_from_mut(words)?;
     Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }

@@ -225,8 +225,10 @@ fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
 /// Returns every command below `path` that has no subcommands, with its usage line, as `--help` lists them.
 fn commands(path: &str) -> Vec<(String, String)> {
     let help = run(&path.split_whitespace().chain(["-h"]).collect::<Vec<_>>());
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = listed.take_while(|line| !line.is_empty());
+    // The main help has several headings for commands, and that of a command has at most one.
+    let is_first_heading = |line: &str| line == "Commands:" || path.is_empty() && line.ends_with(':');
+    let listed = help.lines().skip_while(|line| !is_first_heading(line));
+    let names = listed.take_while(|line| *line != "Options:");
     let names = names.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let names: Vec<&str> = names.filter(|name| !["", "help"].contains(name)).collect();
     if names.is_empty() {
