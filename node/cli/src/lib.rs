@@ -340,6 +340,8 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
 }
 
 #[cfg(test)]
+mod flag_rules;
+#[cfg(test)]
 mod reference;
 #[cfg(test)]
 mod tests;

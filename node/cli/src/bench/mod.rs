@@ -51,7 +51,7 @@ pub(super) struct BenchArguments {
     #[arg(long, requires = "workload", conflicts_with_all = PLAIN_FLAGS)]
     skip_load: bool,
     /// The start of every key that --workload reads or writes.
-    #[arg(long, default_value = "ycsb:", value_name = "TEXT", requires = "workload", conflicts_with_all = PLAIN_FLAGS)]
+    #[arg(long, default_value = "ycsb:", value_name = "PREFIX", requires = "workload", conflicts_with_all = PLAIN_FLAGS)]
     prefix: String,
     /// The popularity of the keys [default: that of --workload, else uniform].
     #[arg(long, value_enum)]
