@@ -61,6 +61,28 @@ fn a_program_that_deletes_the_one_file_it_knows_of_begins_anew() {
 }
 
 #[test]
+fn a_sparse_log_takes_little_space_and_its_holes_do_not_count_as_free() {
+    use std::os::unix::fs::MetadataExt;
+    let directory = tempfile::tempdir().unwrap();
+    let files = crate::Files::in_directory(directory.path());
+    let log_bytes = || files.log.metadata().unwrap().blocks() * 512;
+    let open = |files: &crate::Files| drop(Store::open_files(files, IDENTITY, Options::small(1)).unwrap());
+    for _ in 0..2 {
+        open(&files.clone().with_sparse_log());
+        assert!(log_bytes() < 20 << 20, "{}", log_bytes());
+    }
+    open(&files);
+    assert!(log_bytes() >= 64 << 20, "{}", log_bytes());
+
+    // Other tests change the free space at the same time, so use a hole that exceeds all of it.
+    let state = || crate::FileDisk::new(std::fs::File::open(&files.state).unwrap());
+    let free = state().space().unwrap().free;
+    let log = std::fs::File::options().write(true).open(&files.log).unwrap();
+    log.set_len(free + (64 << 30)).unwrap();
+    assert_eq!(state().leaving_space_for(Some(files.log.clone())).space().unwrap().free, 0);
+}
+
+#[test]
 fn a_file_in_use_is_refused() {
     let (_directory, path) = scratch();
     let first = Store::open(&path, IDENTITY, options(1)).unwrap();

@@ -1,6 +1,7 @@
 //! Test clusters of real `flotilla start` processes on loopback. Processes are killed by PID, never by name.
 //! The tests provide the load and the checks.
 
+pub mod dev;
 mod http;
 mod links;
 mod node;

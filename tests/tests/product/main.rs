@@ -20,6 +20,7 @@ mod disks;
 mod export_import;
 mod failing_disk;
 mod files;
+mod first_run;
 mod formation;
 mod forwarding;
 mod full_disk;

@@ -1,5 +1,6 @@
 //! Checks that the releases' commands, arguments, flags, defaults, variables and configuration keys still
-//! exist, according to `-h` and the table of options. Also checks exit codes and their names.
+//! exist, according to `-h` and the table of options. A flag that was renamed must keep its old spelling as
+//! an alias. Also checks exit codes and their names.
 
 use super::dev::run;
 use super::surface::{RELEASES, quoted, require_none, sections};
@@ -49,14 +50,31 @@ fn holds(old: &str, now: &[String]) -> bool {
     }
 }
 
+/// Returns an entry of `-h` without the short form of its flag, such as `-y, `.
+fn without_letter(entry: &str) -> &str {
+    entry.get(2..).and_then(|rest| rest.strip_prefix(", ")).unwrap_or(entry)
+}
+
+/// Returns the head under which `-h` now lists a flag with one value, such as `--database <N>` for `--db <N>`.
+/// Runs the command with the old spelling and no value, because the error names the flag that the spelling selects.
+fn current_head(command: &str, head: &str) -> Option<String> {
+    let (flag, _value) = head.split_once(" <").filter(|(flag, _)| flag.starts_with("--"))?;
+    let words = command.strip_prefix("flotilla ")?;
+    let error = String::from_utf8(run(Path::new("."), &format!("{words} {flag}")).stderr).ok()?;
+    let (now, _) = error.strip_prefix("error: a value is required for '")?.split_once('\'')?;
+    Some(now.to_owned())
+}
+
 /// Returns a complaint if the `-h` output does not match one line of the release's list.
 fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
     let (head, old) = quoted(line)?;
-    // A value that had to follow `=` may also follow a blank.
-    let forms = [format!("{head} "), format!("{} ", head.replace("[=<", " [<"))];
-    let mut entries = entries.iter();
-    let entry = entries.find_map(|entry| forms.iter().find_map(|form| entry.strip_prefix(form)));
-    let Some(entry) = entry else {
+    let find = |head: &str| {
+        // A value that had to follow `=` may also follow a blank, and a flag may have gained a letter.
+        let forms = [format!("{head} "), format!("{} ", head.replace("[=<", " [<"))];
+        let mut entries = entries.iter().flat_map(|entry| [entry, without_letter(entry)]);
+        entries.find_map(|entry| forms.iter().find_map(|form| entry.strip_prefix(form)))
+    };
+    let Some(entry) = find(head).or_else(|| find(&current_head(command, head)?)) else {
         return Some(format!("`{command}`: no `{head}`"));
     };
     let now = remarks(&format!(" {entry}"));
@@ -80,6 +98,9 @@ fn every_command_takes_what_it_took() {
             // This default was raised on purpose. Memtables take less in return, so a node needs no more memory.
             let line = line.replace("default: 64MiB", "default: 256MiB");
             missing.extend(complaint(command, &line, &help));
+        } else if command == "flotilla dev" && line.starts_with("* ") && line.contains("--log-level") {
+            // This default was raised on purpose, so that routine lines do not hide the banner.
+            missing.extend(complaint(command, &line.replace("default: info", "default: warn"), &help));
         } else if line.starts_with("* ") && line.contains("--workers") {
             // This default follows the cores on purpose. It is still 1 on a small machine.
             missing.extend(complaint(

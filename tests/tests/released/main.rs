@@ -6,15 +6,17 @@
 //! different. A compile error in the `items` modules or in `program.rs` means that a public item changed in a
 //! way that breaks other programs. Keep the old form, and mark it as deprecated if there is a better one.
 
+mod aliases;
 mod backups;
 mod command_line;
 mod data;
-mod dev;
 mod gateways;
 mod json;
 mod native;
 mod program;
 mod surface;
+
+use flotilla_tests::cluster::dev;
 
 /// Uses every public item that the crates had in 0.1.0. It is only compiled.
 #[allow(clippy::all, dead_code, deprecated, elided_lifetimes_in_paths, unused)]

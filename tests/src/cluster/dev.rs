@@ -1,0 +1,117 @@
+//! Runs `flotilla dev` in its own directory and on its own ports.
+
+use super::flotilla;
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, channel};
+
+/// A cluster in one process.
+#[derive(Debug)]
+pub struct Dev {
+    child: Child,
+    /// The lines of stdout and stderr up to the end of the banner.
+    pub first_lines: Vec<String>,
+    later_lines: Receiver<String>,
+    /// The Redis port of the first node. The other nodes use the following ports.
+    pub resp_port: u16,
+    /// The HTTP port of the first node, for health and metrics.
+    pub http_port: u16,
+}
+
+impl Dev {
+    /// Starts the cluster in `folder`, and waits until it is ready. If it exits because a port is taken,
+    /// other ports are tried.
+    pub fn start(folder: &Path, more: &[&str]) -> Dev {
+        static STARTED: AtomicUsize = AtomicUsize::new(0);
+        let begin = std::process::id() as usize * 97 + STARTED.fetch_add(1, Ordering::Relaxed) * 1000;
+        let bases = (0..20).map(|turn| 12_000 + ((begin + turn * 50) % 19_000) as u16);
+        bases
+            .filter_map(|base| Dev::start_on(base, folder, more))
+            .next()
+            .expect("one of twenty sets of ports is free")
+    }
+
+    /// Tries to start the cluster. Nodes use every tenth port from `base` for QUIC, and the next port for
+    /// HTTP.
+    fn start_on(base: u16, folder: &Path, more: &[&str]) -> Option<Dev> {
+        let (http_port, resp_port) = (base + 1, base + 42);
+        let (reader, writer) = io::pipe().expect("a pipe");
+        let mut child = Command::new(flotilla())
+            .args(["dev", "--quic-port", &base.to_string()])
+            .args(["--http-port", &http_port.to_string()])
+            .args(["--resp-port", &resp_port.to_string()])
+            .args(more)
+            .current_dir(folder)
+            .stdin(Stdio::null())
+            .stdout(writer.try_clone().expect("a second descriptor"))
+            .stderr(writer)
+            .spawn()
+            .expect("the binary starts");
+        let (sender, later_lines) = channel();
+        std::thread::spawn(move || {
+            for line in BufReader::new(reader).lines().map_while(Result::ok) {
+                eprintln!("{line}");
+                let _ = sender.send(line); // fails if the test has ended
+            }
+        });
+        let mut first_lines: Vec<String> = Vec::new();
+        while first_lines.last().is_none_or(|line| line != "Ctrl-C stops.") {
+            let Ok(line) = later_lines.recv() else {
+                let status = child.wait().expect("our own child");
+                assert_eq!(status.code(), Some(74), "dev ended before it was ready: {status}");
+                return None;
+            };
+            first_lines.push(line);
+        }
+        Some(Dev {
+            child,
+            first_lines,
+            later_lines,
+            resp_port,
+            http_port,
+        })
+    }
+
+    /// Stops the cluster with SIGTERM, and returns its exit status.
+    pub fn stop(self) -> ExitStatus {
+        self.end(Signal::TERM).0
+    }
+
+    /// Stops the cluster as Ctrl-C does. Returns its exit status, and all lines that it printed after the banner.
+    pub fn interrupt(self) -> (ExitStatus, Vec<String>) {
+        self.end(Signal::INT)
+    }
+
+    fn end(mut self, signal: Signal) -> (ExitStatus, Vec<String>) {
+        kill_process(Pid::from_child(&self.child), signal).expect("the signal is delivered");
+        let status = self.child.wait().expect("our own child");
+        (status, self.later_lines.iter().collect())
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        let _ = self.child.kill(); // fails if it was already stopped
+        let _ = self.child.wait();
+    }
+}
+
+/// Runs the binary with the words of `line` in `folder`.
+pub fn run(folder: &Path, line: &str) -> Output {
+    let mut command = Command::new(flotilla());
+    command
+        .args(line.split(' '))
+        .current_dir(folder)
+        .stdin(Stdio::null());
+    command.output().expect("the binary runs")
+}
+
+/// Runs the binary as [`run`] does, and returns its stdout. Fails the test if the command fails.
+pub fn succeed(folder: &Path, line: &str) -> String {
+    let output = run(folder, line);
+    assert!(output.status.success(), "flotilla {line}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
