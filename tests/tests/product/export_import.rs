@@ -138,5 +138,5 @@ fn a_failure_leaves_neither_keys_nor_a_file() {
     site.fails("export --from r --file out/keys", 71, &part);
     assert_eq!(fs::read_to_string(site.path("out/keys")).unwrap(), "earlier");
     assert_eq!(fs::read_dir(site.path("out")).unwrap().count(), 1);
-    site.fails("export --at 2026-12-26T14:02:00Z", 2, "--from");
+    site.fails("export --at 2026-12-26T14:02:00Z", 2, "--repository");
 }

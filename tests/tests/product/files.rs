@@ -51,7 +51,7 @@ fn a_stop_copies_nothing_and_the_log_is_found_where_the_option_says() {
     );
     assert_eq!(check(&data, &["--log-dir", log_dir[1]]), (Some(0), String::new()));
     let (code, said) = check(&data, &[]);
-    assert!(code == Some(71) && said.contains("--log-dir"), "{said}");
+    assert!(code == Some(71) && said.contains("--storage-log-dir"), "{said}");
 
     node.forget(log_dir[0]);
     node.spawn();
