@@ -19,9 +19,9 @@ const IN_FLIGHT_MAX: u64 = 1024;
 const IN_FLIGHT_BYTES_MAX: u64 = 8 << 20;
 /// The pause before the first retry of a write. It doubles up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The time for which a write is retried after temporary errors, such as those of an election or an overloaded node.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a write is retried after errors that are unlikely to end.
 const SHORT_RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 /// The progress bar is updated once for this many keys.

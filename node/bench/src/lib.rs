@@ -20,6 +20,7 @@ mod records;
 pub mod report;
 pub mod resp;
 pub mod target;
+pub mod temporary;
 pub mod workload;
 
 /// A future that runs on the thread of its caller.

@@ -3,8 +3,10 @@
 use super::distribution::{Distribution, Random, scramble};
 use super::operation::{Mix, Operation};
 use super::records::Records;
+use super::temporary::TemporaryKeys;
 use super::workload::{KEY_DIGITS, SCAN_RECORDS_MAX, Workload, put_record_key, scan_end};
 use clap::ValueEnum;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The protocol that the benchmark uses.
@@ -29,6 +31,8 @@ pub struct Plan {
     pub keys: u64,
     /// The start of every key. It is empty without a workload.
     pub prefix: String,
+    /// The keys to delete after the run, or `None` if they stay.
+    pub temporary: Option<Rc<TemporaryKeys>>,
     pub value_size: usize,
     pub duration: Duration,
     pub warmup: Duration,
@@ -41,7 +45,19 @@ impl Plan {
         let key_bytes = self
             .workload
             .map_or(KEY_BYTES, |_| self.prefix.len() + KEY_DIGITS);
-        keys.saturating_mul(self.value_size.saturating_add(key_bytes) as u64)
+        let suffix_bytes = self.temporary.as_ref().map_or(0, |keys| keys.suffix.len());
+        keys.saturating_mul(self.value_size.saturating_add(key_bytes + suffix_bytes) as u64)
+    }
+
+    /// Appends the key with this `number` to `out`.
+    pub(crate) fn put_key(&self, number: u64, out: &mut Vec<u8>) {
+        match self.workload {
+            Some(_) => put_record_key(&self.prefix, number, out),
+            None => out.extend_from_slice(&key(number)),
+        }
+        if let Some(keys) = &self.temporary {
+            out.extend_from_slice(keys.suffix.as_bytes());
+        }
     }
 }
 
@@ -133,9 +149,9 @@ impl<'a> Requests<'a> {
 
     fn set_key(&mut self, number: u64) {
         self.key.clear();
-        match self.plan.workload {
-            Some(_) => put_record_key(&self.plan.prefix, number, &mut self.key),
-            None => self.key.extend_from_slice(&key(number)),
+        self.plan.put_key(number, &mut self.key);
+        if let Some(keys) = &self.plan.temporary {
+            keys.note(number);
         }
     }
 
@@ -183,6 +199,7 @@ pub mod samples {
             rate: None,
             keys: 512,
             prefix: String::new(),
+            temporary: None,
             value_size: 64,
             duration: Duration::from_secs(1),
             warmup: Duration::ZERO,

@@ -87,6 +87,29 @@ impl Target {
         }
     }
 
+    pub(crate) async fn delete(&self, keys: &[Vec<u8>]) -> Result<(), RequestError> {
+        match self {
+            Target::Native(pool) => {
+                let failed = pool
+                    .delete_many(keys)
+                    .await
+                    .err()
+                    .into_iter()
+                    .flat_map(|it| it.failed);
+                failed.map(|(_, error)| error.into()).next().map_or(Ok(()), Err)
+            }
+            Target::Resp(clients, timeout) => {
+                let command: Vec<&[u8]> = [&b"DEL"[..]]
+                    .into_iter()
+                    .chain(keys.iter().map(Vec::as_slice))
+                    .collect();
+                call(&clients[0], *timeout, Operation::Put, &command)
+                    .await
+                    .map(drop)
+            }
+        }
+    }
+
     /// Returns the length of the value of `key`, or `None` if the key is missing.
     pub async fn get(&self, client: usize, key: &[u8]) -> Result<Option<usize>, RequestError> {
         match self {

@@ -11,7 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const MEANINGS: &[(&str, &str)] = &[
     ("all", "Apply no filter and no limit."),
     ("config", "The file with the options of a node."),
-    ("data-dir", "The directory with the data of the nodes that the command runs or opens."),
+    (
+        "data-dir",
+        "The directory with the data of the nodes that the command runs or opens.",
+    ),
     ("database", "The database that the command works on."),
     ("dry-run", "Check and show, but change nothing."),
     ("file", "Write to this file instead of standard output."),
@@ -20,7 +23,10 @@ const MEANINGS: &[(&str, &str)] = &[
     ("key-format", "The encoding of keys in arguments and output."),
     ("limit", "The most rows to print."),
     ("log-level", "The node option log.level."),
-    ("max-bytes", "The size of the changes that a feed keeps for each range."),
+    (
+        "max-bytes",
+        "The size of the changes that a feed keeps for each range.",
+    ),
     ("name", "The name of the object that the command creates."),
     ("node", "The node to act on, by ID or host name."),
     ("node-id", "The ID of a new node."),
@@ -42,7 +48,10 @@ fn flags() -> BTreeMap<String, Vec<(String, Arg)>> {
     fn collect(path: &str, command: &Command, flags: &mut BTreeMap<String, Vec<(String, Arg)>>) {
         for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
             if let Some(name) = flag.get_long().filter(|name| *name != "help") {
-                flags.entry(name.to_owned()).or_default().push((path.to_owned(), flag.clone()));
+                flags
+                    .entry(name.to_owned())
+                    .or_default()
+                    .push((path.to_owned(), flag.clone()));
             }
         }
         for command in command.get_subcommands() {
@@ -83,10 +92,17 @@ fn flags_with_the_same_description_have_the_same_name() {
     let mut names = BTreeMap::new();
     for (name, uses) in flags() {
         for (command, flag) in uses {
-            assert_eq!(flag.get_visible_aliases().unwrap_or_default(), [""; 0], "{command} --{name}");
+            assert_eq!(
+                flag.get_visible_aliases().unwrap_or_default(),
+                [""; 0],
+                "{command} --{name}"
+            );
             let help = flag.get_help().map(ToString::to_string);
             let first = names.entry(help).or_insert_with(|| name.clone());
-            assert_eq!(*first, name, "{command} describes --{name} as another command describes --{first}");
+            assert_eq!(
+                *first, name,
+                "{command} describes --{name} as another command describes --{first}"
+            );
         }
     }
 }

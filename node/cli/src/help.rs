@@ -11,7 +11,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Run a cluster", &["dev", "start", "init"]),
     ("Read and write data", &["kv", "feed", "import", "export"]),
     ("Monitor and measure", &["status", "top", "slow", "txn", "bench"]),
-    ("Manage nodes and ranges", &["node", "range", "balance", "ops", "meta"]),
+    (
+        "Manage nodes and ranges",
+        &["node", "range", "balance", "ops", "meta"],
+    ),
     ("Back up and recover", &["backup", "restore", "debug"]),
     ("Control access", &["cert", "user", "access"]),
     ("Get help", &["completions", "man", "help"]),

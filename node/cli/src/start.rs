@@ -4,7 +4,9 @@
 use super::profile::{DEV_DIRECTORY, Profile};
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_config::options::{DEV_LOG_LEVEL, DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared};
+use flotilla_config::options::{
+    DEV_LOG_LEVEL, DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared,
+};
 use flotilla_server::start;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

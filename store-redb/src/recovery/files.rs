@@ -210,11 +210,15 @@ impl Files {
 
     fn open_state(&self, path: &Path) -> Result<Arc<dyn Disk>, OpenError> {
         let sparse_log = self.is_log_sparse.then(|| self.log.clone());
-        Ok(Arc::new(open_file(path, Access::Write)?.leaving_space_for(sparse_log)))
+        Ok(Arc::new(
+            open_file(path, Access::Write)?.leaving_space_for(sparse_log),
+        ))
     }
 
     fn open_log(&self, path: &Path) -> Result<Arc<dyn Disk>, OpenError> {
-        Ok(Arc::new(open_file(path, Access::Write)?.sparse(self.is_log_sparse)))
+        Ok(Arc::new(
+            open_file(path, Access::Write)?.sparse(self.is_log_sparse),
+        ))
     }
 
     /// Gives the state file its final name, and replaces `node.redb` with the signpost. The name `node.redb`

@@ -79,7 +79,14 @@ fn a_sparse_log_takes_little_space_and_its_holes_do_not_count_as_free() {
     let free = state().space().unwrap().free;
     let log = std::fs::File::options().write(true).open(&files.log).unwrap();
     log.set_len(free + (64 << 30)).unwrap();
-    assert_eq!(state().leaving_space_for(Some(files.log.clone())).space().unwrap().free, 0);
+    assert_eq!(
+        state()
+            .leaving_space_for(Some(files.log.clone()))
+            .space()
+            .unwrap()
+            .free,
+        0
+    );
 }
 
 #[test]

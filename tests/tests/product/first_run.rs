@@ -1,11 +1,13 @@
 //! Tests what a newcomer meets first: the output of `flotilla dev`, its disk space, its restarts, and the help.
 
 use flotilla_tests::cluster::dev::{Dev, run, succeed};
-use flotilla_tests::cluster::{get, wait_until};
+use flotilla_tests::cluster::{flotilla, get, wait_until};
 use redis::{Commands, Connection};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::process::Command;
 
 const STOPPING: &str = "stopping; the data stays in ./flotilla-dev";
 
@@ -27,7 +29,10 @@ fn prints_only_the_banner(nodes: u16) {
     for start in ["first", "second"] {
         let dev = Dev::start(folder.path(), &["--nodes", &nodes.to_string()]);
         let banner = &dev.first_lines;
-        assert!(banner[0].starts_with(&format!("flotilla dev: {nodes} node")), "{start} start: {banner:#?}");
+        assert!(
+            banner[0].starts_with(&format!("flotilla dev: {nodes} node")),
+            "{start} start: {banner:#?}"
+        );
         for node in 0..nodes {
             assert_eq!(connect(dev.resp_port + node).get("absent"), Ok(None::<String>));
         }
@@ -35,9 +40,16 @@ fn prints_only_the_banner(nodes: u16) {
         let is_settled = || get(dev.http_port, "/readyz?settled").is_ok_and(|(status, _)| status == 200);
         wait_until("the cluster has settled", is_settled);
         let bytes = disk_bytes(folder.path());
-        assert!(bytes < u64::from(nodes) * (12 << 20), "{start} start: {bytes} bytes on disk");
+        assert!(
+            bytes < u64::from(nodes) * (12 << 20),
+            "{start} start: {bytes} bytes on disk"
+        );
         let (status, lines) = dev.interrupt();
-        assert_eq!((status.code(), lines), (Some(0), vec![STOPPING.to_owned()]), "{start} start");
+        assert_eq!(
+            (status.code(), lines),
+            (Some(0), vec![STOPPING.to_owned()]),
+            "{start} start"
+        );
     }
 }
 
@@ -60,9 +72,14 @@ fn five_nodes_print_only_the_banner_and_take_little_disk_space() {
 fn an_explicit_log_level_shows_the_routine_lines_and_no_hold() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--log-level", "info"]);
-    wait_until("the cluster is healthy", || run(folder.path(), "status").status.success());
+    wait_until("the cluster is healthy", || {
+        run(folder.path(), "status").status.success()
+    });
     let log = [dev.first_lines.clone(), dev.interrupt().1].concat().join("\n");
-    assert!(log.contains("flotilla starts") && log.contains("closed the state file"), "{log}");
+    assert!(
+        log.contains("flotilla starts") && log.contains("closed the state file"),
+        "{log}"
+    );
     assert!(!log.contains("0 of 0 nodes"), "{log}");
 }
 
@@ -70,19 +87,39 @@ fn an_explicit_log_level_shows_the_routine_lines_and_no_hold() {
 fn warnings_and_failed_starts_are_shown() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--nodes", "1", "--resp-password", "secret "]);
-    let taken = run(folder.path(), &format!("dev --data-dir other --resp-port {0} --http-port {1}", dev.resp_port, dev.http_port));
+    let taken = run(
+        folder.path(),
+        &format!(
+            "dev --data-dir other --resp-port {0} --http-port {1}",
+            dev.resp_port, dev.http_port
+        ),
+    );
     let error = String::from_utf8_lossy(&taken.stderr);
-    assert!(taken.status.code() == Some(74) && taken.stdout.is_empty(), "{taken:?}");
-    assert!(error.contains(&dev.http_port.to_string()) || error.contains(&dev.resp_port.to_string()), "{error}");
+    assert!(
+        taken.status.code() == Some(74) && taken.stdout.is_empty(),
+        "{taken:?}"
+    );
+    assert!(
+        error.contains(&dev.http_port.to_string()) || error.contains(&dev.resp_port.to_string()),
+        "{error}"
+    );
     let log = [dev.first_lines.clone(), dev.interrupt().1].concat().join("\n");
-    assert!(log.contains("WARN") && log.contains("an invisible character"), "{log}");
+    assert!(
+        log.contains("WARN") && log.contains("an invisible character"),
+        "{log}"
+    );
 }
 
 /// A log entry of 15 MiB needs a ring of at least 120 MiB, and is larger than the part that a new log has on disk.
 #[test]
 fn the_largest_values_and_writes_fit_and_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let options = ["--limits-value-bytes-max", "8MiB", "--limits-request-timeout", "60s"];
+    let options = [
+        "--limits-value-bytes-max",
+        "8MiB",
+        "--limits-request-timeout",
+        "60s",
+    ];
     let pairs = [("{a}1", vec![1_u8; 8 << 20]), ("{a}2", vec![2; 7 << 20])];
     let dev = Dev::start(folder.path(), &options);
     assert_eq!(connect(dev.resp_port).mset(&pairs), Ok(()));
@@ -99,39 +136,108 @@ fn a_removal_that_no_node_has_recorded_does_not_end_the_next_start() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--nodes", "4", "--ranges", "2"]);
     succeed(folder.path(), "kv put a b");
-    wait_until("node 4 has left", || run(folder.path(), "node decommission 4 --wait=50s").status.success());
+    wait_until("node 4 has left", || {
+        run(folder.path(), "node decommission 4 --wait=50s")
+            .status
+            .success()
+    });
     assert!(dev.stop().success());
     for node in 1..=4 {
-        let path = folder.path().join(format!("flotilla-dev/node-{node}/cluster.json"));
+        let path = folder
+            .path()
+            .join(format!("flotilla-dev/node-{node}/cluster.json"));
         let mut file: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-        file["left"].as_array_mut().expect("the nodes that have left").clear();
+        file["left"]
+            .as_array_mut()
+            .expect("the nodes that have left")
+            .clear();
         std::fs::write(path, file.to_string()).unwrap();
     }
     for start in ["second", "third"] {
         let dev = Dev::start(folder.path(), &["--nodes", "4", "--ranges", "2"]);
         let banner = dev.first_lines.join("\n");
-        assert!(banner.contains("flotilla dev: 3 nodes") && !banner.contains("node 4  redis"), "{start} start: {banner}");
+        assert!(
+            banner.contains("flotilla dev: 3 nodes") && !banner.contains("node 4  redis"),
+            "{start} start: {banner}"
+        );
         for node in 0..3 {
             assert_eq!(connect(dev.resp_port + node).get("a"), Ok("b".to_owned()));
         }
         // This command connects to every Redis port that client.toml lists.
-        succeed(folder.path(), "bench --api resp --op get --clients 4 --warmup 0s --duration 100ms --timeout 60s");
-        wait_until("the cluster is healthy", || run(folder.path(), "status").status.success());
+        succeed(
+            folder.path(),
+            "bench --api resp --op get --clients 4 --warmup 0s --duration 100ms --timeout 60s",
+        );
+        wait_until("the cluster is healthy", || {
+            run(folder.path(), "status").status.success()
+        });
         assert_eq!(dev.stop().code(), Some(0), "{start} start");
     }
 }
 
 #[test]
+fn a_temporary_bench_deletes_only_its_own_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let dev = Dev::start(folder.path(), &[]);
+    let mut redis = connect(dev.resp_port);
+    let bench = |flags: &str| {
+        let line = format!("bench {flags} --keys 600 --warmup 0s --duration 200ms --timeout 60s -o json");
+        succeed(folder.path(), &line);
+    };
+    // The user's keys have exactly the names that a run without --temporary uses.
+    bench("--prefill");
+    bench("--workload a");
+    let mut rows = || {
+        let mut keys: Vec<String> = redis.keys("*").unwrap();
+        keys.sort_unstable();
+        let values: Vec<Vec<u8>> = redis.mget(&keys).unwrap();
+        (keys, values)
+    };
+    let before = rows();
+    assert_eq!(before.0.len(), 1200);
+    for flags in [
+        "--seed 2",
+        "--op get --prefill --api resp",
+        "--workload d",
+        "--workload e --api resp",
+    ] {
+        bench(&format!("--temporary {flags}"));
+        assert!(rows() == before, "{flags}");
+    }
+
+    let mut endless = Command::new(flotilla());
+    endless.args(["bench", "--temporary", "--duration", "60s", "--timeout", "60s"]);
+    let mut endless = endless.current_dir(folder.path()).spawn().unwrap();
+    let count = || {
+        redis::cmd("DBSIZE")
+            .query::<u64>(&mut connect(dev.resp_port))
+            .unwrap()
+    };
+    wait_until("the run has written keys", || count() > 1200);
+    kill_process(Pid::from_child(&endless), Signal::INT).unwrap();
+    assert_eq!(endless.wait().unwrap().code(), Some(130));
+    assert!(rows() == before, "after Ctrl-C");
+}
+
+#[test]
 fn the_help_groups_all_commands_that_have_a_manual_page() {
     let folder = tempfile::tempdir().unwrap();
-    let (page, completions) = (succeed(folder.path(), "man"), succeed(folder.path(), "completions bash"));
-    let with_page = page.lines().filter_map(|line| line.strip_prefix("flotilla\\-")?.strip_suffix("(1)"));
+    let (page, completions) = (
+        succeed(folder.path(), "man"),
+        succeed(folder.path(), "completions bash"),
+    );
+    let with_page = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("flotilla\\-")?.strip_suffix("(1)"));
     let mut with_page: Vec<&str> = with_page.collect();
     with_page.sort_unstable();
     assert!(with_page.len() > 25, "{page}");
     for line in ["--help", "-h", "help"] {
         let help = succeed(folder.path(), line);
-        assert!(help.contains("\n\nRun a cluster:\n  dev ") && !help.contains(['\x1b']), "{help}");
+        assert!(
+            help.contains("\n\nRun a cluster:\n  dev ") && !help.contains(['\x1b']),
+            "{help}"
+        );
         let groups = help.lines().take_while(|line| *line != "Options:");
         let names = groups.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
         let mut names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();

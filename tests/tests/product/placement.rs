@@ -29,7 +29,8 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String
 /// they have been in contact. A range with a running operation accepts no other until it has finished.
 fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let mut said = said(cluster, node, line);
-    while matches!(&said, Err(why) if why.contains("responded recently") || why.contains("has joined the cluster yet") || why.contains("is under way in")) {
+    while matches!(&said, Err(why) if why.contains("responded recently") || why.contains("has joined the cluster yet") || why.contains("is under way in"))
+    {
         // pace: Pause before the retry, because nodes exchange heartbeats only once a second.
         std::thread::sleep(Duration::from_millis(200));
         said = self::said(cluster, node, line);

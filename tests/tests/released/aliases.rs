@@ -17,7 +17,12 @@ fn items(json: &str) -> Vec<Value> {
 fn old_spellings_work_without_a_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let succeed = |line: &str| succeed(folder.path(), line);
-    for line in ["cert ca", "cert node --id 7", "cert client --to app", "man --dir pages"] {
+    for line in [
+        "cert ca",
+        "cert node --id 7",
+        "cert client --to app",
+        "man --dir pages",
+    ] {
         succeed(line);
     }
     for file in ["certs/node-7.crt", "app/client.crt", "pages/flotilla.1"] {
@@ -32,30 +37,52 @@ fn old_spellings_work_without_a_cluster() {
 fn old_spellings_work_on_a_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path(), &["--nodes", "1", "--ranges", "1"]);
-    let (run, succeed) = (|line: &str| run(folder.path(), line), |line: &str| succeed(folder.path(), line));
+    let (run, succeed) = (
+        |line: &str| run(folder.path(), line),
+        |line: &str| succeed(folder.path(), line),
+    );
     succeed("kv put k v --db 3");
     assert_eq!(succeed("kv get k --database 3").trim_end(), "v");
     assert_eq!(run("kv get k").status.code(), Some(3));
-    let version = items(&succeed("kv get k --db 3 -o json"))[0]["version"].as_u64().unwrap();
-    let swap = |version| run(&format!("kv cas k w --db 3 --version {version}")).status.code();
+    let version = items(&succeed("kv get k --db 3 -o json"))[0]["version"]
+        .as_u64()
+        .unwrap();
+    let swap = |version| {
+        run(&format!("kv cas k w --db 3 --version {version}"))
+            .status
+            .code()
+    };
     assert_eq!([swap(version + 1), swap(version)], [Some(4), Some(0)]);
 
-    wait_until("the feed is added", || run("feed add k --db 3 --keep 7h").status.success());
+    wait_until("the feed is added", || {
+        run("feed add k --db 3 --keep 7h").status.success()
+    });
     assert!(succeed("feed ls").contains("7h"));
     assert_eq!(succeed("kv watch k --db 3 --list --count 1").lines().count(), 1);
     let too_short = run("backup follow backups --keep 1s");
-    assert!(String::from_utf8_lossy(&too_short.stderr).contains("is 1s, but must be"), "{too_short:?}");
+    assert!(
+        String::from_utf8_lossy(&too_short.stderr).contains("is 1s, but must be"),
+        "{too_short:?}"
+    );
 
-    wait_until("the range is split", || run("range split --at m").status.success());
+    wait_until("the range is split", || {
+        run("range split --at m").status.success()
+    });
     assert_eq!(items(&succeed("range ls -o json")).len(), 2);
     succeed("range hot --by writes");
     assert!(succeed("balance rules --ranges 977").contains("977"));
-    let paced = items(&succeed("bench --op get --rate 50 --warmup 0s --duration 200ms --timeout 60s -o json"));
+    let paced = items(&succeed(
+        "bench --op get --rate 50 --warmup 0s --duration 200ms --timeout 60s -o json",
+    ));
     assert_eq!(paced[0]["rate"], 50);
     assert!(dev.stop().success());
 
     std::fs::create_dir(folder.path().join("logs")).unwrap();
-    std::fs::rename(folder.path().join("flotilla-dev/node-1/log"), folder.path().join("logs/log")).unwrap();
+    std::fs::rename(
+        folder.path().join("flotilla-dev/node-1/log"),
+        folder.path().join("logs/log"),
+    )
+    .unwrap();
     succeed("debug store check flotilla-dev/node-1 --log-dir logs");
     succeed("debug isolate --data-dir flotilla-dev/node-1 --log-dir logs --nodes 1=127.0.0.1:7999");
 }

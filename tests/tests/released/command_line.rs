@@ -52,7 +52,10 @@ fn holds(old: &str, now: &[String]) -> bool {
 
 /// Returns an entry of `-h` without the short form of its flag, such as `-y, `.
 fn without_letter(entry: &str) -> &str {
-    entry.get(2..).and_then(|rest| rest.strip_prefix(", ")).unwrap_or(entry)
+    entry
+        .get(2..)
+        .and_then(|rest| rest.strip_prefix(", "))
+        .unwrap_or(entry)
 }
 
 /// Returns the head under which `-h` now lists a flag with one value, such as `--database <N>` for `--db <N>`.
@@ -61,7 +64,9 @@ fn current_head(command: &str, head: &str) -> Option<String> {
     let (flag, _value) = head.split_once(" <").filter(|(flag, _)| flag.starts_with("--"))?;
     let words = command.strip_prefix("flotilla ")?;
     let error = String::from_utf8(run(Path::new("."), &format!("{words} {flag}")).stderr).ok()?;
-    let (now, _) = error.strip_prefix("error: a value is required for '")?.split_once('\'')?;
+    let (now, _) = error
+        .strip_prefix("error: a value is required for '")?
+        .split_once('\'')?;
     Some(now.to_owned())
 }
 
@@ -100,7 +105,11 @@ fn every_command_takes_what_it_took() {
             missing.extend(complaint(command, &line, &help));
         } else if command == "flotilla dev" && line.starts_with("* ") && line.contains("--log-level") {
             // This default was raised on purpose, so that routine lines do not hide the banner.
-            missing.extend(complaint(command, &line.replace("default: info", "default: warn"), &help));
+            missing.extend(complaint(
+                command,
+                &line.replace("default: info", "default: warn"),
+                &help,
+            ));
         } else if line.starts_with("* ") && line.contains("--workers") {
             // This default follows the cores on purpose. It is still 1 on a small machine.
             missing.extend(complaint(

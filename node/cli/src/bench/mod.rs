@@ -16,6 +16,7 @@ use flotilla_bench::operation::{Mix, Operation};
 use flotilla_bench::plan::{Api, Plan};
 use flotilla_bench::report::{LoadReport, Report};
 use flotilla_bench::target::{RequestError, Target};
+use flotilla_bench::temporary::TemporaryKeys;
 use flotilla_bench::workload::Workload;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
@@ -82,6 +83,12 @@ pub(super) struct BenchArguments {
     /// Write every key once before the benchmark starts.
     #[arg(long)]
     prefill: bool,
+    /// Use keys that belong only to this run, and delete them at its end, also after Ctrl-C.
+    ///
+    /// The keys end with a random suffix. Without this flag, the run overwrites the keys that have the same names
+    /// as its own, and leaves them for later runs to read.
+    #[arg(long, conflicts_with_all = ["load_only", "skip_load"])]
+    temporary: bool,
     /// The seed for the random choice of operations and keys.
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
@@ -104,25 +111,61 @@ pub(super) fn run(arguments: &BenchArguments, output: Format) -> Result<(), Fail
     let plan = plan(arguments)?;
     runtime()?.block_on(async {
         let target = Rc::new(connect::connect(arguments).await?);
-        if arguments.load_only {
-            output::print(&render::load(&fill(target, &plan).await?, output));
-            return Ok(());
+        let measured = measure(arguments, target.clone(), &plan, output).await;
+        let Some(keys) = &plan.temporary else {
+            return measured;
+        };
+        match (measured, delete(keys, &target, &plan).await) {
+            (Err(failure), Err(left)) => {
+                output::remark(&left.message);
+                Err(failure)
+            }
+            (measured, deleted) => measured.and(deleted),
         }
-        if plan.mix.contains(Operation::Scan) {
-            preflight::require_scans(&target, &plan).await?;
-        }
-        let mut loaded = None;
-        if arguments.skip_load {
-            preflight::require_records(&target, &plan).await?;
-        } else if plan.workload.is_some() {
-            loaded = Some(fill(target.clone(), &plan).await?);
-        } else if arguments.prefill {
-            fill(target.clone(), &plan).await?;
-        }
-        let (mut report, interrupted) = load::run(target, plan).await;
-        report.load = loaded;
-        finish(report, interrupted, output)
     })
+}
+
+/// Deletes the keys of a run with `--temporary`.
+async fn delete(keys: &TemporaryKeys, target: &Target, plan: &Plan) -> Result<(), Failure> {
+    let (code, why) = tokio::select! {
+        deleted = keys.delete(target, plan) => match deleted {
+            Ok(()) => return Ok(()),
+            Err(error) => (Code::Failed, error.to_string()),
+        },
+        Ok(()) = tokio::signal::ctrl_c() => (Code::Interrupted, "interrupted".to_owned()),
+    };
+    let message = format!(
+        "cannot delete this run's keys, which end with {}: {why}",
+        keys.suffix
+    );
+    Err(Failure::new(code, message).hint("find the remaining keys with SCAN and MATCH, and delete them"))
+}
+
+/// Loads the keys if the flags ask for it, runs the load, and prints the results.
+async fn measure(
+    arguments: &BenchArguments,
+    target: Rc<Target>,
+    plan: &Plan,
+    output: Format,
+) -> Result<(), Failure> {
+    if arguments.load_only {
+        output::print(&render::load(&fill(target, plan).await?, output));
+        return Ok(());
+    }
+    if plan.mix.contains(Operation::Scan) {
+        preflight::require_scans(&target, plan).await?;
+    }
+    let mut loaded = None;
+    if arguments.skip_load {
+        preflight::require_records(&target, plan).await?;
+    } else if plan.workload.is_some() {
+        loaded = Some(fill(target.clone(), plan).await?);
+    } else if arguments.prefill {
+        fill(target.clone(), plan).await?;
+    }
+    let (mut report, interrupted) = load::run(target, plan.clone()).await;
+    report.load = loaded;
+    finish(report, interrupted, output)
 }
 
 /// Writes every key of `plan` once, and returns how long that took.
@@ -189,6 +232,7 @@ fn plan(arguments: &BenchArguments) -> Result<Plan, Failure> {
         rate: arguments.rate,
         keys: arguments.keys,
         prefix: workload.map(|_| arguments.prefix.clone()).unwrap_or_default(),
+        temporary: arguments.temporary.then(|| Rc::new(TemporaryKeys::random())),
         value_size: arguments.value_size as usize,
         duration: arguments.duration,
         warmup: arguments.warmup,

@@ -15,7 +15,10 @@ pub(crate) async fn log(mut node_list: watch::Receiver<NodeList>, node: NodeId, 
         return;
     }
     if is_dev {
-        tracing::info!(node = node.0, "this node has left the cluster, and will not be started again");
+        tracing::info!(
+            node = node.0,
+            "this node has left the cluster, and will not be started again"
+        );
     } else {
         tracing::warn!(
             node = node.0,

@@ -79,7 +79,10 @@ pub fn run_dev(
 
 /// Returns the number of Redis clients for which each node has file descriptors.
 fn room_for_clients(options: &DevOptions) -> usize {
-    let (wanted, mut settings) = (options.shared.resp.connections_max, options.shared.settings.iter());
+    let (wanted, mut settings) = (
+        options.shared.resp.connections_max,
+        options.shared.settings.iter(),
+    );
     let is_set = settings.any(|setting| setting.key == "resp.connections_max" && setting.is_set());
     let needed = if is_set { wanted } else { CLIENTS_NEEDED };
     open_files::room_for_clients(wanted, needed, options.nodes)
