@@ -143,7 +143,8 @@ impl Known {
         };
         let continues = seen.starts.last().is_some_and(|last| told.starts.contains(last));
         let adds = told.starts.last() != seen.starts.last() || told.level > seen.level;
-        // A start without its log position would hide the position that the node reports itself later.
+        // Nodes of 0.1.1 drop the log positions. Ignore such an introduction if this node has a position for the
+        // peer, because it could not be checked.
         let is_checkable = !told.records.is_empty() || !self.heard.contains_key(&node);
         continues && adds && is_checkable && self.check(node, told).is_ok()
     }

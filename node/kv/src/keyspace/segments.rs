@@ -184,8 +184,8 @@ impl Spans {
         self.segments.is_empty() && self.bytes == 0 && self.unindexed.is_none()
     }
 
-    /// Returns the time for which the range keeps a change, and the size limit of its history. The history has
-    /// one order, so these are the largest settings of all feeds.
+    /// Returns the time for which the range keeps a change, and the size limit of its history. All feeds of a
+    /// range share one history, so the largest time and size among them apply.
     pub(crate) fn retention(&self, clock: u64) -> (u64, u64) {
         let feeds = self.segments.iter().flat_map(|segment| &segment.feeds);
         let (keep_ms, bytes_max) = feeds.fold((0, 0), |(ms, bytes), feed| {

@@ -102,7 +102,7 @@ pub struct Once<'a> {
     /// The routing key of the command.
     #[serde(borrow)]
     pub key: Slice<'a>,
-    /// The mark of the command.
+    /// The ID that all retries of the command share, and under which its answer is stored.
     pub mark: Mark,
 }
 
