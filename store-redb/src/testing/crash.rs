@@ -5,7 +5,7 @@
 //! recovers each image, and compares the result with a model.
 //!
 //! A *life* is one run of the node, from its start to a crash or a shutdown. One seed determines a *chain* of
-//! lives, each of which starts from an image of the previous one. See section 12 of `DESIGN.md`.
+//! lives, each of which starts from an image of the previous one. See `CRASH-PROOF.md`.
 
 use super::bugs::{AnyBug, Bug};
 use super::disk::{Losses, Moment, Operation, Remains, SimDisk};

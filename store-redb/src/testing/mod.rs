@@ -1,8 +1,8 @@
 //! Provides the crash proof, which tests that the store loses no acknowledged write in a crash.
 //!
 //! Its parts can also be used separately: a simulated disk, a scripted node, and a model of the state that
-//! recovery must find. The module requires the feature `testing`, and does not run in production. `DESIGN.md`
-//! describes what the proof checks and how to run it.
+//! recovery must find. The module requires the feature `testing`, and does not run in production.
+//! `CRASH-PROOF.md` describes what the proof checks and how to run it.
 
 mod bugs;
 mod crash;

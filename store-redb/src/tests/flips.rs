@@ -2,7 +2,7 @@
 //!
 //! A flip must either be detected (exit code 71) or have no effect. Damaged data must never be served, and a
 //! key must never appear absent where the store's own checksums can detect the damage. The cases in which
-//! redb hides rows are counted and bounded. See "Known limits" in `DESIGN.md`.
+//! redb hides rows are counted and bounded. See "Known limits" in `RUNTIME.md`.
 
 use super::is_thorough;
 use super::world::{IDENTITY, Model, WORKERS, World, contents, options};
@@ -411,5 +411,5 @@ fn a_flip_anywhere_in_redb_is_never_read_as_another_value() {
     let noticed = count(&tally, "redb", Event::Noticed) + count(&tally, "redb", Event::Panicked);
     let hidden = count(&tally, "redb", Event::Hidden) + count(&tally, "redb", Event::Absent);
     assert!(noticed > 50, "{tally:?}");
-    assert!(hidden * 50 <= noticed, "see DESIGN.md, Known limits: {tally:?}");
+    assert!(hidden * 50 <= noticed, "see RUNTIME.md, Known limits: {tally:?}");
 }

@@ -144,12 +144,6 @@ fn sources() -> String {
 }
 
 #[test]
-fn what_looks_for_broken_splits_exists() {
-    let page = std::fs::read_to_string(root().join("tests/SPLITS.md")).unwrap();
-    require_none("tests/SPLITS.md", sources::unknown_names(&page, &sources()));
-}
-
-#[test]
 fn what_looks_for_faults_exists() {
     let page = std::fs::read_to_string(root().join("tests/FAULTS.md")).unwrap();
     require_none("tests/FAULTS.md", matrix::check(&page, &sources()));

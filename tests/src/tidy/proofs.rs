@@ -49,6 +49,7 @@ fn a_long_function_is_refused() {
 fn stubs_ignored_tests_and_bare_sleeps_are_refused() {
     assert!(complaints("//! d\nfn f() { todo!() }\n").contains("a stub"));
     assert!(complaints("//! d\n#[ignore]\n").contains("ignored test"));
+    assert!(complaints(concat!("//! d\nprintln!(\"NOT", " RUN\");\n")).contains("a skipped test"));
     assert!(complaints("//! d\nthread::sleep(d);\n").contains("a sleep needs"));
     assert_eq!(
         complaints("//! d\n// pace: a long\n// reason\nthread::sleep(d);\n"),
@@ -81,15 +82,4 @@ fn the_scanner_tells_code_from_comments_and_literals() {
     let found = scan::functions("fn a() -> [u8; 2] {\n x\n}\ntrait T { fn b(); }\nimpl X { fn c() { y }\n }");
     let names: Vec<(&str, usize)> = found.iter().map(|f| (f.name.as_str(), f.lines)).collect();
     assert_eq!(names, [("a", 1), ("c", 1)]);
-}
-
-#[test]
-fn a_page_that_names_what_is_gone_is_refused() {
-    let sources = "enum Bug {\n    IsThere,\n}\nfn it_is_still_there() {}\n";
-    let page = "`IsThere`, `it_is_still_there`, `sim --bug NAME`, `two_words`";
-    assert_eq!(sources::unknown_names(page, sources), Vec::<String>::new());
-    assert_eq!(
-        sources::unknown_names("`IsGone` `it_is_gone_now`", sources).len(),
-        2
-    );
 }

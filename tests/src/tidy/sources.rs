@@ -49,6 +49,9 @@ fn check_stubs(name: &str, text: &str, code: &str) -> Vec<String> {
                 "{here}: an ignored test looks green; delete it or run it"
             ));
         }
+        if full.contains(concat!("NOT", " RUN")) {
+            complaints.push(format!("{here}: a skipped test counts as passed; fail if something is missing"));
+        }
         let paced = is_explained || full.contains("// pace:");
         if (code.contains("::sleep(") || code.contains(" sleep(")) && !code.contains("fn ") && !paced {
             complaints.push(format!(
@@ -76,20 +79,4 @@ pub(super) fn check_words_of_places(name: &str, text: &str) -> Vec<String> {
         );
     }
     complaints
-}
-
-/// Returns the names in backticks on a page that the sources lack. It checks functions (`like_this`, with
-/// three words or more) and seeded faults (`LikeThis`).
-pub(super) fn unknown_names(page: &str, sources: &str) -> Vec<String> {
-    let named = page.split('`').skip(1).step_by(2);
-    let is_name = |name: &&str| {
-        name.chars()
-            .all(|char| char.is_ascii_alphanumeric() || char == '_')
-    };
-    let is_known = |name: &str| match name.starts_with(char::is_uppercase) {
-        true => sources.contains(&format!("    {name},\n")),
-        false => name.matches('_').count() < 2 || sources.contains(&format!("fn {name}(")),
-    };
-    let unknown = named.filter(is_name).filter(|name| !is_known(name));
-    unknown.map(|name| format!("`{name}` is nowhere")).collect()
 }
