@@ -21,12 +21,12 @@ const NODES: u64 = 3;
 
 /// An observer that counts the elections won and keeps recent worker counters.
 #[derive(Default)]
-struct Seen {
+struct ElectionObserver {
     led: AtomicU64,
     counters: Mutex<Counters>,
 }
 
-impl Observer for Seen {
+impl Observer for ElectionObserver {
     fn on_turn(&self, _worker: usize, turn: &Turn, counters: &Counters) {
         let led = turn
             .leadership
@@ -40,7 +40,7 @@ impl Observer for Seen {
     }
 }
 
-fn start(network: &MemNetwork, node: u64, groups: u64, seen: Arc<Seen>) -> Host {
+fn start(network: &MemNetwork, node: u64, groups: u64, seen: Arc<ElectionObserver>) -> Host {
     let intake = Intake::new(1, InboxLimits::default());
     let link = Arc::new(network.link(NodeId(node)));
     let disk = MemDisk::new(SyncMode::AtOnce);
@@ -136,7 +136,7 @@ fn cpu() -> Duration {
 #[expect(clippy::disallowed_methods, reason = "it measures")]
 fn run(writers: u64, groups: u64, writes: u64, bytes: usize) -> (f64, f64) {
     let network = MemNetwork::new();
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(ElectionObserver::default());
     let hosts: Vec<Host> = (1..=NODES)
         .map(|node| start(&network, node, groups, Arc::clone(&seen)))
         .collect();

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_went_on_is_told_from_one_that_went_back() {
+    fn an_advanced_disk_is_distinguished_from_a_rolled_back_one() {
         let first = [start(1, 10, 0), start(2, 20, 5)];
         let judge =
             |heard, told: &[Start]| compare(&first, 2, heard, told).map_err(|wrong| format!("{wrong:?}"));

@@ -55,7 +55,7 @@ pub(crate) struct Group {
     /// learns of a leader.
     removal_check_at: Option<Instant>,
     /// The snapshot that is replacing the log and the state, until the installation is durable.
-    pub(crate) installing: Option<Box<Installing>>,
+    pub(crate) installing: Option<Box<PendingInstall>>,
     /// The disk loads that the group's committed entries need.
     pub(crate) loads: GroupLoads,
     /// The most recent log write that was submitted. It may be durable by now.
@@ -74,7 +74,7 @@ pub(crate) struct SubmittedWrite {
 
 /// A snapshot that the replica has accepted and whose installation is not durable yet.
 #[derive(Debug)]
-pub(crate) struct Installing {
+pub(crate) struct PendingInstall {
     pub(crate) staging: StagingId,
     pub(crate) head: SnapshotHead,
     pub(crate) reply: Reply,
@@ -293,9 +293,9 @@ impl Group {
     }
 
     /// Records that a message from `replica` arrived.
-    pub(crate) fn on_heard(&mut self, replica: ReplicaId, now: Instant) {
+    pub(crate) fn on_message_from(&mut self, replica: ReplicaId, now: Instant) {
         self.uninitialized = self.uninitialized.map(|_| now);
-        self.members.on_heard(replica, now);
+        self.members.on_message_from(replica, now);
     }
 
     /// Returns the removed replicas that are due for a `Gone` notice, which informs them of their removal.

@@ -118,7 +118,7 @@ impl Inbox {
     pub fn drain(&mut self) -> Events<'_> {
         let (arrivals, events) = self.drain_all();
         // Only a worker can run a replica, and a worker does not call this method.
-        arrivals.into_iter().for_each(Relocation::dismiss);
+        arrivals.into_iter().for_each(Relocation::fail_pending);
         events
     }
 
@@ -176,7 +176,7 @@ impl Inbox {
                 std::mem::take(&mut queues.classes),
             )
         };
-        arrivals.into_iter().for_each(Relocation::dismiss);
+        arrivals.into_iter().for_each(Relocation::fail_pending);
         left.into_iter()
             .flatten()
             .for_each(|event| refuse(event, Refusal::Stopping));
@@ -281,7 +281,7 @@ impl InboxSender {
             to.shared.bell.ring();
         }
         if let Some(rejected) = rejected {
-            rejected.dismiss();
+            rejected.fail_pending();
         }
     }
 }

@@ -17,14 +17,14 @@ pub(crate) struct Members {
     id: ReplicaId,
     applied: Membership,
     home: Option<NodeId>,
-    standing: Standing,
+    standing: MemberRole,
     /// The time at which the replica last received a message or asked whether it was removed.
     last_heard: Instant,
     /// The members that need no `Contact` notice, which asks a node to create its replica. They have either
     /// sent a message to this replica or can never be created.
     heard: Vec<ReplicaId>,
     /// The replicas that were removed from the group and whose destruction is not confirmed yet.
-    departed: BTreeMap<ReplicaId, Departed>,
+    departed: BTreeMap<ReplicaId, RemovedReplica>,
     /// The nodes of replicas that sent a message but are not in any known membership. For example, a newer
     /// member may request the vote of a replica whose log lags.
     non_members: BTreeMap<ReplicaId, NodeId>,
@@ -33,26 +33,26 @@ pub(crate) struct Members {
 /// The local replica's role in the applied membership. It is cached because every visit to the group needs
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum MemberRole {
     Outside,
     Learner,
     /// A voter in either half of a joint configuration that is not about to become a learner.
     Voter,
 }
 
-impl Standing {
-    fn of(replica: ReplicaId, membership: &Membership) -> Standing {
+impl MemberRole {
+    fn of(replica: ReplicaId, membership: &Membership) -> MemberRole {
         match membership.nodes.contains_key(&replica) {
-            false => Standing::Outside,
-            true if membership.learners.contains(&replica) => Standing::Learner,
-            true => Standing::Voter,
+            false => MemberRole::Outside,
+            true if membership.learners.contains(&replica) => MemberRole::Learner,
+            true => MemberRole::Voter,
         }
     }
 }
 
 /// A replica that was removed from the group and may not know it.
 #[derive(Clone, Copy, Debug)]
-struct Departed {
+struct RemovedReplica {
     node: NodeId,
     /// The number of `Gone` notices that were sent to the replica.
     asks: u32,
@@ -60,7 +60,7 @@ struct Departed {
     next: Instant,
 }
 
-impl Departed {
+impl RemovedReplica {
     fn asked(&mut self, now: Instant) {
         let wait = GONE_INTERVAL * (1 << self.asks.min(16));
         self.next = now + wait.min(GONE_INTERVAL_MAX);
@@ -81,7 +81,7 @@ impl Members {
         Members {
             id,
             home: applied.nodes.get(&id).copied(),
-            standing: Standing::of(id, &applied),
+            standing: MemberRole::of(id, &applied),
             applied,
             last_heard: Instant(0),
             heard: Vec::new(),
@@ -102,7 +102,7 @@ impl Members {
     /// is in no membership.
     pub(crate) fn follow(&mut self, next: Membership, now: Instant) -> bool {
         self.home = next.nodes.get(&self.id).copied().or(self.home);
-        self.standing = Standing::of(self.id, &next);
+        self.standing = MemberRole::of(self.id, &next);
         let before = std::mem::replace(&mut self.applied, next);
         let here = &self.applied.nodes;
         let mut has_left = false;
@@ -110,7 +110,7 @@ impl Members {
             has_left |= replica == self.id;
             let (asks, next) = (0, now);
             if replica != self.id && self.departed.len() < DEPARTED_MAX {
-                self.departed.insert(replica, Departed { node, asks, next });
+                self.departed.insert(replica, RemovedReplica { node, asks, next });
             }
         }
         self.heard.retain(|id| here.contains_key(id));
@@ -125,7 +125,7 @@ impl Members {
 
     /// Returns `true` if the applied membership contains the local replica.
     pub(crate) fn has_this(&self) -> bool {
-        self.standing != Standing::Outside
+        self.standing != MemberRole::Outside
     }
 
     /// Remembers that the non-member `replica` sent a message from `node`, so that responses can be routed to
@@ -143,23 +143,23 @@ impl Members {
     }
 
     /// Records that a message from `replica` arrived.
-    pub(crate) fn on_heard(&mut self, replica: ReplicaId, now: Instant) {
+    pub(crate) fn on_message_from(&mut self, replica: ReplicaId, now: Instant) {
         self.last_heard = now;
-        let is_news = !self.heard.contains(&replica) && !self.has_heard_all();
+        let is_news = !self.heard.contains(&replica) && !self.has_reached_all();
         if is_news && self.applied.nodes.contains_key(&replica) {
             self.heard.push(replica);
         }
     }
 
     /// Returns `true` if no other member needs a `Contact` notice, which asks a node to create its replica.
-    fn has_heard_all(&self) -> bool {
+    fn has_reached_all(&self) -> bool {
         self.heard.len() + 1 >= self.applied.nodes.len()
     }
 
     /// Returns the receivers of `messages` that need a `Contact` notice, with their nodes. These are members
     /// that have never sent a message to this replica and that are the only member on their node.
-    pub(crate) fn unheard(&self, messages: &[Envelope]) -> BTreeMap<ReplicaId, NodeId> {
-        if self.has_heard_all() {
+    pub(crate) fn needing_contact(&self, messages: &[Envelope]) -> BTreeMap<ReplicaId, NodeId> {
+        if self.has_reached_all() {
             return BTreeMap::new();
         }
         let nodes = &self.applied.nodes;
@@ -182,7 +182,7 @@ impl Members {
             self.heard.extend(is_final.then_some(replica));
             return false;
         }
-        let is_known = |departed: &Departed| departed.node == node;
+        let is_known = |departed: &RemovedReplica| departed.node == node;
         let is_gone = is_final && self.departed.get(&replica).is_some_and(is_known);
         is_gone && self.departed.remove(&replica).is_some()
     }
@@ -222,9 +222,9 @@ impl Members {
     /// its removal in any other way.
     pub(crate) fn membership_check_at(&self, has_state: bool) -> Option<Instant> {
         let has_no_vote = match self.standing {
-            Standing::Voter => false,
-            Standing::Learner => true,
-            Standing::Outside => has_state,
+            MemberRole::Voter => false,
+            MemberRole::Learner => true,
+            MemberRole::Outside => has_state,
         };
         has_no_vote.then(|| self.last_heard + LONELY_PATIENCE)
     }

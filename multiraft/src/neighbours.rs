@@ -103,7 +103,7 @@ impl Liveness {
         self.number += 1;
         let (number, patience) = (self.number, self.patience);
         for neighbour in self.nodes.values_mut() {
-            if !neighbour.is_heard(number, patience) {
+            if !neighbour.has_recent_beat(number, patience) {
                 neighbour.lose();
                 // The node is silent, so accept beats from its previous incarnation again. That incarnation
                 // was treated as stale, but may in fact be the current one.
@@ -147,7 +147,7 @@ impl Liveness {
         {
             neighbour.echoed = neighbour.echoed.max(number);
         }
-        neighbour.presence.is_there = neighbour.is_heard(self.number, self.patience);
+        neighbour.presence.is_there = neighbour.has_recent_beat(self.number, self.patience);
     }
 
     /// Records that a leader has stopped on this node. The next beats report this, which wakes its quiescent
@@ -169,7 +169,7 @@ impl Neighbour {
     /// acknowledged one of our last `2 * patience` beats. The second limit is larger because an
     /// acknowledgement lags by one of the node's intervals plus the transit time. `number` is our current
     /// beat number.
-    fn is_heard(&self, number: u64, patience: u64) -> bool {
+    fn has_recent_beat(&self, number: u64, patience: u64) -> bool {
         self.echoed > 0 && self.heard_at + patience >= number && self.echoed + 2 * patience >= number
     }
 

@@ -12,7 +12,7 @@ use raft_core::Envelope;
 pub(crate) struct Outbox {
     /// The frames that are being filled, sorted by receiver and lane. A vector suffices because there are
     /// few.
-    open: Vec<Open>,
+    open: Vec<OpenFrame>,
     full: Vec<Outgoing>,
     is_short: bool,
     /// Whether the network is in-process, so that messages are not encoded.
@@ -20,7 +20,7 @@ pub(crate) struct Outbox {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenFrame {
     to: NodeId,
     lane: Lane,
     encoder: FrameEncoder,
@@ -109,12 +109,12 @@ impl Outbox {
         self.close_full(to, lane);
     }
 
-    fn open(&mut self, to: NodeId, lane: Lane) -> &mut Open {
+    fn open(&mut self, to: NodeId, lane: Lane) -> &mut OpenFrame {
         let place = self
             .open
             .binary_search_by_key(&(to, lane), |open| (open.to, open.lane));
         let place = place.unwrap_or_else(|place| {
-            let open = Open {
+            let open = OpenFrame {
                 to,
                 lane,
                 encoder: FrameEncoder::default(),
@@ -137,7 +137,7 @@ impl Outbox {
     }
 }
 
-impl Open {
+impl OpenFrame {
     fn is_empty(&self) -> bool {
         self.encoder.is_empty() && self.contents.is_empty()
     }
@@ -178,7 +178,7 @@ mod tests {
     use raft_core::{AppendOutcome, Message};
 
     #[test]
-    fn what_is_not_encoded_says_the_same() {
+    fn in_process_frames_have_the_contents_of_encoded_ones() {
         let frames = [false, true].map(|is_in_process| {
             let mut outbox = Outbox::new(is_in_process);
             outbox.set_short(true);

@@ -27,10 +27,10 @@ impl Relocation {
     }
 
     /// Answers the pending requests as a stopping worker does, because the new worker has stopped.
-    pub(crate) fn dismiss(mut self) {
+    pub(crate) fn fail_pending(mut self) {
         let mut answers = Answers::new();
         let refused = Outcome::Refused(Refusal::Stopping);
-        self.group.waiters.dismiss(&refused, &mut answers);
+        self.group.waiters.fail_pending(&refused, &mut answers);
         for (ticket, outcome) in answers {
             ticket.answer(outcome);
         }

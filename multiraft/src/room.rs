@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_takes_what_fits_and_no_more() {
+    fn a_turn_admits_entries_up_to_the_log_and_memory_limits() {
         let each = 100 + ENTRY_ROOM_OVERHEAD;
         let mut log = with(Room {
             log_bytes: 2 * each,
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_anew_takes_memory_from_others_and_keeps_nobody_out_for_ever() {
+    fn rewritten_rows_count_against_the_memory_limit() {
         let each = 100 + ENTRY_ROOM_OVERHEAD;
         let mut memory = with(Room {
             memory_bytes: 4 * each,
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn without_space_only_what_does_not_grow_is_taken_and_without_any_nothing() {
+    fn low_space_rejects_growing_writes_and_a_full_disk_rejects_all() {
         let space = |space| {
             with(Room {
                 space,
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_entries_those_are_taken_that_there_is_room_for() {
+    fn an_append_is_shortened_to_the_entries_that_fit() {
         let mut memory = with(Room {
             memory_bytes: 2 * (400 + ENTRY_ROOM_OVERHEAD),
             ..Room::UNBOUNDED

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn hogs_leave_something_and_what_they_take_is_shared_equally() {
+    fn greedy_groups_get_equal_shares_and_leave_a_reserve() {
         for hogs in 1..20 {
             let held = taken_by(hogs, 10_000);
             let used: usize = held.iter().sum();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_counted_before_it_matters() {
+    fn shares_are_enforced_only_above_80_percent() {
         assert!(!is_tight(80, 100));
         assert!(is_tight(81, 100));
         assert!(is_tight(100, 100) && is_fair(0, 100, 100));

@@ -40,29 +40,29 @@ impl Order {
 
 /// The outgoing snapshots of one worker, both queued and in flight.
 #[derive(Debug)]
-pub(crate) struct Shipping {
+pub(crate) struct SnapshotSender {
     /// The worker's own inbox, to which streams report their outcome. No snapshot is sent while this is
     /// `None`.
     back: Option<InboxSender>,
     /// The queued requests for each receiving node. Empty queues are removed.
     waiting: BTreeMap<NodeId, VecDeque<Order>>,
-    sending: BTreeMap<Key, Sending>,
+    sending: BTreeMap<Key, ActiveShipment>,
     most: usize,
 }
 
 #[derive(Debug)]
-struct Sending {
+struct ActiveShipment {
     node: NodeId,
     handle: BulkHandle,
     /// Whether all bytes have been sent. Cancelling the stream after that would only hide its outcome.
     is_out: Arc<AtomicBool>,
 }
 
-impl Shipping {
+impl SnapshotSender {
     /// Creates a queue that sends up to `most` snapshots at a time. If all of them go to the same node, one
     /// additional snapshot may go to another node.
-    pub(crate) fn new(most: usize) -> Shipping {
-        Shipping {
+    pub(crate) fn new(most: usize) -> SnapshotSender {
+        SnapshotSender {
             back: None,
             waiting: BTreeMap::new(),
             sending: BTreeMap::new(),
@@ -132,7 +132,7 @@ impl Shipping {
     fn next(&mut self) -> Option<Order> {
         let sent_to = |node: &NodeId| self.sending.values().filter(|it| it.node == *node).count();
         let node = *self.waiting.keys().min_by_key(|node| sent_to(node))?;
-        let has_all = |it: &Sending| it.node != node && sent_to(&it.node) == self.most;
+        let has_all = |it: &ActiveShipment| it.node != node && sent_to(&it.node) == self.most;
         let places = self.most + usize::from(self.sending.values().any(has_all));
         if self.sending.len() >= places {
             return None;
@@ -166,7 +166,7 @@ impl Shipping {
                 header: wire::encode_address(&source.order.address),
                 source: Box::new(source),
             });
-            self.sending.insert(key, Sending { node, handle, is_out });
+            self.sending.insert(key, ActiveShipment { node, handle, is_out });
         }
     }
 }

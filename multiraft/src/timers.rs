@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_pushed_back_adds_nothing_and_one_pulled_forward_counts() {
+    fn a_postponed_deadline_adds_no_timer_and_an_earlier_one_does() {
         let mut timers = Timers::default();
         let (group, mut armed) = (GroupId(3), None);
         timers.arm(group, &mut armed, None);

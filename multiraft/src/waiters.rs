@@ -18,19 +18,19 @@ use std::time::Duration;
 /// * `count()` requests count against the worker's limit, and each is answered exactly once.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    arriving: Arriving,
-    proposed: VecDeque<Proposed>,
+    arriving: NewRequests,
+    proposed: VecDeque<PendingProposal>,
     /// The membership change that this replica proposed and that is not complete yet.
-    changing: Option<Changing>,
+    changing: Option<PendingChange>,
     /// Whether the replica leads, according to the last leadership change that it reported.
     pub(crate) leads: bool,
     /// The time at which the pending proposals are answered with `Unknown`. Set when leadership is lost while
     /// proposals are pending.
     give_up_at: Option<Instant>,
     asked: BTreeMap<ReadId, Vec<Query>>,
-    granted: Vec<Granted>,
+    granted: Vec<GrantedReads>,
     /// Granted reads that wait for a load from the disk, oldest first.
-    loading: VecDeque<(LoadId, Granted)>,
+    loading: VecDeque<(LoadId, GrantedReads)>,
     reads: usize,
     /// The payload bytes of the proposals that were accepted and not answered yet.
     bytes: usize,
@@ -44,7 +44,7 @@ pub(crate) type Answers = Vec<(Ticket, Outcome)>;
 
 /// The requests that arrived in this turn and have not been passed to the replica yet.
 #[derive(Debug, Default)]
-struct Arriving {
+struct NewRequests {
     reads: Vec<(ReadPolicy, Query)>,
     payloads: Vec<Bytes>,
     tickets: Vec<(Ticket, usize)>,
@@ -94,7 +94,7 @@ pub(crate) struct ReadHorizon {
 
 /// A proposal that is in the log and not applied yet.
 #[derive(Debug)]
-struct Proposed {
+struct PendingProposal {
     id: EntryId,
     ticket: Ticket,
     bytes: usize,
@@ -103,14 +103,14 @@ struct Proposed {
 /// A membership change in flight. It is complete when a membership that is not joint is applied at or after
 /// its first entry.
 #[derive(Debug)]
-struct Changing {
+struct PendingChange {
     id: EntryId,
     ticket: Ticket,
 }
 
 /// Reads that may be answered once `index` is applied.
 #[derive(Debug)]
-struct Granted {
+struct GrantedReads {
     index: Index,
     /// The leader's time when the reads were granted.
     stamp: Stamp,
@@ -122,7 +122,7 @@ struct Granted {
     queries: Vec<Query>,
 }
 
-impl Granted {
+impl GrantedReads {
     fn is_due(&self, ReadHorizon { applied, ahead }: ReadHorizon) -> bool {
         self.index <= applied || self.index <= ahead && self.held_at != Some(applied)
     }
@@ -234,7 +234,7 @@ impl Waiters {
     /// Refuses this turn's proposals that their sinks do not allow in `term`, and keeps the order of the
     /// others.
     fn refuse_withdrawn(&mut self, term: Term, answers: &mut Answers) {
-        let Arriving {
+        let NewRequests {
             payloads, tickets, ..
         } = &mut self.arriving;
         let mut kept = 0;
@@ -270,7 +270,7 @@ impl Waiters {
         self.give_up_from(*range.start(), answers);
         for (index, (ticket, bytes)) in (range.start().0..).zip(tickets.drain(..)) {
             let index = Index(index);
-            self.proposed.push_back(Proposed {
+            self.proposed.push_back(PendingProposal {
                 id: EntryId { term, index },
                 ticket,
                 bytes,
@@ -294,7 +294,7 @@ impl Waiters {
                 self.give_up_change(answers);
                 let term = replica.last().term;
                 let id = EntryId { term, index };
-                self.changing = Some(Changing { id, ticket });
+                self.changing = Some(PendingChange { id, ticket });
                 true
             }
             Err(refused) => {
@@ -333,7 +333,7 @@ impl Waiters {
     /// Records that a quorum has confirmed the leadership on which the reads of `grant` rely.
     pub(crate) fn on_granted(&mut self, grant: ReadGrant, stamp: Stamp, until: Instant) {
         if let Some(queries) = self.asked.remove(&grant.read) {
-            self.granted.push(Granted {
+            self.granted.push(GrantedReads {
                 index: grant.index,
                 stamp,
                 until,
@@ -370,7 +370,7 @@ impl Waiters {
 
     /// Answers the proposal that waits for the index of `applied`, if there is one.
     fn complete(&mut self, replica: &Replica, applied: EntryId, result: Bytes, answers: &mut Answers) {
-        let is_later = |first: &Proposed| first.id.index > applied.index;
+        let is_later = |first: &PendingProposal| first.id.index > applied.index;
         if self.proposed.front().is_none_or(is_later) {
             return;
         }
@@ -406,7 +406,7 @@ impl Waiters {
     /// Answers the proposals that an installed snapshot covers with `Unknown`, because a snapshot does not
     /// show which entries it contains.
     pub(crate) fn on_installed(&mut self, snapshot: Index, answers: &mut Answers) {
-        let is_covered = |first: &Proposed| first.id.index <= snapshot;
+        let is_covered = |first: &PendingProposal| first.id.index <= snapshot;
         while self.proposed.front().is_some_and(is_covered) {
             let lost = self.proposed.pop_front().expect("there is a first one");
             self.bytes -= lost.bytes;
@@ -444,7 +444,7 @@ impl Waiters {
         let (mut early, mut left) = (Vec::new(), Vec::new());
         let applied = horizon.applied;
         for granted in self.granted.extract_if(.., |granted| granted.is_due(horizon)) {
-            let Granted {
+            let GrantedReads {
                 index, stamp, until, ..
             } = granted;
             let unapplied = (index > applied).then(|| Unapplied::in_log(replica, applied, index));
@@ -465,7 +465,8 @@ impl Waiters {
                     Ok(None) => held.push(query),
                     Err(load) => {
                         let queries = vec![query];
-                        self.loading.push_back((load, Granted { queries, ..granted }));
+                        self.loading
+                            .push_back((load, GrantedReads { queries, ..granted }));
                     }
                 }
                 if is_late() {
@@ -473,7 +474,7 @@ impl Waiters {
                 }
             }
             if !held.is_empty() {
-                left.push(Granted {
+                left.push(GrantedReads {
                     held_at: Some(applied),
                     queries: held,
                     ..granted
@@ -481,7 +482,7 @@ impl Waiters {
             }
             if queries.len() > 0 {
                 let queries = queries.collect();
-                left.push(Granted { queries, ..granted });
+                left.push(GrantedReads { queries, ..granted });
             }
         }
         self.granted.append(&mut left);
@@ -501,7 +502,7 @@ impl Waiters {
         let stamp = early.iter().map(|(stamp, ..)| *stamp).max().expect("not empty");
         match replica.propose_stamp(now, stamp) {
             Ok(index) => {
-                let granted = early.into_iter().map(|(stamp, until, query)| Granted {
+                let granted = early.into_iter().map(|(stamp, until, query)| GrantedReads {
                     index,
                     stamp,
                     until,
@@ -573,7 +574,7 @@ impl Waiters {
 
     /// Answers all pending requests because the worker stops or the replica is destroyed. Proposals that are
     /// already in the log get `Unknown`, and all other requests get `refused`.
-    pub(crate) fn dismiss(&mut self, refused: &Outcome, answers: &mut Answers) {
+    pub(crate) fn fail_pending(&mut self, refused: &Outcome, answers: &mut Answers) {
         let all = std::mem::take(self);
         let arriving = all.arriving.tickets.into_iter().map(|(ticket, _)| ticket);
         let loading = all.loading.into_iter().map(|(_, granted)| granted);

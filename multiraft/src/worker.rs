@@ -56,11 +56,11 @@ use crate::limits::{APPEND_BYTES_MAX, READS_BYTES_SOFT, READS_TIME_SOFT, WAKES_P
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::room::Allowance;
-use crate::shipping::Shipping;
+use crate::shipping::SnapshotSender;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::timers::Timers;
 use crate::types::{GroupId, Instant, Stamp};
-use applying::Applying;
+use applying::ApplyState;
 use backpressure::Backpressure;
 use checkpoints::Checkpoints;
 use clock::Moment;
@@ -90,7 +90,7 @@ pub struct Worker<S, N, M> {
 
     groups: Groups,
     timers: Timers,
-    busy: Busy,
+    busy: WorkList,
     /// The groups that had work in the last turn.
     touched: Vec<GroupId>,
     /// The number of quiescent groups.
@@ -103,9 +103,9 @@ pub struct Worker<S, N, M> {
     requests: Requests,
     allowance: Allowance,
     output: Output,
-    applying: Applying,
+    applying: ApplyState,
     checkpoints: Checkpoints,
-    shipping: Shipping,
+    shipping: SnapshotSender,
     liveness: PeerLiveness,
     backpressure: Backpressure,
 
@@ -122,7 +122,7 @@ type Groups = IndexMap<GroupId, Box<Group>, BuildHasherDefault<IdHasher>>;
 /// The list of groups that have work, and the state of the disk that is passed to each replica when it is
 /// visited.
 #[derive(Debug, Default)]
-struct Busy {
+struct WorkList {
     /// The groups that have work in this turn or in the next one.
     groups: Vec<GroupId>,
     /// The time since which a log batch has been in flight without the store completing any batch. `None` if
@@ -168,7 +168,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             machine,
             groups: Groups::default(),
             timers: Timers::default(),
-            busy: Busy::default(),
+            busy: WorkList::default(),
             touched: Vec::new(),
             resting: 0,
             lifecycle: Lifecycle::default(),
@@ -178,9 +178,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             requests: Requests::default(),
             allowance: Allowance::default(),
             output: Output::new(is_in_process),
-            applying: Applying::default(),
+            applying: ApplyState::default(),
             checkpoints: Checkpoints::default(),
-            shipping: Shipping::new(snapshots_max),
+            shipping: SnapshotSender::new(snapshots_max),
             liveness: PeerLiveness::default(),
             backpressure: Backpressure::default(),
             moment: Moment { now, wall: None },
@@ -497,7 +497,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 }
 
 /// Adds the group to the list of groups with work, unless it is already listed, and returns its replica.
-fn touch<'a>(busy: &mut Busy, id: GroupId, group: &'a mut Group) -> &'a mut Replica {
+fn touch<'a>(busy: &mut WorkList, id: GroupId, group: &'a mut Group) -> &'a mut Replica {
     let (is_new, replica) = group.enter(busy.waiting_since);
     if is_new {
         busy.groups.push(id);

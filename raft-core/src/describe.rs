@@ -38,9 +38,9 @@ impl Display for Mark {
 }
 
 /// Formats a replica ID, or `none` if there is none.
-struct Maybe(Option<ReplicaId>);
+struct OptionalId(Option<ReplicaId>);
 
-impl Display for Maybe {
+impl Display for OptionalId {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self.0 {
             Some(replica) => write!(f, "{replica}"),
@@ -81,7 +81,7 @@ impl Display for Membership {
 
 impl Display for HardState {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "term={} vote={}", self.term, Maybe(self.vote))
+        write!(f, "term={} vote={}", self.term, OptionalId(self.vote))
     }
 }
 
@@ -212,7 +212,7 @@ impl Display for SnapshotOutcome {
 impl Display for Refused {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         match self {
-            Refused::NotLeader(leader) => write!(f, "not leader, leader={}", Maybe(*leader)),
+            Refused::NotLeader(leader) => write!(f, "not leader, leader={}", OptionalId(*leader)),
             Refused::Overloaded => write!(f, "overloaded"),
             Refused::Transferring => write!(f, "transferring"),
             Refused::NotVoter => write!(f, "not a voter"),
@@ -284,7 +284,7 @@ impl Display for RoleKind {
 impl Display for Status {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let HardState { term, vote } = self.hard_state;
-        let (id, role, vote) = (self.id, self.role, Maybe(vote));
+        let (id, role, vote) = (self.id, self.role, OptionalId(vote));
         write!(f, "{id}@{term} {role} last={} vote={vote}", self.last)?;
         if let Some(leader) = self.leader.filter(|leader| *leader != id) {
             write!(f, " leader={leader}")?;

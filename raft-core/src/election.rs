@@ -224,7 +224,7 @@ impl Replica {
             Some(transfer) if transfer.target != target => return Err(Refused::Transferring),
             Some(_) => return Ok(()),
             None if target == self.id => return Ok(()),
-            None => leader.stir(),
+            None => leader.end_quiescence(),
         }
         leader.transfer = Some(Transfer {
             target,

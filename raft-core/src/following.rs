@@ -115,7 +115,7 @@ impl Replica {
             Index(0)
         };
         let pledge = self.pledge();
-        let rests = rest && self.lie_down(commit);
+        let rests = rest && self.quiesce_follower(commit);
         self.send(
             from,
             Message::HeartbeatReply {
@@ -131,7 +131,7 @@ impl Replica {
 
     /// Sends a pending acknowledgement once its entries are durable. An acknowledgement is pending if its
     /// write was already in flight when the append arrived.
-    pub(crate) fn pay_owed_acknowledgement(&mut self) {
+    pub(crate) fn send_pending_acknowledgement(&mut self) {
         let durable = self.writes.durable();
         let is_term_durable = self.is_term_durable();
         let Role::Follower(follower) = &mut self.role else {

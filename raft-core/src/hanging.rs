@@ -35,7 +35,7 @@ use std::time::Duration;
 
 /// The timer that detects a hung disk.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct HangTimer {
     /// The time since which the disk has had a pending write without completing any. `None` if no write is
     /// pending.
     waiting_since: Option<Instant>,
@@ -43,11 +43,11 @@ pub(crate) struct Patience {
     limit: Duration,
 }
 
-impl Patience {
-    pub(crate) fn new(options: &Options, seed: u64) -> Patience {
+impl HangTimer {
+    pub(crate) fn new(options: &Options, seed: u64) -> HangTimer {
         let most = options.election_timeout_max;
         let spread = Rng::new(seed.rotate_left(17)).duration(Duration::ZERO, most);
-        Patience {
+        HangTimer {
             waiting_since: None,
             limit: most * DISK_TIMEOUTS + spread,
         }
@@ -84,7 +84,7 @@ impl Replica {
 
     /// Steps down if this leader's disk is hung and enough other voters are alive to elect a successor
     /// without it. Returns `true` if it stepped down.
-    pub(crate) fn give_way(&mut self) -> bool {
+    pub(crate) fn step_down_if_hung(&mut self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
@@ -108,7 +108,7 @@ impl Replica {
     /// disk, which is better than accepting a request that it cannot complete.
     pub(crate) fn begin_request(&mut self, now: Instant) -> Result<(), Refused> {
         self.advance_clock(now);
-        match self.give_way() {
+        match self.step_down_if_hung() {
             true => Err(Refused::NotLeader(None)),
             false => Ok(()),
         }

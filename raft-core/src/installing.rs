@@ -48,7 +48,7 @@ impl Replica {
             return Err(Ignored::StaleTerm);
         }
         self.follow(from);
-        self.stir(); // like any message from the leader, this wakes a quiescent follower
+        self.end_quiescence(); // like any message from the leader, this wakes a quiescent follower
         if self.installing.is_some() {
             return Err(Ignored::Installing);
         }

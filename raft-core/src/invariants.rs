@@ -11,7 +11,7 @@ use crate::types::{EntryId, HardState, Index};
 
 /// The state at the previous check, for the invariants that restrict how the state may change.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct LastCheck {
     hard: HardState,
     commit: EntryId,
 }

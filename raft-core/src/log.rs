@@ -28,7 +28,7 @@ use std::collections::VecDeque;
 pub(crate) struct Log {
     truncated: EntryId,
     /// The first index of each term after `truncated`.
-    terms: VecDeque<Beginning>,
+    terms: VecDeque<TermStart>,
     /// The last index that is not in memory and must be fetched. Later entries are in `tail`, followed by
     /// `open`.
     cold: Index,
@@ -50,7 +50,7 @@ pub(crate) struct Log {
 
 /// The first index of a term in the log.
 #[derive(Clone, Copy, Debug)]
-struct Beginning {
+struct TermStart {
     first: Index,
     term: Term,
 }
@@ -179,7 +179,7 @@ impl Log {
                 "I2: {id} cannot follow {last}"
             );
             if id.term > last.term || self.terms.is_empty() {
-                self.terms.push_back(Beginning {
+                self.terms.push_back(TermStart {
                     first: id.index,
                     term: id.term,
                 });

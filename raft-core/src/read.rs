@@ -46,13 +46,13 @@ pub enum ReadPolicy {
 /// The pending reads at a leader, from both its own host and its followers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingRead>,
     flight: Option<Flight>,
 }
 
 /// A pending read that must see the log up to `index`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingRead {
     reader: Reader,
     index: Index,
 }
@@ -67,23 +67,23 @@ enum Reader {
 #[derive(Clone, Debug)]
 struct Flight {
     round: Round,
-    reads: Vec<Waiting>,
+    reads: Vec<PendingRead>,
 }
 
 impl Reads {
     /// Queues a read from the local host that must see the log up to `index`.
     pub(crate) fn add(&mut self, read: ReadId, index: Index) {
         let reader = Reader::Host(read);
-        self.waiting.push(Waiting { reader, index });
+        self.waiting.push(PendingRead { reader, index });
     }
 
     /// Queues a follower's `ReadIndex` request. It replaces any queued request from the same follower.
     fn add_for(&mut self, follower: ReplicaId, request: u64, index: Index) {
         let is_older =
-            |waiting: &Waiting| matches!(waiting.reader, Reader::Follower(id, _) if id == follower);
+            |waiting: &PendingRead| matches!(waiting.reader, Reader::Follower(id, _) if id == follower);
         self.waiting.retain(|waiting| !is_older(waiting));
         let reader = Reader::Follower(follower, request);
-        self.waiting.push(Waiting { reader, index });
+        self.waiting.push(PendingRead { reader, index });
     }
 
     /// Returns `true` if no read is pending.
@@ -107,7 +107,7 @@ impl Reads {
     }
 
     /// Removes and returns the reads that are confirmed by a quorum's response to `round`.
-    fn confirm(&mut self, round: Round) -> Vec<Waiting> {
+    fn confirm(&mut self, round: Round) -> Vec<PendingRead> {
         match self.flight.take_if(|flight| flight.round <= round) {
             Some(flight) => flight.reads,
             None => Vec::new(),
@@ -115,7 +115,7 @@ impl Reads {
     }
 
     /// Removes and returns the reads that are not assigned to a round of heartbeats yet.
-    fn take_waiting(&mut self) -> Vec<Waiting> {
+    fn take_waiting(&mut self) -> Vec<PendingRead> {
         std::mem::take(&mut self.waiting)
     }
 
@@ -154,7 +154,7 @@ impl Rounds {
 
 /// The pending reads of a follower, which asks the leader for a read index.
 #[derive(Clone, Debug)]
-pub(crate) struct Asking {
+pub(crate) struct FollowerReads {
     /// The ID of the last `ReadIndex` request. It starts at a random value, so that a response to a request
     /// from before a restart is not mistaken for a current one (etcd #20418).
     number: u64,
@@ -174,9 +174,9 @@ struct Question {
     reads: Vec<ReadId>,
 }
 
-impl Asking {
-    pub(crate) fn new(seed: u64) -> Asking {
-        Asking {
+impl FollowerReads {
+    pub(crate) fn new(seed: u64) -> FollowerReads {
+        FollowerReads {
             number: match bugs::is_on(Bug::QuestionReused) {
                 true => 0,
                 false => Rng::new(!seed).next() >> 20,
@@ -264,7 +264,7 @@ impl Replica {
         };
         match &mut self.role {
             Role::Leader(leader) if !is_known => {
-                leader.stir();
+                leader.end_quiescence();
                 leader.reads.add(read, index);
             }
             _ => self.outbox.reads.push(ReadGrant { read, index }),
@@ -273,7 +273,7 @@ impl Replica {
     }
 
     pub(crate) fn on_read_index(&mut self, from: ReplicaId, request: u64) -> Result<(), Ignored> {
-        self.hear(from)?;
+        self.record_contact(from)?;
         if let Role::Leader(leader) = &mut self.role {
             let index = self.marks.commit.max(leader.first);
             leader.reads.add_for(from, request, index);
@@ -368,8 +368,8 @@ impl Replica {
         quorum::agreed(self.memberships.members(), pledged).unwrap_or_default()
     }
 
-    fn grant(&mut self, reads: Vec<Waiting>) {
-        for Waiting { reader, index } in reads {
+    fn grant(&mut self, reads: Vec<PendingRead>) {
+        for PendingRead { reader, index } in reads {
             match reader {
                 Reader::Host(read) => self.outbox.reads.push(ReadGrant { read, index }),
                 Reader::Follower(id, request) => self.send(id, Message::ReadIndexReply { request, index }),
@@ -393,7 +393,7 @@ impl Replica {
             Some((_, index)) => self.outbox.reads.push(ReadGrant { read, index }),
             None if self.leader().is_none() || self.is_mute() => return refused,
             None => {
-                self.stir();
+                self.end_quiescence();
                 self.asking.waiting.push(read);
             }
         }

@@ -6,15 +6,15 @@
 
 use crate::bugs::{self, Bug};
 use crate::entries::Entries;
-use crate::hanging::Patience;
-use crate::invariants::Checked;
+use crate::hanging::HangTimer;
+use crate::invariants::LastCheck;
 use crate::limits::{COMMITTED_BYTES_MAX, TAIL_STRETCH};
 use crate::log::Log;
 use crate::membership::{MemberChange, Memberships};
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::options::Options;
 use crate::progress::Progress;
-use crate::read::{Asking, ReadPolicy};
+use crate::read::{FollowerReads, ReadPolicy};
 use crate::ready::{
     Ignored, Lapse, LeadershipChange, LogFetch, OrderId, ReadGrant, Ready, Refused, Snapshot, SnapshotOrder,
     SnapshotOutcome, Status,
@@ -111,7 +111,7 @@ pub struct Replica {
     /// The time at which this replica's lease promise expires. Until then it supports no other candidate.
     /// After a restart, this covers any promise that it may have made before.
     pub(crate) pledged_until: Instant,
-    pub(crate) asking: Asking,
+    pub(crate) asking: FollowerReads,
     pub(crate) outbox: Outbox,
     pub(crate) shipments: Shipments,
     /// The last index of the snapshot that is being installed, until the install is durable.
@@ -119,14 +119,14 @@ pub struct Replica {
     /// Whether the replica needs a snapshot before it accepts entries. See `awaits_state`.
     pub(crate) is_stateless: bool,
     /// The detector for a hung disk.
-    pub(crate) patience: Patience,
+    pub(crate) patience: HangTimer,
     /// The last entry that this replica had acknowledged but has since lost. See `lapses.rs`.
     pub(crate) confirmed: EntryId,
     /// The most recently reported state losses, which are not reported again.
     pub(crate) lapses: Vec<Lapse>,
     /// The term and leader last reported in `Ready`.
     pub(crate) reported: (Term, Option<ReplicaId>),
-    pub(crate) checked: Checked,
+    pub(crate) checked: LastCheck,
 }
 
 /// The indexes that track the progress of entries from commit to checkpoint (I3).
@@ -215,7 +215,7 @@ impl Replica {
         } else {
             Duration::ZERO
         };
-        let patience = Patience::new(&options, seed ^ id.0);
+        let patience = HangTimer::new(&options, seed ^ id.0);
         let mut replica = Replica {
             id,
             options,
@@ -237,7 +237,7 @@ impl Replica {
                 released: Index(0),
             },
             pledged_until: now + silence,
-            asking: Asking::new(seed ^ id.0.rotate_left(32)),
+            asking: FollowerReads::new(seed ^ id.0.rotate_left(32)),
             outbox: Outbox::default(),
             shipments: Shipments::default(),
             installing: None,
@@ -246,7 +246,7 @@ impl Replica {
             confirmed: EntryId::ZERO,
             lapses: Vec::new(),
             reported: (hard.term, None),
-            checked: Checked::default(),
+            checked: LastCheck::default(),
         };
         replica.evict();
         replica.check_invariants();
@@ -573,7 +573,7 @@ impl Replica {
     /// when the node stops responding and `true` when it is back. If the node has restarted, make both calls.
     pub fn on_support(&mut self, now: Instant, peer: ReplicaId, is_there: bool) {
         self.advance_clock(now);
-        self.heed_support(peer, is_there);
+        self.on_node_reachability(peer, is_there);
         self.check_input();
     }
 
@@ -593,7 +593,7 @@ impl Replica {
         self.finish_install();
         self.count_own_vote();
         self.advance_commit();
-        self.pay_owed_acknowledgement();
+        self.send_pending_acknowledgement();
         self.check_input();
     }
 
@@ -846,7 +846,7 @@ impl Replica {
             return Err(Ignored::WrongReplica);
         }
         if self.is_leader() || self.leader() == Some(from) {
-            self.stir();
+            self.end_quiescence();
         }
         match message {
             Message::PreVote { last } if term >= self.hard.term => return self.on_pre_vote(from, term, last),

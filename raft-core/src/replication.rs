@@ -68,7 +68,7 @@ impl Replica {
     /// Appends an entry of the current term to the end of the log, and returns its index. This is the only
     /// way in which a leader changes its log (I6).
     pub(crate) fn append_own(&mut self, payload: Payload) -> Index {
-        self.stir();
+        self.end_quiescence();
         let id = EntryId {
             term: self.hard.term,
             index: self.log.last().index.next(),
@@ -104,7 +104,7 @@ impl Replica {
         }
         let base = self.log.truncated().index;
         let now = self.now;
-        let (peer, _) = self.hear(from)?;
+        let (peer, _) = self.record_contact(from)?;
         let is_news = peer.on_matched(now, index);
         peer.leave_snapshot(base);
         if is_news {
@@ -122,7 +122,7 @@ impl Replica {
     ) -> Result<(), Ignored> {
         let guess = self.log.last_not_after(hint).index;
         let now = self.now;
-        let (peer, _) = self.hear(from)?;
+        let (peer, _) = self.record_contact(from)?;
         if bugs::is_on(Bug::RejectionAcknowledges) && previous > Index(0) {
             peer.on_matched(now, previous);
             self.advance_commit();
@@ -152,7 +152,7 @@ impl Replica {
         let base = self.log.truncated().index;
         let now = self.now;
         let pledged = self.pledged_until(round, pledge);
-        let (peer, options) = self.hear(from)?;
+        let (peer, options) = self.record_contact(from)?;
         if round == Round(0) {
             return Ok(()); // round 0 marks a response that only reports a term (see `refuse_stale`)
         }
@@ -186,7 +186,7 @@ impl Replica {
 
     /// Records a message from peer `from` to this leader, and returns the peer's state. Any such message may
     /// allow more appends, so this also schedules a check for them.
-    pub(crate) fn hear(&mut self, from: ReplicaId) -> Result<(&mut Peer, &Options), Ignored> {
+    pub(crate) fn record_contact(&mut self, from: ReplicaId) -> Result<(&mut Peer, &Options), Ignored> {
         let Role::Leader(leader) = &mut self.role else {
             return Err(Ignored::StaleReply);
         };
@@ -258,7 +258,7 @@ impl Replica {
     /// Performs the leader's periodic work. It steps down if its disk is hung or the quorum is unreachable,
     /// expires a leadership transfer, and sends heartbeats.
     pub(crate) fn tick_leader(&mut self) {
-        if self.give_way() {
+        if self.step_down_if_hung() {
             return;
         }
         let is_deaf = self.quorum_contact() + self.options.election_timeout_max <= self.now;

@@ -37,11 +37,11 @@ impl Replica {
     }
 
     /// Wakes a quiescent replica. Its timers resume where they were paused.
-    pub(crate) fn stir(&mut self) {
+    pub(crate) fn end_quiescence(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => follower.rests = false,
             Role::PreCandidate(_) | Role::Candidate(_) => {}
-            Role::Leader(leader) => leader.stir(),
+            Role::Leader(leader) => leader.end_quiescence(),
         }
     }
 
@@ -82,7 +82,7 @@ impl Replica {
 
     /// Quiesces this follower at the request of its leader, whose commit index is `commit`. Returns `false`
     /// and stays active if quiescence is off, entries or state are missing, or a read is pending.
-    pub(crate) fn lie_down(&mut self, commit: Index) -> bool {
+    pub(crate) fn quiesce_follower(&mut self, commit: Index) -> bool {
         let may_rest = self.options.rests
             && self.is_all_settled(commit)
             && !self.is_stateless
@@ -131,12 +131,12 @@ impl Replica {
     }
 
     /// Handles the host's report that the node of `peer` became unreachable or reachable.
-    pub(crate) fn heed_support(&mut self, peer: ReplicaId, is_there: bool) {
+    pub(crate) fn on_node_reachability(&mut self, peer: ReplicaId, is_there: bool) {
         if bugs::is_on(Bug::SleepsThroughLoss) {
             return;
         }
         if let Role::Leader(leader) = &mut self.role {
-            heed_peer(leader, peer, is_there);
+            on_peer_reachability(leader, peer, is_there);
         } else if self.is_resting() && self.leader() == Some(peer) && !is_there {
             self.lose_leader();
         }
@@ -159,19 +159,19 @@ impl Replica {
 
 /// Records a change in the reachability of a peer's node, and wakes the leader. A peer that returns may lack
 /// entries, and one that disappears may leave no quorum.
-fn heed_peer(leader: &mut Leader, peer: ReplicaId, is_there: bool) {
+fn on_peer_reachability(leader: &mut Leader, peer: ReplicaId, is_there: bool) {
     if let Some(peer) = leader.peer(peer)
         && peer.is_lost == is_there
     {
         peer.is_lost = !is_there;
-        leader.stir();
+        leader.end_quiescence();
     }
 }
 
 impl Leader {
     /// Wakes a quiescent leader. It discards the peers' reports of quiescence, because any of them may have
     /// woken up too.
-    pub(crate) fn stir(&mut self) {
+    pub(crate) fn end_quiescence(&mut self) {
         if std::mem::take(&mut self.rests) {
             let peers = self.peers.iter_mut();
             peers.for_each(|peer| peer.rested = (Round(0), Index(0)));

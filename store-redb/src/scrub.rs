@@ -154,7 +154,7 @@ pub(crate) struct Reader<'a> {
 impl Reader<'_> {
     /// Continues to verify the tables listed in `all` until `budget` is spent. Returns `true` if all tables
     /// are verified.
-    pub(crate) fn go_on(
+    pub(crate) fn verify_tables(
         &self,
         all: Tree,
         tables: &mut Tables,
@@ -172,7 +172,7 @@ impl Reader<'_> {
                 rows: 0,
                 since: self.changes,
             }));
-            if !self.go_on_in(tree, rest, budget, row)? {
+            if !self.verify_table(tree, rest, budget, row)? {
                 return Ok(false);
             }
             tables.done = tables.rest.take().map(|rest| rest.name);
@@ -217,7 +217,7 @@ impl Reader<'_> {
     ///
     /// redb's system tables, for which `row` is `None`, are verified in one step. They are small, and do not
     /// order their keys as bytes.
-    fn go_on_in(
+    fn verify_table(
         &self,
         tree: Tree,
         rest: &mut TableProgress,

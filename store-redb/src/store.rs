@@ -15,7 +15,7 @@ use crate::limits::{GRACE, GRACE_LOOK, MARKER_AT, MERGE_THREADS_MAX};
 use crate::locks::lock;
 use crate::log::file::length_of;
 use crate::options::{Identity, Options};
-use crate::recovery::convert::{convert, rehearse};
+use crate::recovery::convert::{convert, recover_on_overlay};
 use crate::recovery::files::Files;
 use crate::recovery::one_disk::split;
 use crate::recovery::pair::remember_stop;
@@ -167,7 +167,7 @@ impl Store {
     pub fn open_on(disk: Arc<dyn Disk>, identity: Identity, options: Options) -> Result<Opened, OpenError> {
         options.check().map_err(OpenError::Options)?;
         if (1..MARKER_AT).contains(&length_of(&*disk)?) {
-            rehearse(&disk, identity, &options)?;
+            recover_on_overlay(&disk, identity, &options)?;
         }
         Store::open_disks(&split(disk)?, identity, options)
     }

@@ -7,14 +7,14 @@
 use crate::bulk;
 use crate::calls;
 use crate::framing::{FrameError, Stream};
-use crate::hello::{self, Heard, Hello, HelloError, Purpose, StreamKind};
+use crate::hello::{self, Hello, HelloError, Purpose, ReceivedHello, StreamKind};
 use crate::identity::{CertifiedName, SHARED_NODE_ID, certified_name, certified_or_shared_name};
 use crate::limits::{
     BACKOFF_MAX, CLIENT_RECEIVE_WINDOW, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, HANDSHAKES_UNVALIDATED_MAX,
     REFUSAL_LOG_INTERVAL, SETTLING,
 };
-use crate::link::{self, Greeted};
-use crate::peer::{Declined, Peer, Process};
+use crate::link::{self, GreetedConnection};
+use crate::peer::{LinkRejection, Peer, Process};
 use crate::refusal::{self, By, Code, MUST_END, Refusal, describe, refusal_of_hello};
 use crate::tls::{ALPN_CLIENT, ALPN_PEER};
 use crate::transport::{Client, ClientSession, Shared};
@@ -34,7 +34,7 @@ use tokio::time::timeout;
 
 /// The reason why an incoming connection was not accepted.
 #[derive(Debug, Error)]
-enum Refused {
+enum AcceptFailure {
     #[error("{}", describe(.0))]
     Connection(#[from] ConnectionError),
     #[error("the handshake did not complete within {HANDSHAKE_TIMEOUT:?}")]
@@ -50,34 +50,34 @@ enum Refused {
     #[error("{0}")]
     Hello(#[from] HelloError),
     #[error("{0}")]
-    Declined(#[from] Declined),
+    Declined(#[from] LinkRejection),
     #[error("bulk stream refused: this process of node {0} has no link")]
     NotLinked(u64),
     #[error("too many clients are connected")]
     TooManyClients,
 }
 
-impl Refused {
+impl AcceptFailure {
     /// Returns which side refused the connection, and why. Returns `None` if it was not a refusal, for
     /// example because the remote side disconnected or another link is already up.
     fn refusal(&self) -> Option<(By, Refusal)> {
         let refusal = match self {
-            Refused::Connection(error) => return refusal::refusal(error),
-            Refused::Declined(declined) => declined.refusal()?,
-            Refused::Timeout => Refusal::Timeout,
-            Refused::NotANode(_) | Refused::Identity(_) => Refusal::NotANode,
-            Refused::Protocol => Refusal::Protocol,
-            Refused::NotAMember(..) => Refusal::NotAMember,
-            Refused::Hello(error) => refusal_of_hello(error),
-            Refused::NotLinked(_) => Refusal::Other,
-            Refused::TooManyClients => Refusal::Busy,
+            AcceptFailure::Connection(error) => return refusal::refusal(error),
+            AcceptFailure::Declined(declined) => declined.refusal()?,
+            AcceptFailure::Timeout => Refusal::Timeout,
+            AcceptFailure::NotANode(_) | AcceptFailure::Identity(_) => Refusal::NotANode,
+            AcceptFailure::Protocol => Refusal::Protocol,
+            AcceptFailure::NotAMember(..) => Refusal::NotAMember,
+            AcceptFailure::Hello(error) => refusal_of_hello(error),
+            AcceptFailure::NotLinked(_) => Refusal::Other,
+            AcceptFailure::TooManyClients => Refusal::Busy,
         };
         Some((By::Us, refusal))
     }
 
     fn code(&self) -> Code {
         match (self, self.refusal()) {
-            (Refused::Declined(declined), _) => declined.code(),
+            (AcceptFailure::Declined(declined), _) => declined.code(),
             (_, Some((_, refusal))) => refusal.code(),
             (_, None) => Code::Refused,
         }
@@ -107,9 +107,11 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
             let taken = take(&shared, incoming).await;
             drop(room);
             match taken {
-                Ok(Taken::Node(peer, link)) => link::run(shared, peer, link).await,
-                Ok(Taken::Bulk(peer, connection)) => bulk::serve(shared, peer, connection).await,
-                Ok(Taken::Client(connection, name)) => serve_client(shared, connection, name).await,
+                Ok(AcceptedConnection::Node(peer, link)) => link::run(shared, peer, link).await,
+                Ok(AcceptedConnection::Bulk(peer, connection)) => bulk::serve(shared, peer, connection).await,
+                Ok(AcceptedConnection::Client(connection, name)) => {
+                    serve_client(shared, connection, name).await
+                }
                 Err(why) => {
                     if let Some((by, refusal)) = why.refusal() {
                         shared.refusals.count(by, refusal);
@@ -127,7 +129,7 @@ pub(crate) async fn accept_all(shared: Arc<Shared>) {
 /// Records a connection attempt by an unknown node, and returns `true` if such attempts have continued for
 /// `SETTLING`. A short burst is normal, because a new node connects before all members know that it joined.
 /// `calls` holds the times of the first and the latest attempt.
-fn goes_on(calls: &mut Option<[Instant; 2]>, now: Instant) -> bool {
+fn is_persistent(calls: &mut Option<[Instant; 2]>, now: Instant) -> bool {
     let recent = calls.filter(|[_, last]| now.duration_since(*last) < BACKOFF_MAX * 8);
     let first = recent.map_or(now, |[first, _]| first);
     *calls = Some([first, now]);
@@ -136,7 +138,7 @@ fn goes_on(calls: &mut Option<[Instant; 2]>, now: Instant) -> bool {
 
 /// Logs refused connections, with at most one warning per `REFUSAL_LOG_INTERVAL`. The limit is needed
 /// because any remote host can cause a refusal and could otherwise flood the log.
-async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, Refused)>) {
+async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, AcceptFailure)>) {
     let mut last: Option<Instant> = None;
     let mut silent = 0_u64;
     let mut unknown_nodes = None;
@@ -145,7 +147,7 @@ async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, Refused)>) {
             tracing::debug!(%address, %why, "connection not accepted");
             continue;
         };
-        if reason == Refusal::NotAMember && !goes_on(&mut unknown_nodes, Instant::now()) {
+        if reason == Refusal::NotAMember && !is_persistent(&mut unknown_nodes, Instant::now()) {
             tracing::debug!(%address, %reason, %why, "connection refused");
             continue;
         }
@@ -159,24 +161,24 @@ async fn log_refusals(mut refusals: mpsc::Receiver<(SocketAddr, Refused)>) {
     }
 }
 
-enum Taken {
+enum AcceptedConnection {
     Bulk(Arc<Peer>, Connection),
     Node(Arc<Peer>, Arc<link::Link>),
     Client(Connection, CertifiedName),
 }
 
-async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<Taken, Refused> {
+async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<AcceptedConnection, AcceptFailure> {
     let begun = Instant::now();
     // Read the certificate version before the handshake. If the certificate is renewed in between, the link
     // is then recorded with an older version than it uses, never with a newer one.
     let (_, credentials) = shared.dialing();
     let connection = timeout(HANDSHAKE_TIMEOUT, incoming.accept()?)
         .await
-        .map_err(|_| Refused::Timeout)??;
+        .map_err(|_| AcceptFailure::Timeout)??;
     let left = HANDSHAKE_TIMEOUT.saturating_sub(begun.elapsed());
     let taken = timeout(left, welcome(shared, &connection, credentials))
         .await
-        .unwrap_or(Err(Refused::Timeout));
+        .unwrap_or(Err(AcceptFailure::Timeout));
     taken.map_err(|refused| {
         // Prefer the remote side's close reason to the local error that the close caused.
         if let Some(closed @ ConnectionError::ApplicationClosed(_)) = connection.close_reason() {
@@ -187,13 +189,17 @@ async fn take(shared: &Arc<Shared>, incoming: Incoming) -> Result<Taken, Refused
     })
 }
 
-async fn welcome(shared: &Arc<Shared>, connection: &Connection, credentials: u64) -> Result<Taken, Refused> {
+async fn welcome(
+    shared: &Arc<Shared>,
+    connection: &Connection,
+    credentials: u64,
+) -> Result<AcceptedConnection, AcceptFailure> {
     let name = peer_name(shared, connection)?;
     match (alpn(connection).as_deref(), name) {
         (Some(ALPN_PEER), CertifiedName::Node(id)) => welcome_node(shared, connection, id, credentials).await,
-        (Some(ALPN_PEER), other) => Err(Refused::NotANode(other)),
-        (Some(ALPN_CLIENT), name) => Ok(Taken::Client(connection.clone(), name)),
-        _ => Err(Refused::Protocol),
+        (Some(ALPN_PEER), other) => Err(AcceptFailure::NotANode(other)),
+        (Some(ALPN_CLIENT), name) => Ok(AcceptedConnection::Client(connection.clone(), name)),
+        _ => Err(AcceptFailure::Protocol),
     }
 }
 
@@ -202,13 +208,13 @@ async fn welcome_node(
     connection: &Connection,
     certified: NodeId,
     credentials: u64,
-) -> Result<Taken, Refused> {
+) -> Result<AcceptedConnection, AcceptFailure> {
     let (send, mut receive) = connection.accept_bi().await?;
     match hello::read_kind(&mut receive).await? {
         StreamKind::Hello => {}
         other => return Err(HelloError::Unexpected(other).into()),
     }
-    let Heard { hello: theirs, wire } = hello::hear(receive).await?;
+    let ReceivedHello { hello: theirs, wire } = hello::read_hello(receive).await?;
     let id = match certified {
         SHARED_NODE_ID => theirs.sender(),
         named => named,
@@ -216,21 +222,21 @@ async fn welcome_node(
     theirs.check(shared.us.cluster, id, shared.us.node)?;
     let Some(peer) = shared.peer(id) else {
         if let Some(why) = shared.sinks.gate.banned(id) {
-            return Err(Declined::NotAdmitted(format!("{why}; {MUST_END}")).into());
+            return Err(LinkRejection::NotAdmitted(format!("{why}; {MUST_END}")).into());
         }
         shared.sinks.gate.stranger(id, &theirs.introduction);
-        return Err(Refused::NotAMember(id.0, shared.us.node.0));
+        return Err(AcceptFailure::NotAMember(id.0, shared.us.node.0));
     };
     if theirs.purpose == Purpose::Bulk {
         return welcome_bulk(shared, connection, peer, (&theirs, send)).await;
     }
     let at = connection.remote_address();
-    twins::look_where_known(shared, &peer, &theirs, at).await;
+    twins::dial_known_address(shared, &peer, &theirs, at).await;
     twins::admit(shared, &peer, &theirs, at).await?;
     if let Some(given_up) = connection.close_reason() {
         return Err(given_up.into()); // a closed connection must not replace a live link
     }
-    let greeted = Greeted {
+    let greeted = GreetedConnection {
         connection: connection.clone(),
         dialer: id,
         process: Process::of(&theirs),
@@ -240,10 +246,10 @@ async fn welcome_node(
     let link = peer.adopt(shared, greeted)?;
     // The link is now installed in `peer`. If the response cannot be sent, that is handled as a lost link.
     let ours = Hello::new(&shared.us, id, theirs.purpose);
-    if let Err(error) = hello::say(&ours, Stream::new(send)).await {
+    if let Err(error) = hello::send_hello(&ours, Stream::new(send)).await {
         tracing::debug!(peer = id.0, %error, "cannot send the hello response");
     }
-    Ok(Taken::Node(peer, link))
+    Ok(AcceptedConnection::Node(peer, link))
 }
 
 /// Accepts a connection for a bulk stream and responds to its hello. Only the process that holds the current
@@ -253,19 +259,19 @@ async fn welcome_bulk(
     connection: &Connection,
     peer: Arc<Peer>,
     (theirs, send): (&Hello, SendStream),
-) -> Result<Taken, Refused> {
+) -> Result<AcceptedConnection, AcceptFailure> {
     let linked = peer
         .link()
         .is_some_and(|link| link.process == Process::of(theirs));
     if !linked {
-        return Err(Refused::NotLinked(peer.id.0));
+        return Err(AcceptFailure::NotLinked(peer.id.0));
     }
     let ours = Hello::new(&shared.us, peer.id, Purpose::Bulk);
-    hello::say(&ours, Stream::new(send)).await?;
-    Ok(Taken::Bulk(peer, connection.clone()))
+    hello::send_hello(&ours, Stream::new(send)).await?;
+    Ok(AcceptedConnection::Bulk(peer, connection.clone()))
 }
 
-fn peer_name(shared: &Shared, connection: &Connection) -> Result<CertifiedName, Refused> {
+fn peer_name(shared: &Shared, connection: &Connection) -> Result<CertifiedName, AcceptFailure> {
     let certificate = peer_certificate(connection);
     Ok(match shared.accepts_shared {
         true => certified_or_shared_name(&certificate)?,
@@ -294,7 +300,7 @@ fn alpn(connection: &Connection) -> Option<Vec<u8>> {
 async fn serve_client(shared: Arc<Shared>, connection: Connection, name: CertifiedName) {
     let Ok(_room) = shared.clients.clone().try_acquire_owned() else {
         shared.refusals.count(By::Us, Refusal::Busy);
-        let refused = Refused::TooManyClients;
+        let refused = AcceptFailure::TooManyClients;
         return connection.close(refused.code().into(), refused.to_string().as_bytes());
     };
     connection.set_receive_window(CLIENT_RECEIVE_WINDOW.into());
@@ -367,9 +373,9 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_stranger_is_news_when_it_goes_on_calling() {
+    fn an_unknown_caller_is_reported_only_after_repeated_calls() {
         let (mut calls, start) = (None, Instant::now());
-        let mut call = |seconds| goes_on(&mut calls, start + Duration::from_secs(seconds));
+        let mut call = |seconds| is_persistent(&mut calls, start + Duration::from_secs(seconds));
         assert_eq!([call(0), call(1), call(2), call(3)], [false, false, true, true]);
         assert!(!call(600), "another one");
     }

@@ -35,7 +35,7 @@ use crate::limits::{
     BULK_ANSWER_TIMEOUT, BULK_BURST, BULK_GOODBYE_TIMEOUT, BULK_IN_MAX, BULK_OUT_MAX, BULK_PIECES_AHEAD,
     BULK_REFUSAL_WAIT, BULK_REFUSED_PAUSE_MAX, BULK_REFUSED_ROUND_TRIPS, BULK_STALL_TIMEOUT, PIECE_BYTES_MAX,
 };
-use crate::link::Greeted;
+use crate::link::GreetedConnection;
 use crate::peer::Peer;
 use crate::refusal::Code;
 use crate::transport::Shared;
@@ -103,7 +103,7 @@ impl BulkRoom {
 
 /// The reason why a bulk stream failed before the receiver responded.
 #[derive(Debug, Error)]
-enum Broken {
+enum StreamFailure {
     #[error("{0}")]
     Dial(#[from] DialError),
     #[error("{0}")]
@@ -149,7 +149,7 @@ pub(crate) fn send(shared: &Arc<Shared>, handle: &tokio::runtime::Handle, bulk: 
 }
 
 /// The result of reading the next piece from a `BulkSource`.
-enum Pulled {
+enum SourceRead {
     Piece(Bytes),
     End,
     Failed(String),
@@ -157,20 +157,20 @@ enum Pulled {
 
 /// Reads pieces from `source` on a blocking thread, up to `BULK_PIECES_AHEAD` in advance. Returns a channel
 /// that yields the pieces, and a channel through which the caller reports the outcome to the source.
-fn pull(mut source: Box<dyn BulkSource>) -> (mpsc::Receiver<Pulled>, oneshot::Sender<BulkOutcome>) {
+fn pull(mut source: Box<dyn BulkSource>) -> (mpsc::Receiver<SourceRead>, oneshot::Sender<BulkOutcome>) {
     let (pieces, pulled) = mpsc::channel(BULK_PIECES_AHEAD);
     let (outcome, ended) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
         loop {
             let next = match source.next() {
                 Ok(Some(piece)) if piece.is_empty() || piece.len() > BULK_PIECE_BYTES_MAX => {
-                    Pulled::Failed(format!("invalid piece size: {} bytes", piece.len()))
+                    SourceRead::Failed(format!("invalid piece size: {} bytes", piece.len()))
                 }
-                Ok(Some(piece)) => Pulled::Piece(piece),
-                Ok(None) => Pulled::End,
-                Err(why) => Pulled::Failed(why),
+                Ok(Some(piece)) => SourceRead::Piece(piece),
+                Ok(None) => SourceRead::End,
+                Err(why) => SourceRead::Failed(why),
             };
-            let last = !matches!(next, Pulled::Piece(_));
+            let last = !matches!(next, SourceRead::Piece(_));
             if pieces.blocking_send(next).is_err() || last {
                 break;
             }
@@ -185,7 +185,7 @@ async fn run(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     header: Bytes,
-    pieces: mpsc::Receiver<Pulled>,
+    pieces: mpsc::Receiver<SourceRead>,
     mut cancelled: watch::Receiver<bool>,
 ) -> BulkOutcome {
     let cancelled = async {
@@ -205,7 +205,7 @@ async fn transfer(
     shared: &Arc<Shared>,
     peer: &Arc<Peer>,
     header: Bytes,
-    pieces: mpsc::Receiver<Pulled>,
+    pieces: mpsc::Receiver<SourceRead>,
 ) -> BulkOutcome {
     let connection = match connect(shared, peer).await {
         Ok(greeted) => greeted.connection,
@@ -216,7 +216,7 @@ async fn transfer(
             return BulkOutcome::NotSent(error.to_string());
         }
     };
-    let outcome = talk(shared, &connection, header, pieces).await;
+    let outcome = exchange_pieces(shared, &connection, header, pieces).await;
     connection.close(Code::Done.into(), b"the bulk stream has ended");
     if matches!(outcome, Ok(BulkOutcome::Refused(_) | BulkOutcome::NotSent(_))) {
         // pace: wait before reporting the refusal, so that the application's retries use little of a slow
@@ -229,7 +229,7 @@ async fn transfer(
 /// Opens a bulk connection to `peer` at its known address. If that fails and the peer dialed the current
 /// link, tries the address that it dialed from. This reaches a node that has moved before its new address is
 /// known here.
-async fn connect(shared: &Shared, peer: &Peer) -> Result<Greeted, DialError> {
+async fn connect(shared: &Shared, peer: &Peer) -> Result<GreetedConnection, DialError> {
     let known = dial::connect(shared, peer, Purpose::Bulk, 0).await;
     let (Err(_), Some(link)) = (&known, peer.link().filter(|link| link.dialer == peer.id)) else {
         return known;
@@ -238,12 +238,12 @@ async fn connect(shared: &Shared, peer: &Peer) -> Result<Greeted, DialError> {
     seen.or(known)
 }
 
-async fn talk(
+async fn exchange_pieces(
     shared: &Shared,
     connection: &Connection,
     header: Bytes,
-    mut pieces: mpsc::Receiver<Pulled>,
-) -> Result<BulkOutcome, Broken> {
+    mut pieces: mpsc::Receiver<SourceRead>,
+) -> Result<BulkOutcome, StreamFailure> {
     let (send, receive) = connection.open_bi().await?;
     let mut stream = hello::begin(send, StreamKind::Bulk, 0).await?;
     let mut batch = Batch::default();
@@ -251,17 +251,17 @@ async fn talk(
     batch.put(header);
     batch.write(&mut stream).await?;
     match write_pieces(shared, connection, &mut stream, &mut pieces).await {
-        Ok(Written::All) => stream.finish(),
-        Ok(Written::Cancelled(why)) => return Ok(BulkOutcome::Cancelled(why)),
+        Ok(WriteEnd::All) => stream.finish(),
+        Ok(WriteEnd::Cancelled(why)) => return Ok(BulkOutcome::Cancelled(why)),
         // A receiver that refuses the transfer sends its response and then stops the stream.
-        Err(Broken::Write(quinn::WriteError::Stopped(_))) => {}
+        Err(StreamFailure::Write(quinn::WriteError::Stopped(_))) => {}
         Err(broken) => return Err(broken),
     }
     let answer = timeout(BULK_ANSWER_TIMEOUT, read_answer(receive)).await;
-    answer.map_err(|_| Broken::NoAnswer)?
+    answer.map_err(|_| StreamFailure::NoAnswer)?
 }
 
-enum Written {
+enum WriteEnd {
     All,
     Cancelled(String),
 }
@@ -270,13 +270,13 @@ async fn write_pieces(
     shared: &Shared,
     connection: &Connection,
     stream: &mut Stream,
-    pieces: &mut mpsc::Receiver<Pulled>,
-) -> Result<Written, Broken> {
+    pieces: &mut mpsc::Receiver<SourceRead>,
+) -> Result<WriteEnd, StreamFailure> {
     let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
     let mut batch = Batch::default();
     loop {
         match pieces.recv().await {
-            Some(Pulled::Piece(piece)) => {
+            Some(SourceRead::Piece(piece)) => {
                 let is_first = total == 0;
                 checksum.update(&piece);
                 total += piece.len() as u64;
@@ -287,9 +287,9 @@ async fn write_pieces(
                     sleep(connection.rtt() * 2 + BULK_REFUSAL_WAIT).await;
                 }
             }
-            Some(Pulled::End) => break,
-            Some(Pulled::Failed(why)) => return Ok(Written::Cancelled(why)),
-            None => return Ok(Written::Cancelled("the source of the stream stopped".to_owned())),
+            Some(SourceRead::End) => break,
+            Some(SourceRead::Failed(why)) => return Ok(WriteEnd::Cancelled(why)),
+            None => return Ok(WriteEnd::Cancelled("the source of the stream stopped".to_owned())),
         }
     }
     let mut end = BytesMut::new();
@@ -299,7 +299,7 @@ async fn write_pieces(
     batch.begin(end.len());
     batch.put(end.freeze());
     batch.write(stream).await?;
-    Ok(Written::All)
+    Ok(WriteEnd::All)
 }
 
 /// Writes one piece in small parts at the token bucket's rate, so that bulk data never occupies the single
@@ -309,7 +309,7 @@ async fn write_piece(
     stream: &mut Stream,
     batch: &mut Batch,
     mut piece: Bytes,
-) -> Result<(), Broken> {
+) -> Result<(), StreamFailure> {
     batch.begin(KIND + piece.len());
     batch.put(Bytes::from_static(&[PIECE]));
     while !piece.is_empty() {
@@ -318,22 +318,22 @@ async fn write_piece(
         shared.bulk.bucket.take(bytes).await;
         batch.put(part);
         let written = timeout(BULK_STALL_TIMEOUT, batch.write(stream)).await;
-        written.map_err(|_| Broken::Stalled)??;
+        written.map_err(|_| StreamFailure::Stalled)??;
         shared.bulk.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
     Ok(())
 }
 
-async fn read_answer(stream: RecvStream) -> Result<BulkOutcome, Broken> {
+async fn read_answer(stream: RecvStream) -> Result<BulkOutcome, StreamFailure> {
     let mut reader = FrameReader::new(stream, KIND..=KIND + BULK_ANSWER_BYTES_MAX);
-    let mut answer = reader.next().await?.ok_or(Broken::Garbled)?;
+    let mut answer = reader.next().await?.ok_or(StreamFailure::Garbled)?;
     let kind = answer.get_u8();
     let words = |answer: &Bytes| String::from_utf8_lossy(answer).into_owned();
     match kind {
         TAKEN => Ok(BulkOutcome::Taken(Bytes::copy_from_slice(&answer))),
         REFUSED => Ok(BulkOutcome::Refused(words(&answer))),
         BUSY => Ok(BulkOutcome::NotSent(words(&answer))),
-        _ => Err(Broken::Garbled),
+        _ => Err(StreamFailure::Garbled),
     }
 }
 
@@ -354,7 +354,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: Arc<Peer>, connection: Conn
     connection.close(Code::Done.into(), b"the bulk stream has ended");
 }
 
-async fn receive(shared: &Shared, peer: &Peer, connection: &Connection) -> Result<(), Broken> {
+async fn receive(shared: &Shared, peer: &Peer, connection: &Connection) -> Result<(), StreamFailure> {
     let (send, mut stream) = connection.accept_bi().await?;
     let kind = hello::read_kind(&mut stream).await?;
     if kind != StreamKind::Bulk {
@@ -363,7 +363,9 @@ async fn receive(shared: &Shared, peer: &Peer, connection: &Connection) -> Resul
     let longest = BULK_HEADER_BYTES_MAX.max(KIND + BULK_PIECE_BYTES_MAX);
     let mut reader = FrameReader::new(stream, 0..=longest);
     let header = timeout(BULK_STALL_TIMEOUT, reader.next()).await;
-    let header = header.map_err(|_| Broken::Stalled)??.ok_or(Broken::Garbled)?;
+    let header = header
+        .map_err(|_| StreamFailure::Stalled)??
+        .ok_or(StreamFailure::Garbled)?;
     let Ok(_room) = shared.bulk.incoming.clone().try_acquire_owned() else {
         return answer(send, BUSY, b"too many bulk streams are being received").await;
     };
@@ -377,7 +379,7 @@ async fn receive(shared: &Shared, peer: &Peer, connection: &Connection) -> Resul
 }
 
 /// An item passed to the thread that runs a `BulkReceiver`.
-enum Arrived {
+enum ReceiverInput {
     Piece(Bytes),
     End,
 }
@@ -388,7 +390,7 @@ async fn read_pieces(
     shared: &Shared,
     reader: &mut FrameReader,
     receiver: Box<dyn BulkReceiver>,
-) -> Result<Result<Bytes, String>, Broken> {
+) -> Result<Result<Bytes, String>, StreamFailure> {
     let (pieces, receiving) = hand_over(receiver);
     let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
     loop {
@@ -396,42 +398,44 @@ async fn read_pieces(
             message = timeout(BULK_STALL_TIMEOUT, reader.next()) => message,
             () = pieces.closed() => break, // the `BulkReceiver` has refused the stream
         };
-        let message = message.map_err(|_| Broken::Stalled)??;
-        let arrived = match cut(message.ok_or(Broken::Garbled)?)? {
+        let message = message.map_err(|_| StreamFailure::Stalled)??;
+        let arrived = match cut(message.ok_or(StreamFailure::Garbled)?)? {
             Message::Piece(piece) => {
                 checksum.update(&piece);
                 total += piece.len() as u64;
                 let bytes = piece.len() as u64;
                 shared.bulk.received_bytes.fetch_add(bytes, Ordering::Relaxed);
-                Arrived::Piece(piece)
+                ReceiverInput::Piece(piece)
             }
-            Message::End(bytes, sum) if (bytes, sum) == (total, checksum.clone().finalize()) => Arrived::End,
+            Message::End(bytes, sum) if (bytes, sum) == (total, checksum.clone().finalize()) => {
+                ReceiverInput::End
+            }
             Message::End(bytes, _) => {
                 return Ok(Err(format!(
                     "{total} bytes do not match the trailer of {bytes} bytes"
                 )));
             }
         };
-        let last = matches!(arrived, Arrived::End);
+        let last = matches!(arrived, ReceiverInput::End);
         // Sending fails if the receiver has refused the stream, because its thread has then exited.
         if pieces.send(arrived).await.is_err() || last {
             break;
         }
     }
-    let ended = receiving.await.map_err(|_| Broken::Garbled)?;
+    let ended = receiving.await.map_err(|_| StreamFailure::Garbled)?;
     Ok(ended)
 }
 
 /// Runs `receiver` on a blocking thread. Returns the channel that feeds it and a handle for its result.
 fn hand_over(
     mut receiver: Box<dyn BulkReceiver>,
-) -> (mpsc::Sender<Arrived>, JoinHandle<Result<Bytes, String>>) {
+) -> (mpsc::Sender<ReceiverInput>, JoinHandle<Result<Bytes, String>>) {
     let (pieces, mut arrived) = mpsc::channel(BULK_PIECES_AHEAD);
     let receiving = tokio::task::spawn_blocking(move || {
         while let Some(next) = arrived.blocking_recv() {
             match next {
-                Arrived::Piece(piece) => receiver.piece(piece)?,
-                Arrived::End => return receiver.finish(),
+                ReceiverInput::Piece(piece) => receiver.piece(piece)?,
+                ReceiverInput::End => return receiver.finish(),
             }
         }
         Err("the stream was interrupted".to_owned())
@@ -444,16 +448,16 @@ enum Message {
     End(u64, u32),
 }
 
-fn cut(mut message: Bytes) -> Result<Message, Broken> {
-    let kind = message.try_get_u8().map_err(|_| Broken::Garbled)?;
+fn cut(mut message: Bytes) -> Result<Message, StreamFailure> {
+    let kind = message.try_get_u8().map_err(|_| StreamFailure::Garbled)?;
     match (kind, message.len()) {
         (PIECE, 1..) => Ok(Message::Piece(message)),
         (END, 12) => Ok(Message::End(message.get_u64(), message.get_u32())),
-        _ => Err(Broken::Garbled),
+        _ => Err(StreamFailure::Garbled),
     }
 }
 
-async fn answer(send: quinn::SendStream, kind: u8, words: &[u8]) -> Result<(), Broken> {
+async fn answer(send: quinn::SendStream, kind: u8, words: &[u8]) -> Result<(), StreamFailure> {
     let mut stream = Stream::new(send);
     let words = &words[..words.len().min(BULK_ANSWER_BYTES_MAX)];
     let mut batch = Batch::default();

@@ -31,7 +31,7 @@ use crate::framing::{FrameError, FrameReader, Stream};
 use crate::limits::{
     CALL_BYTES_MAX, CALLS_BYTES_MAX, CALLS_MAX, REPLIES_BYTES_MAX, REQUESTS_MAX, WRITE_BYTES,
 };
-use crate::writing::{self, Message, More, Outbound};
+use crate::writing::{self, Message, Outbound, QueueOutlook};
 use bytes::{Buf, Bytes};
 use quinn::RecvStream;
 use std::collections::{HashMap, VecDeque};
@@ -73,20 +73,20 @@ pub enum NotSent {
 
 /// A callback that receives the outcome of a call. It runs on a network thread, or on the caller's thread if
 /// the call is not sent. It must not block, and must not call the transport while it holds a lock of its own.
-pub(crate) type Done = Box<dyn FnOnce(Result<Bytes, CallError>) + Send>;
+pub(crate) type CallCallback = Box<dyn FnOnce(Result<Bytes, CallError>) + Send>;
 
 /// The result of queueing a call. A rejected call returns its callback together with the reason.
-pub(crate) type Admitted = Result<(), (Done, NotSent)>;
+pub(crate) type QueueOutcome = Result<(), (CallCallback, NotSent)>;
 
 struct Call {
     number: u64,
     payload: Bytes,
-    done: Done,
+    done: CallCallback,
 }
 
-struct Sent {
+struct SentCall {
     bytes: usize,
-    done: Done,
+    done: CallCallback,
 }
 
 /// The outgoing calls of one link, both those waiting to be written and those waiting for a reply.
@@ -101,7 +101,7 @@ struct CallState {
     /// The total payload bytes of the calls in `unsent` and `sent`.
     bytes: usize,
     unsent: VecDeque<Call>,
-    sent: HashMap<u64, Sent>,
+    sent: HashMap<u64, SentCall>,
     /// The tasks that wait for the reply to a liveness probe. `probed` is `false` while a probe still has to
     /// be written.
     probes: Vec<oneshot::Sender<()>>,
@@ -127,7 +127,11 @@ impl CallQueue {
 
     /// Queues a call. If a limit is exceeded, the inner error returns `done` with the reason. If the queue is
     /// closed, the outer error returns both arguments, so that the caller can try another link.
-    pub(crate) fn push(&self, payload: Bytes, done: Done) -> Result<Admitted, (Bytes, Done)> {
+    pub(crate) fn push(
+        &self,
+        payload: Bytes,
+        done: CallCallback,
+    ) -> Result<QueueOutcome, (Bytes, CallCallback)> {
         let mut state = self.lock();
         if !state.open {
             return Err((payload, done));
@@ -227,7 +231,7 @@ impl CallQueue {
 
 impl Outbound for CallQueue {
     /// Adds calls to `batch`, up to the size of one write, and moves them from `unsent` to `sent`.
-    fn take(&self, batch: &mut Vec<Message>) -> More {
+    fn take(&self, batch: &mut Vec<Message>) -> QueueOutlook {
         let mut state = self.lock();
         if !std::mem::replace(&mut state.probed, true) {
             batch.push(Message::Numbered(PROBE, Bytes::new()));
@@ -237,14 +241,18 @@ impl Outbound for CallQueue {
             && let Some(call) = state.unsent.pop_front()
         {
             bytes += call.payload.len() + NUMBER;
-            let sent = Sent {
+            let sent = SentCall {
                 bytes: call.payload.len(),
                 done: call.done,
             };
             state.sent.insert(call.number, sent);
             batch.push(Message::Numbered(call.number, call.payload));
         }
-        if state.open { More::Later } else { More::Never }
+        if state.open {
+            QueueOutlook::Later
+        } else {
+            QueueOutlook::Never
+        }
     }
 
     fn wake(&self) -> &Notify {
@@ -420,7 +428,7 @@ impl ReplyQueue {
 }
 
 impl Outbound for ReplyQueue {
-    fn take(&self, batch: &mut Vec<Message>) -> More {
+    fn take(&self, batch: &mut Vec<Message>) -> QueueOutlook {
         let mut state = self.lock();
         let mut bytes = 0;
         while bytes < WRITE_BYTES
@@ -436,9 +444,9 @@ impl Outbound for ReplyQueue {
         }
         let answered = state.finished && state.requests == 0;
         if state.open && !answered {
-            More::Later
+            QueueOutlook::Later
         } else {
-            More::Never
+            QueueOutlook::Never
         }
     }
 
@@ -448,9 +456,9 @@ impl Outbound for ReplyQueue {
 }
 
 /// A guard that closes the reply queue however its stream ends, so that late replies do not accumulate.
-struct Closing(Arc<ReplyQueue>);
+struct CloseOnDrop(Arc<ReplyQueue>);
 
-impl Drop for Closing {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -463,7 +471,7 @@ pub(crate) async fn serve(
     deliver: impl FnMut(Bytes, Reply),
 ) -> Result<(), FrameError> {
     let queue = Arc::new(ReplyQueue::new());
-    let _closing = Closing(queue.clone());
+    let _closing = CloseOnDrop(queue.clone());
     let reading = read_requests(&queue, FrameReader::new(stream.1, LENGTHS), deliver);
     let writing = writing::write_all(&*queue, stream.0);
     tokio::try_join!(reading, writing).map(|_| ())
@@ -531,13 +539,13 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_queue_gives_calls_back_and_writes_what_it_took() {
+    fn a_finished_queue_rejects_new_calls_and_writes_accepted_ones() {
         let queue = CallQueue::new();
         assert_eq!(push(&queue, &Bytes::from_static(b"taken")), None);
         queue.finish();
         assert!(queue.push(Bytes::from_static(b"late"), Box::new(|_| {})).is_err());
         let mut taken = Vec::new();
-        assert_eq!((queue.take(&mut taken), taken.len()), (More::Never, 1));
+        assert_eq!((queue.take(&mut taken), taken.len()), (QueueOutlook::Never, 1));
         assert_eq!(queue.waiting().0, 1, "it still waits for its answer");
     }
 

@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 
 /// A factory that wraps the congestion controllers of another factory. The wrapper keeps their window between
 /// a floor and a ceiling, and enlarges it while no acknowledgements arrive.
-pub(crate) struct Bounded<F>(pub(crate) Arc<F>);
+pub(crate) struct BoundedFactory<F>(pub(crate) Arc<F>);
 
-impl<F: ControllerFactory> ControllerFactory for Bounded<F> {
+impl<F: ControllerFactory> ControllerFactory for BoundedFactory<F> {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         let inner = Arc::clone(&self.0).build(now, current_mtu);
         let bounds = Bounds::new(now);

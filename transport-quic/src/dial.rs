@@ -7,13 +7,13 @@
 //! that dialed the link dials its replacement, and the other node sends it a request to do so. The two nodes
 //! therefore never renew a link at the same time, and need no rule to choose between two replacements.
 
-use crate::hello::{self, Heard, Hello, HelloError, Purpose, StreamKind};
+use crate::hello::{self, Hello, HelloError, Purpose, ReceivedHello, StreamKind};
 use crate::limits::{
     AWAY_TOLD, BACKOFF_MAX, BACKOFF_MIN, DIAL_GRACE, DIAL_TIMEOUT, LINK_PROVEN, REDIAL_PAUSE, REDIAL_STAGGER,
 };
-use crate::link::{self, Greeted, Link};
+use crate::link::{self, GreetedConnection, Link};
 use crate::node_name;
-use crate::peer::{Declined, Peer, Process};
+use crate::peer::{LinkRejection, Peer, Process};
 use crate::refusal::{self, By, Refusal, describe, refusal_of_hello};
 use crate::status::LinkState;
 use crate::transport::Shared;
@@ -39,11 +39,11 @@ pub(crate) async fn keep_linked(shared: Arc<Shared>, peer: Arc<Peer>) {
 
 async fn dial_forever(shared: &Arc<Shared>, peer: &Arc<Peer>) {
     let mut backoff = Backoff::default();
-    let mut away = Away::default();
+    let mut away = OutageLog::default();
     let mut dialing = shared.dialing.subscribe();
     loop {
         if let Some(link) = peer.link() {
-            away = Away::default();
+            away = OutageLog::default();
             tokio::select! {
                 biased; // a replaced link also looks due for renewal, so check for replacement first
                 () = peer.left(&link) => {}
@@ -67,7 +67,7 @@ async fn dial_forever(shared: &Arc<Shared>, peer: &Arc<Peer>) {
         }
         if let Err(error) = dial(shared, peer, backoff.attempts).await {
             let reason = error.to_string();
-            away.tell(peer, &reason, error.is_passing());
+            away.log_failure(peer, &reason, error.is_passing());
             peer.set_attempt(LinkState::Down { reason });
         }
     }
@@ -126,13 +126,13 @@ fn fraction(of: u64) -> f64 {
 /// Logging state for a peer without a link. Dial attempts repeat every few seconds, so a reason is logged as
 /// a warning only when it changes.
 #[derive(Default)]
-struct Away {
+struct OutageLog {
     since: Option<Instant>,
     told: Option<String>,
 }
 
-impl Away {
-    fn tell(&mut self, peer: &Peer, reason: &str, is_passing: bool) {
+impl OutageLog {
+    fn log_failure(&mut self, peer: &Peer, reason: &str, is_passing: bool) {
         let (id, address) = (peer.id.0, peer.address());
         let since = *self.since.get_or_insert_with(Instant::now);
         if peer.link().is_some() {
@@ -186,7 +186,7 @@ pub(crate) enum DialError {
     #[error("refused here: {0}")]
     Hello(#[from] HelloError),
     #[error("refused here: {0}")]
-    Declined(#[from] Declined),
+    Declined(#[from] LinkRejection),
     #[error("cannot get this node's listen address: {0}")]
     Local(io::Error),
 }
@@ -230,7 +230,7 @@ pub(crate) async fn connect(
     peer: &Peer,
     purpose: Purpose,
     attempt: u32,
-) -> Result<Greeted, DialError> {
+) -> Result<GreetedConnection, DialError> {
     let address = resolve(shared, &peer.address(), attempt).await?;
     connect_at(shared, peer, purpose, address).await
 }
@@ -241,7 +241,7 @@ pub(crate) async fn connect_at(
     peer: &Peer,
     purpose: Purpose,
     address: SocketAddr,
-) -> Result<Greeted, DialError> {
+) -> Result<GreetedConnection, DialError> {
     let greeted = timeout(DIAL_TIMEOUT, greet(shared, peer, purpose, address)).await;
     greeted
         .unwrap_or(Err(DialError::Timeout))
@@ -260,17 +260,17 @@ async fn greet(
     peer: &Peer,
     purpose: Purpose,
     address: SocketAddr,
-) -> Result<Greeted, DialError> {
+) -> Result<GreetedConnection, DialError> {
     let name = node_name(peer.id);
     let (config, credentials) = shared.dialing();
     let connection = shared.endpoint.connect_with(config, address, &name)?.await?;
     let heard = exchange(shared, peer, purpose, &connection).await;
-    let Heard { hello, wire } = heard.map_err(|error| refused(&connection, error))?;
+    let ReceivedHello { hello, wire } = heard.map_err(|error| refused(&connection, error))?;
     if let Err(declined) = twins::admit(shared, peer, &hello, address).await {
         connection.close(declined.code().into(), declined.to_string().as_bytes());
         return Err(declined.into());
     }
-    Ok(Greeted {
+    Ok(GreetedConnection {
         connection,
         dialer: shared.us.node,
         process: Process::of(&hello),
@@ -295,11 +295,11 @@ async fn exchange(
     peer: &Peer,
     purpose: Purpose,
     connection: &Connection,
-) -> Result<Heard, HelloError> {
+) -> Result<ReceivedHello, HelloError> {
     let (send, receive) = connection.open_bi().await?;
     let send = hello::begin(send, StreamKind::Hello, 0).await?;
-    hello::say(&Hello::new(&shared.us, peer.id, purpose), send).await?;
-    let theirs = hello::hear(receive).await?;
+    hello::send_hello(&Hello::new(&shared.us, peer.id, purpose), send).await?;
+    let theirs = hello::read_hello(receive).await?;
     theirs.hello.check(shared.us.cluster, peer.id, shared.us.node)?;
     Ok(theirs)
 }

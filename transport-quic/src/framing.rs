@@ -149,7 +149,7 @@ pub(crate) struct FrameReader {
     stream: RecvStream,
     /// Bytes that were read from the stream but not yet parsed.
     chunk: Bytes,
-    message: Gathering,
+    message: PartialMessage,
     length: RangeInclusive<usize>,
 }
 
@@ -159,7 +159,7 @@ impl FrameReader {
         FrameReader {
             stream,
             chunk: Bytes::new(),
-            message: Gathering::default(),
+            message: PartialMessage::default(),
             length,
         }
     }
@@ -181,13 +181,13 @@ impl FrameReader {
 
 /// A partially received message.
 #[derive(Default)]
-pub(crate) struct Gathering {
+pub(crate) struct PartialMessage {
     prefix: [u8; PREFIX],
     prefix_bytes: usize,
     body: BytesMut,
 }
 
-impl Gathering {
+impl PartialMessage {
     pub(crate) fn is_empty(&self) -> bool {
         self.prefix_bytes == 0
     }
@@ -233,7 +233,7 @@ mod tests {
 
     /// Parses `wire` into messages, feeding it to the parser `step` bytes at a time.
     fn cut(wire: &[u8], step: usize, allowed: RangeInclusive<usize>) -> Result<Vec<Bytes>, FrameError> {
-        let (mut found, mut message) = (Vec::new(), Gathering::default());
+        let (mut found, mut message) = (Vec::new(), PartialMessage::default());
         for part in wire.chunks(step) {
             let mut chunk = Bytes::copy_from_slice(part);
             while let Some(whole) = message.take_from(&mut chunk, &allowed)? {
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn an_announcement_alone_takes_little_room() {
-        let mut message = Gathering::default();
+        let mut message = PartialMessage::default();
         let mut chunk = Bytes::from_static(&[0, 255, 255, 255, 1]);
         assert!(
             message

@@ -4,7 +4,7 @@
 //! violates an invariant. Fuzzers call these functions, and so do the tests that replay the inputs which
 //! fuzzers found.
 
-use crate::framing::Gathering;
+use crate::framing::PartialMessage;
 use crate::hello::{Hello, Identity, Purpose, StreamKind, WIRE_VERSIONS};
 use crate::identity::{ClusterId, certified_or_shared_name, cluster_of};
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub fn frames(data: &[u8]) -> bool {
 /// Returns the messages in `pieces`, and whether the last one is complete. The second value is `None` if a
 /// length prefix was rejected.
 fn cut_all<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, Option<bool>) {
-    let (mut message, mut found) = (Gathering::default(), Vec::new());
+    let (mut message, mut found) = (PartialMessage::default(), Vec::new());
     for piece in pieces {
         let mut chunk = Bytes::copy_from_slice(piece);
         loop {

@@ -124,7 +124,7 @@ pub(crate) struct Hello {
 
 /// A received hello message and the negotiated wire version.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct ReceivedHello {
     pub(crate) hello: Hello,
     pub(crate) wire: u16,
 }
@@ -208,12 +208,12 @@ impl Hello {
         Bytes::from(body)
     }
 
-    pub(crate) fn decode(mut body: Bytes) -> Result<Heard, HelloError> {
+    pub(crate) fn decode(mut body: Bytes) -> Result<ReceivedHello, HelloError> {
         let mut version = || body.try_get_u16().map_err(|_| HelloError::Garbled);
         let (min, max) = (version()?, version()?);
         let wire = WIRE_VERSIONS.agree(WireVersions { min, max })?;
         let hello = postcard::from_bytes(&body).map_err(|_| HelloError::Garbled)?;
-        Ok(Heard { hello, wire })
+        Ok(ReceivedHello { hello, wire })
     }
 }
 
@@ -250,7 +250,7 @@ pub(crate) async fn read_kind(stream: &mut RecvStream) -> Result<StreamKind, Hel
 }
 
 /// Sends `hello` on `stream` and finishes the stream.
-pub(crate) async fn say(hello: &Hello, mut stream: Stream) -> Result<(), HelloError> {
+pub(crate) async fn send_hello(hello: &Hello, mut stream: Stream) -> Result<(), HelloError> {
     let body = hello.encode(WIRE_VERSIONS);
     let mut batch = Batch::default();
     batch.begin(body.len());
@@ -261,7 +261,7 @@ pub(crate) async fn say(hello: &Hello, mut stream: Stream) -> Result<(), HelloEr
 }
 
 /// Reads and decodes the remote side's hello.
-pub(crate) async fn hear(stream: RecvStream) -> Result<Heard, HelloError> {
+pub(crate) async fn read_hello(stream: RecvStream) -> Result<ReceivedHello, HelloError> {
     let mut reader = FrameReader::new(stream, 4..=HELLO_BYTES_MAX);
     let body = reader.next().await?.ok_or(FrameError::Truncated)?;
     Hello::decode(body)
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_hello_survives_the_wire_and_is_checked_field_by_field() {
-        let Heard { hello: heard, wire } = Hello::decode(hello().encode(WIRE_VERSIONS)).unwrap();
+        let ReceivedHello { hello: heard, wire } = Hello::decode(hello().encode(WIRE_VERSIONS)).unwrap();
         assert_eq!((&heard, wire), (&hello(), WIRE_VERSIONS.max));
         assert!(heard.check(CLUSTER, NodeId(1), NodeId(2)).is_ok());
         let other = ClusterId([8; 16]);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_told_apart_from_garbage_and_more_fields_are_not_read() {
+    fn another_version_is_distinguished_from_garbage_and_extra_fields_are_ignored() {
         let newer = hello().encode(versions(6, 7));
         assert!(matches!(Hello::decode(newer), Err(HelloError::WireVersion(..))));
         for garbage in [&[0][..], &[0, 5, 0, 5, 5], &[0, 1, 0]] {

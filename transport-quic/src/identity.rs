@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn only_canonical_names_name_somebody() {
+    fn only_canonical_names_are_parsed() {
         assert_eq!(parse_name("node-12"), Some(CertifiedName::Node(NodeId(12))));
         assert_eq!(
             parse_name("client-app"),

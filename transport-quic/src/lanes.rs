@@ -11,7 +11,7 @@ use crate::framing::{FrameError, FrameReader};
 use crate::limits::{
     FRAME_BYTES_MAX, LANE_BYTES_MAX, LANE_BYTES_SOFT, LANE_FRAMES_MAX, LANE_FRAMES_SOFT, WRITE_BYTES,
 };
-use crate::writing::{Message, More, Outbound};
+use crate::writing::{Message, Outbound, QueueOutlook};
 use bytes::Bytes;
 use multiraft::Frame;
 use quinn::RecvStream;
@@ -42,7 +42,7 @@ pub(crate) enum WhenFull {
 
 /// The result of pushing a frame into a lane's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pushed {
+pub(crate) enum PushOutcome {
     /// The frame was queued, and no frame was dropped.
     Queued,
     /// The frame was dropped, or older frames were dropped to make space for it.
@@ -104,7 +104,7 @@ impl LaneQueue {
 
     /// Queues `frame`. If the queue is full, drops frames according to its policy and counts them. Returns
     /// the frame as an error if the lane is closed.
-    pub(crate) fn push(&self, frame: Frame) -> Result<Pushed, Frame> {
+    pub(crate) fn push(&self, frame: Frame) -> Result<PushOutcome, Frame> {
         let bytes = frame.len();
         let mut state = self.lock();
         if !state.open {
@@ -132,14 +132,14 @@ impl LaneQueue {
             self.wake.notify_one();
         }
         match dropped {
-            0 => Ok(Pushed::Queued),
+            0 => Ok(PushOutcome::Queued),
             frames => Ok(self.dropped(frames, first)),
         }
     }
 
-    fn dropped(&self, frames: u64, first: bool) -> Pushed {
+    fn dropped(&self, frames: u64, first: bool) -> PushOutcome {
         self.counters.frames_dropped.fetch_add(frames, Ordering::Relaxed);
-        Pushed::Dropped { first }
+        PushOutcome::Dropped { first }
     }
 
     /// Returns the number of queued frames and their total bytes.
@@ -182,7 +182,7 @@ impl LaneQueue {
 }
 
 impl Outbound for LaneQueue {
-    fn take(&self, batch: &mut Vec<Message>) -> More {
+    fn take(&self, batch: &mut Vec<Message>) -> QueueOutlook {
         let mut state = self.lock();
         let mut bytes = 0;
         while bytes < WRITE_BYTES
@@ -196,7 +196,11 @@ impl Outbound for LaneQueue {
         self.counters
             .frames_sent
             .fetch_add(batch.len() as u64, Ordering::Relaxed);
-        if state.open { More::Later } else { More::Never }
+        if state.open {
+            QueueOutlook::Later
+        } else {
+            QueueOutlook::Never
+        }
     }
 
     fn wake(&self) -> &Notify {
@@ -253,15 +257,15 @@ mod tests {
         for when_full in [WhenFull::DropNewest, WhenFull::DropOldest] {
             let (queue, counters) = queue(when_full);
             for _ in 0..LANE_FRAMES_MAX {
-                assert_eq!(queue.push(frame(1)), Ok(Pushed::Queued), "up to the limit");
+                assert_eq!(queue.push(frame(1)), Ok(PushOutcome::Queued), "up to the limit");
             }
             assert_eq!(dropped(&counters), 0);
             assert_eq!(
                 queue.push(frame(2)),
-                Ok(Pushed::Dropped { first: true }),
+                Ok(PushOutcome::Dropped { first: true }),
                 "one more"
             );
-            assert_eq!(queue.push(frame(2)), Ok(Pushed::Dropped { first: false }));
+            assert_eq!(queue.push(frame(2)), Ok(PushOutcome::Dropped { first: false }));
             assert_eq!((queue.waiting().0, dropped(&counters)), (LANE_FRAMES_MAX, 2));
         }
     }
@@ -272,10 +276,10 @@ mod tests {
             let (queue, _) = queue(WhenFull::DropNewest);
             for _ in 0..frames {
                 assert!(queue.room() > 0);
-                assert_eq!(queue.push(frame(bytes)), Ok(Pushed::Queued));
+                assert_eq!(queue.push(frame(bytes)), Ok(PushOutcome::Queued));
             }
             assert_eq!(queue.room(), 0);
-            assert_eq!(queue.push(frame(FRAME_BYTES_MAX)), Ok(Pushed::Queued));
+            assert_eq!(queue.push(frame(FRAME_BYTES_MAX)), Ok(PushOutcome::Queued));
             drain(&queue);
             assert_eq!(queue.room(), LANE_BYTES_SOFT);
         }
@@ -286,13 +290,13 @@ mod tests {
         for when_full in [WhenFull::DropNewest, WhenFull::DropOldest] {
             let (queue, counters) = queue(when_full);
             let quarter = frame(LANE_BYTES_MAX / 4);
-            (0..4).for_each(|_| assert_eq!(queue.push(quarter.clone()), Ok(Pushed::Queued)));
+            (0..4).for_each(|_| assert_eq!(queue.push(quarter.clone()), Ok(PushOutcome::Queued)));
             assert_eq!(
                 (queue.waiting(), dropped(&counters)),
                 ((4, LANE_BYTES_MAX), 0),
                 "full to the byte"
             );
-            assert_eq!(queue.push(frame(1)), Ok(Pushed::Dropped { first: true }));
+            assert_eq!(queue.push(frame(1)), Ok(PushOutcome::Dropped { first: true }));
             assert!(queue.waiting().1 <= LANE_BYTES_MAX);
             assert_eq!(dropped(&counters), 1);
         }
@@ -315,7 +319,7 @@ mod tests {
         let (queue, _) = queue(WhenFull::DropNewest);
         for _ in 0..2 {
             (0..LANE_FRAMES_MAX).for_each(|_| drop(queue.push(frame(1))));
-            assert_eq!(queue.push(frame(1)), Ok(Pushed::Dropped { first: true }));
+            assert_eq!(queue.push(frame(1)), Ok(PushOutcome::Dropped { first: true }));
             drain(&queue);
         }
     }
@@ -324,11 +328,14 @@ mod tests {
     fn frames_that_cannot_travel_are_dropped() {
         let (queue, counters) = queue(WhenFull::DropOldest);
         for bytes in [0, FRAME_BYTES_MAX + 1] {
-            assert_eq!(queue.push(frame(bytes)), Ok(Pushed::Dropped { first: false }));
+            assert_eq!(
+                queue.push(frame(bytes)),
+                Ok(PushOutcome::Dropped { first: false })
+            );
         }
         assert_eq!(
             queue.push(frame(FRAME_BYTES_MAX)),
-            Ok(Pushed::Queued),
+            Ok(PushOutcome::Queued),
             "the longest frame"
         );
         assert_eq!((queue.waiting().0, dropped(&counters)), (1, 2));
@@ -342,7 +349,7 @@ mod tests {
         assert_eq!(queue.push(frame(3)), Err(frame(3)), "it comes back");
         let unlinked = counters.frames_unlinked.load(Ordering::Relaxed);
         assert_eq!((queue.waiting(), unlinked), ((0, 0), 1));
-        assert_eq!(queue.take(&mut Vec::new()), More::Never);
+        assert_eq!(queue.take(&mut Vec::new()), QueueOutlook::Never);
     }
 
     #[test]
@@ -352,6 +359,6 @@ mod tests {
         queue.finish();
         assert_eq!(queue.push(frame(9)), Err(frame(9)));
         assert_eq!(drain(&queue), [1, 2, 3]);
-        assert_eq!(queue.take(&mut Vec::new()), More::Never);
+        assert_eq!(queue.take(&mut Vec::new()), QueueOutlook::Never);
     }
 }

@@ -43,7 +43,7 @@ const CALLS_PRIORITY: i32 = ENTRIES_PRIORITY;
 const STREAMS: usize = 6;
 
 /// A connection on which both sides have exchanged hello messages.
-pub(crate) struct Greeted {
+pub(crate) struct GreetedConnection {
     pub(crate) connection: Connection,
     pub(crate) dialer: NodeId,
     pub(crate) process: Process,
@@ -70,7 +70,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(peer: &Peer, greeted: Greeted) -> Link {
+    pub(crate) fn new(peer: &Peer, greeted: GreetedConnection) -> Link {
         Link {
             connection: greeted.connection,
             dialer: greeted.dialer,
@@ -151,7 +151,7 @@ impl Link {
 
 /// The reason why a link closed.
 #[derive(Debug, Error)]
-enum Ended {
+enum CloseReason {
     #[error("{0}")]
     Connection(#[from] ConnectionError),
     #[error("{0}")]
@@ -164,12 +164,12 @@ enum Ended {
     Replaced,
 }
 
-impl Ended {
+impl CloseReason {
     fn code(&self) -> Code {
         match self {
-            Ended::Stream(error) if error.is_violation() => Code::Protocol,
-            Ended::Header(error) if error.is_violation() => Code::Protocol,
-            Ended::Replaced => Code::Replaced,
+            CloseReason::Stream(error) if error.is_violation() => Code::Protocol,
+            CloseReason::Header(error) if error.is_violation() => Code::Protocol,
+            CloseReason::Replaced => Code::Replaced,
             _ => Code::Lost,
         }
     }
@@ -199,7 +199,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, link: Arc<Link>) {
 
 /// Updates the violation and refusal counters for a closed link. A peer can reject this node after the link
 /// was already installed here, and that still counts as a refusal.
-fn count(shared: &Shared, ended: &Ended, closed: Option<&ConnectionError>) {
+fn count(shared: &Shared, ended: &CloseReason, closed: Option<&ConnectionError>) {
     if ended.code() == Code::Protocol {
         shared.violations.fetch_add(1, Ordering::Relaxed);
     }
@@ -212,8 +212,8 @@ fn count(shared: &Shared, ended: &Ended, closed: Option<&ConnectionError>) {
 
 /// Runs all streams of the link until both sides have finished them or one fails. Returning drops the
 /// `JoinSet`, which aborts the remaining tasks.
-async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -> Ended {
-    let mut tasks: JoinSet<Result<StreamKind, Ended>> = JoinSet::new();
+async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -> CloseReason {
+    let mut tasks: JoinSet<Result<StreamKind, CloseReason>> = JoinSet::new();
     tasks.spawn(write_lane(link.clone(), Lane::Control));
     tasks.spawn(write_lane(link.clone(), Lane::Entries));
     tasks.spawn(call(link.clone()));
@@ -222,8 +222,8 @@ async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -
     while open > 0 {
         let connection = &link.connection;
         let accepted = tokio::select! {
-            stream = connection.accept_uni() => stream.map(Accepted::One),
-            stream = connection.accept_bi() => stream.map(|(send, receive)| Accepted::Both(send, receive)),
+            stream = connection.accept_uni() => stream.map(AcceptedStreams::One),
+            stream = connection.accept_bi() => stream.map(|(send, receive)| AcceptedStreams::Both(send, receive)),
             Some(ended) = tasks.join_next() => match ended {
                 Ok(Ok(StreamKind::Redial)) => continue,
                 Ok(Ok(_)) => {
@@ -232,9 +232,9 @@ async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -
                     continue;
                 }
                 Ok(Err(ended)) => return ended,
-                Err(_) => return Ended::Finished,
+                Err(_) => return CloseReason::Finished,
             },
-            () = &mut overdue => return Ended::Finished,
+            () = &mut overdue => return CloseReason::Finished,
         };
         match accepted {
             Ok(stream) => drop(tasks.spawn(receive(shared.clone(), peer.clone(), stream))),
@@ -244,18 +244,24 @@ async fn run_streams(shared: &Arc<Shared>, peer: &Arc<Peer>, link: &Arc<Link>) -
     // Keep the connection open for a moment, because the peer may not have read everything yet. The side
     // whose timer expires first closes it.
     let closed = tokio::time::timeout(REPLACED_LINGER, link.connection.closed());
-    closed.await.map_or(Ended::Replaced, Ended::Connection)
+    closed
+        .await
+        .map_or(CloseReason::Replaced, CloseReason::Connection)
 }
 
-enum Accepted {
+enum AcceptedStreams {
     One(RecvStream),
     Both(SendStream, RecvStream),
 }
 
 /// Serves a stream that the peer opened, and returns its kind when it finishes.
-async fn receive(shared: Arc<Shared>, peer: Arc<Peer>, stream: Accepted) -> Result<StreamKind, Ended> {
+async fn receive(
+    shared: Arc<Shared>,
+    peer: Arc<Peer>,
+    stream: AcceptedStreams,
+) -> Result<StreamKind, CloseReason> {
     match stream {
-        Accepted::One(mut stream) => {
+        AcceptedStreams::One(mut stream) => {
             let kind = hello::read_kind(&mut stream).await?;
             let counters = match kind {
                 StreamKind::Control => &peer.control,
@@ -270,7 +276,7 @@ async fn receive(shared: Arc<Shared>, peer: Arc<Peer>, stream: Accepted) -> Resu
             lanes::read_frames(stream, counters, deliver).await?;
             Ok(kind)
         }
-        Accepted::Both(send, mut receive) => {
+        AcceptedStreams::Both(send, mut receive) => {
             match hello::read_kind(&mut receive).await? {
                 StreamKind::Calls => {}
                 other => return Err(HelloError::Unexpected(other).into()),
@@ -286,7 +292,7 @@ async fn receive(shared: Arc<Shared>, peer: Arc<Peer>, stream: Accepted) -> Resu
     }
 }
 
-async fn write_lane(link: Arc<Link>, lane: Lane) -> Result<StreamKind, Ended> {
+async fn write_lane(link: Arc<Link>, lane: Lane) -> Result<StreamKind, CloseReason> {
     let (kind, priority) = match lane {
         Lane::Control => (StreamKind::Control, CONTROL_PRIORITY),
         Lane::Entries => (StreamKind::Entries, ENTRIES_PRIORITY),
@@ -296,7 +302,7 @@ async fn write_lane(link: Arc<Link>, lane: Lane) -> Result<StreamKind, Ended> {
     Ok(kind)
 }
 
-async fn call(link: Arc<Link>) -> Result<StreamKind, Ended> {
+async fn call(link: Arc<Link>) -> Result<StreamKind, CloseReason> {
     let (send, receive) = link.connection.open_bi().await?;
     let send = hello::begin(send, StreamKind::Calls, CALLS_PRIORITY).await?;
     let mut reading = pin!(calls::read_replies(&link.calls, receive));
@@ -311,7 +317,7 @@ async fn call(link: Arc<Link>) -> Result<StreamKind, Ended> {
         read = &mut reading => {
             read?;
             if !link.calls.is_finished() {
-                return Err(Ended::Finished);
+                return Err(CloseReason::Finished);
             }
             // The peer answered all calls and finished its stream before its acknowledgement of the end of
             // this node's stream arrived.

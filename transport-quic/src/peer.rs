@@ -4,10 +4,10 @@
 //! over all links. It also decides which of two competing connections is kept. `dial.rs` and `accept.rs`
 //! establish the connections.
 
-use crate::calls::{Done, NotSent};
+use crate::calls::{CallCallback, NotSent};
 use crate::hello::Hello;
-use crate::lanes::{LaneCounters, LaneQueue, Pushed, WhenFull};
-use crate::link::{Greeted, Link};
+use crate::lanes::{LaneCounters, LaneQueue, PushOutcome, WhenFull};
+use crate::link::{GreetedConnection, Link};
 use crate::refusal::{Code, Refusal};
 use crate::status::{LaneStats, LinkState, LinkStats};
 use crate::transport::Shared;
@@ -28,7 +28,7 @@ pub(crate) struct Peer {
     current: watch::Sender<Option<Arc<Link>>>,
     /// The history of earlier links. The lock is held while the link changes and the sink is notified, so
     /// that the sink sees the changes in order.
-    changes: Mutex<Past>,
+    changes: Mutex<LinkHistory>,
     /// The link state for observers. It follows `current`, and also reports dial attempts and errors while no
     /// link is up.
     state: watch::Sender<LinkState>,
@@ -47,7 +47,7 @@ pub(crate) struct Peer {
 
 /// The state that remains from earlier links to a peer.
 #[derive(Default)]
-struct Past {
+struct LinkHistory {
     totals: Totals,
     /// Links that were replaced but have not closed yet.
     replaced: Vec<Arc<Link>>,
@@ -93,7 +93,7 @@ impl Totals {
 
 /// The reason why a connection does not become the link, although its hello was valid.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub(crate) enum Declined {
+pub(crate) enum LinkRejection {
     #[error("another link between the two nodes is preferred")]
     Outranked,
     #[error("{0}")]
@@ -106,23 +106,23 @@ pub(crate) enum Declined {
     NotAdmitted(String),
 }
 
-impl Declined {
+impl LinkRejection {
     pub(crate) fn code(&self) -> Code {
         match self {
-            Declined::Outranked | Declined::Contested => Code::Duplicate,
-            Declined::DuplicateNode(_) => Code::DuplicateNode,
-            Declined::Removed => Code::Removed,
-            Declined::NotAdmitted(_) => Code::NotAdmitted,
+            LinkRejection::Outranked | LinkRejection::Contested => Code::Duplicate,
+            LinkRejection::DuplicateNode(_) => Code::DuplicateNode,
+            LinkRejection::Removed => Code::Removed,
+            LinkRejection::NotAdmitted(_) => Code::NotAdmitted,
         }
     }
 
     /// Returns the reason to count in the refusal metrics, or `None` if this does not count as a refusal.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self {
-            Declined::Outranked | Declined::Contested => None,
-            Declined::DuplicateNode(_) => Some(Refusal::DuplicateNode),
-            Declined::Removed => Some(Refusal::NotAMember),
-            Declined::NotAdmitted(_) => Some(Refusal::NotAdmitted),
+            LinkRejection::Outranked | LinkRejection::Contested => None,
+            LinkRejection::DuplicateNode(_) => Some(Refusal::DuplicateNode),
+            LinkRejection::Removed => Some(Refusal::NotAMember),
+            LinkRejection::NotAdmitted(_) => Some(Refusal::NotAdmitted),
         }
     }
 }
@@ -227,8 +227,8 @@ impl Peer {
     /// first overflow since the lane's queue was last empty.
     pub(crate) fn send(&self, lane: Lane, frame: Frame) -> bool {
         match self.try_push(frame, |link, frame| link.lane(lane).push(frame)) {
-            Ok(Pushed::Queued) => false,
-            Ok(Pushed::Dropped { first }) => first,
+            Ok(PushOutcome::Queued) => false,
+            Ok(PushOutcome::Dropped { first }) => first,
             Err(_) => {
                 let counters = self.counters(lane);
                 counters.frames_unlinked.fetch_add(1, Ordering::Relaxed);
@@ -238,7 +238,7 @@ impl Peer {
     }
 
     /// Queues a call on the current link. If the call cannot be sent, returns `done` with the reason.
-    pub(crate) fn call(&self, payload: Bytes, done: Done) -> Result<(), (Done, NotSent)> {
+    pub(crate) fn call(&self, payload: Bytes, done: CallCallback) -> Result<(), (CallCallback, NotSent)> {
         let pushed = self.try_push((payload, done), |link, (payload, done)| {
             link.calls.push(payload, done)
         });
@@ -310,7 +310,11 @@ impl Peer {
 
     /// Installs `greeted` as the peer's link. Fails if the peer was removed, the remote process is a
     /// duplicate, or the existing link takes precedence.
-    pub(crate) fn adopt(&self, shared: &Shared, greeted: Greeted) -> Result<Arc<Link>, Declined> {
+    pub(crate) fn adopt(
+        &self,
+        shared: &Shared,
+        greeted: GreetedConnection,
+    ) -> Result<Arc<Link>, LinkRejection> {
         let link = Arc::new(Link::new(self, greeted));
         let mut past = lock(&self.changes);
         let old = self.link();
@@ -330,7 +334,7 @@ impl Peer {
                     past.replaced.push(old);
                 }
                 self.links.fetch_add(1, Ordering::Relaxed);
-                self.tell(shared, link.state());
+                self.report_state(shared, link.state());
             }
         }
         Ok(link)
@@ -338,21 +342,28 @@ impl Peer {
 
     /// Checks whether `newcomer` may become the link. Both nodes apply the same rule, so they keep the same
     /// connection.
-    fn judge(&self, past: &Past, old: Option<&Link>, newcomer: &Link, us: NodeId) -> Result<(), Declined> {
+    fn judge(
+        &self,
+        past: &LinkHistory,
+        old: Option<&Link>,
+        newcomer: &Link,
+        us: NodeId,
+    ) -> Result<(), LinkRejection> {
         if *self.removed.borrow() {
-            return Err(Declined::Removed);
+            return Err(LinkRejection::Removed);
         }
         if let Some(newest) = past.newest
             && let Some(why) = self.duplicate(newest, old, newcomer)
         {
-            return Err(Declined::DuplicateNode(why));
+            return Err(LinkRejection::DuplicateNode(why));
         }
         let lower = us.min(self.id);
         let crossing = |old: &&Link| {
             let same = old.process == newcomer.process && old.is_alive();
             same && old.dialer == lower && newcomer.dialer != lower
         };
-        old.filter(crossing).map_or(Ok(()), |_| Err(Declined::Outranked))
+        old.filter(crossing)
+            .map_or(Ok(()), |_| Err(LinkRejection::Outranked))
     }
 
     /// Returns a rejection message if `newcomer` is neither the known process of the peer nor its successor.
@@ -388,7 +399,7 @@ impl Peer {
             old.close(Code::DuplicateNode, &words);
         }
         let reason = "replaced by a newer link".to_owned();
-        self.tell(shared, LinkState::Down { reason });
+        self.report_state(shared, LinkState::Down { reason });
     }
 
     /// Removes a closed link and adds its counters to the totals. If it was the current link, reports the
@@ -399,12 +410,12 @@ impl Peer {
         past.replaced.retain(|replaced| !Arc::ptr_eq(replaced, link));
         if self.link().is_some_and(|current| Arc::ptr_eq(&current, link)) {
             self.current.send_replace(None);
-            self.tell(shared, LinkState::Down { reason });
+            self.report_state(shared, LinkState::Down { reason });
         }
     }
 
     /// Reports a new link state to the frame sink and to observers. The caller must hold the `changes` lock.
-    fn tell(&self, shared: &Shared, state: LinkState) {
+    fn report_state(&self, shared: &Shared, state: LinkState) {
         shared.sinks.frames.link_changed(self.id, &state);
         self.set_state(state);
     }

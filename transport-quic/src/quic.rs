@@ -148,12 +148,12 @@ impl Network for Quic {
     }
 }
 
-type Started = std::sync::mpsc::Sender<Result<Weak<Transport>, Cause>>;
+type StartSender = std::sync::mpsc::Sender<Result<Weak<Transport>, Cause>>;
 
 fn run(
     config: Config,
     arrivals: &Arc<dyn Arrivals>,
-    started: &Started,
+    started: &StartSender,
     closed: oneshot::Receiver<()>,
 ) -> Result<(), Cause> {
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_stand_at_their_own_reason() {
+    fn each_reason_has_its_own_counter() {
         for (at, refusal) in Refusal::ALL.into_iter().enumerate() {
             assert_eq!(refusal as usize, at);
         }
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_without_words_of_its_own_reads_well() {
+    fn a_refusal_without_a_reason_gets_a_readable_description() {
         let closed = ConnectionClose {
             error_code: quinn_proto::TransportErrorCode::CONNECTION_REFUSED,
             frame_type: None,

@@ -46,13 +46,13 @@ pub(crate) struct Datagrams {
 #[derive(Debug, Default)]
 struct Reads {
     /// The current run of consecutive read errors, or `None` if the last read succeeded.
-    failing: Option<Failing>,
+    failing: Option<ErrorStreak>,
     /// The time at which a read error was last logged.
     told: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Failing {
+struct ErrorStreak {
     since: Instant,
     error: String,
     /// The timer that delays the next read attempt.
@@ -107,7 +107,7 @@ impl Datagrams {
             tracing::warn!(%error, "cannot read from the QUIC port; retrying");
             reads.told = Some(Instant::now());
         }
-        reads.failing = Some(Failing {
+        reads.failing = Some(ErrorStreak {
             since,
             error: error.to_string(),
             pause: Box::pin(sleep(SOCKET_PAUSE)), // pace: a transient error needs time to clear.
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_that_passes_costs_nothing() {
+    fn a_transient_error_loses_no_datagram() {
         on_a_runtime(async {
             let (other, socket) = (bound(), bound());
             let (there, here) = (
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn who_found_no_room_waits_until_there_is_some() {
+    fn polling_a_full_socket_completes_once_it_is_writable() {
         on_a_runtime(async {
             let socket = Datagrams::new(bound()).expect("registered");
             let mut poller = socket.clone().create_io_poller();

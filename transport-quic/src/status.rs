@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_read_well() {
+    fn link_states_have_readable_descriptions() {
         let up = LinkState::Up {
             dialer: NodeId(1),
             incarnation: 7,

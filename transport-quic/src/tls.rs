@@ -1,6 +1,6 @@
 //! Builds the QUIC endpoint with its socket, keys, and TLS and QUIC settings.
 
-use crate::congestion::Bounded;
+use crate::congestion::BoundedFactory;
 use crate::identity::Credentials;
 use crate::limits::{
     ACK_DELAY_MAX, BIDI_STREAMS_MAX, HANDSHAKES_MAX, IDLE_TIMEOUT, INCOMING_BYTES_MAX, INCOMING_BYTES_TOTAL,
@@ -156,12 +156,12 @@ fn factory(congestion: Congestion) -> Arc<dyn ControllerFactory + Send + Sync> {
         Congestion::Cubic => {
             let mut cubic = CubicConfig::default();
             cubic.initial_window(INITIAL_WINDOW);
-            Arc::new(Bounded(Arc::new(cubic)))
+            Arc::new(BoundedFactory(Arc::new(cubic)))
         }
         Congestion::Bbr => {
             let mut bbr = BbrConfig::default();
             bbr.initial_window(INITIAL_WINDOW);
-            Arc::new(Bounded(Arc::new(bbr)))
+            Arc::new(BoundedFactory(Arc::new(bbr)))
         }
     }
 }

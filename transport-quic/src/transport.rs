@@ -4,7 +4,7 @@
 
 use crate::accept;
 use crate::bulk::{self, BulkRoom, BulkStats};
-use crate::calls::{CallError, Done, NotSent, Reply};
+use crate::calls::{CallCallback, CallError, NotSent, Reply};
 use crate::dial;
 use crate::hello::Identity;
 use crate::identity::{CertifiedName, ClusterId, Credentials};
@@ -319,7 +319,7 @@ pub(crate) struct Shared {
     /// The reason why the socket was lost permanently, or `None` while it is in use.
     lost: watch::Sender<Option<String>>,
     /// The configuration for outgoing connections. It changes when the certificates are renewed.
-    pub(crate) dialing: watch::Sender<Dialing>,
+    pub(crate) dialing: watch::Sender<DialConfig>,
     pub(crate) sinks: Sinks,
     pub(crate) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     pub(crate) handshakes: Arc<Semaphore>,
@@ -332,7 +332,7 @@ pub(crate) struct Shared {
 }
 
 /// The configuration for outgoing connections, with the version of the certificates that it uses.
-pub(crate) struct Dialing {
+pub(crate) struct DialConfig {
     config: ClientConfig,
     /// A counter that increases with every renewal of this node's certificates.
     pub(crate) version: u64,
@@ -443,7 +443,7 @@ impl Transport {
             endpoint,
             socket,
             lost: watch::Sender::new(None),
-            dialing: watch::Sender::new(Dialing {
+            dialing: watch::Sender::new(DialConfig {
                 config: tls::dialing(&config.credentials, &config.options, accepts_shared)?,
                 version: 0,
             }),
@@ -575,7 +575,7 @@ impl Transport {
         payload: Bytes,
         done: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
     ) {
-        let done: Done = Box::new(done);
+        let done: CallCallback = Box::new(done);
         let refused = match self.shared.peer(to) {
             Some(peer) => peer.call(payload, done).err(),
             None => Some((done, NotSent::NoLink)),

@@ -13,7 +13,7 @@
 use crate::dial;
 use crate::hello::Hello;
 use crate::limits::TWIN_TIMEOUT;
-use crate::peer::{Declined, Peer, Process};
+use crate::peer::{LinkRejection, Peer, Process};
 use crate::refusal::MUST_END;
 use crate::transport::Shared;
 use std::net::SocketAddr;
@@ -23,7 +23,12 @@ use tokio::time::{sleep, timeout};
 /// Dials the peer's known address if there is no link and a new process connects from a different address.
 /// This node may have just restarted, and then has no link that shows whether an older process of the peer is
 /// still running.
-pub(crate) async fn look_where_known(shared: &Arc<Shared>, peer: &Arc<Peer>, theirs: &Hello, at: SocketAddr) {
+pub(crate) async fn dial_known_address(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    theirs: &Hello,
+    at: SocketAddr,
+) {
     if peer.link().is_some() || peer.was_linked(Process::of(theirs)) {
         return;
     }
@@ -57,7 +62,7 @@ pub(crate) async fn admit(
     peer: &Peer,
     theirs: &Hello,
     at: SocketAddr,
-) -> Result<(), Declined> {
+) -> Result<(), LinkRejection> {
     let (id, newcomer) = (peer.id, Process::of(theirs));
     let older = peer.link().filter(|link| {
         let is_older = link.process.incarnation < newcomer.incarnation;
@@ -72,14 +77,14 @@ pub(crate) async fn admit(
                     "node {} is already running: incarnation {} responds at {}, so incarnation {} uses a copy of its disk; {MUST_END}",
                     id.0, older.process.incarnation, older.connection.remote_address(), newcomer.incarnation
                 );
-                return Err(Declined::DuplicateNode(why));
+                return Err(LinkRejection::DuplicateNode(why));
             }
             // pace: this sleep is the timeout for probing the older process. The new process is refused for
             // now and will retry, and an unresponsive link times out by itself.
-            () = sleep(TWIN_TIMEOUT) => return Err(Declined::Contested),
+            () = sleep(TWIN_TIMEOUT) => return Err(LinkRejection::Contested),
         }
     }
     let gate = &shared.sinks.gate;
     let admitted = gate.admit_process(id, theirs.incarnation, theirs.process, &theirs.introduction);
-    admitted.map_err(Declined::NotAdmitted)
+    admitted.map_err(LinkRejection::NotAdmitted)
 }

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 /// A queue of outgoing messages for one stream.
 pub(crate) trait Outbound {
     /// Moves queued messages into `batch`, up to the size of one write. Adds nothing if the queue is empty.
-    fn take(&self, batch: &mut Vec<Message>) -> More;
+    fn take(&self, batch: &mut Vec<Message>) -> QueueOutlook;
 
     /// Returns the `Notify` that is signalled when the queue becomes non-empty or closes.
     fn wake(&self) -> &Notify;
@@ -19,7 +19,7 @@ pub(crate) trait Outbound {
 
 /// Whether a queue can produce more messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum More {
+pub(crate) enum QueueOutlook {
     /// More messages may be queued, so the writer should wait for them.
     Later,
     /// No more messages will be queued, so the writer should finish the stream once the queue is empty.
@@ -59,8 +59,8 @@ pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Resu
         let more = queue.take(&mut taken);
         if taken.is_empty() {
             match more {
-                More::Later => queue.wake().notified().await,
-                More::Never => break,
+                QueueOutlook::Later => queue.wake().notified().await,
+                QueueOutlook::Never => break,
             }
             continue;
         }

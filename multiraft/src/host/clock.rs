@@ -13,14 +13,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// was suspended, because leases and promises keep expiring on other nodes during those periods.
 #[derive(Clone, Copy, Debug)]
 pub struct HostClock {
-    origin: Monotonic,
+    origin: BootInstant,
 }
 
 impl HostClock {
     /// Creates a clock whose monotonic time starts at zero now.
     pub fn new() -> HostClock {
         HostClock {
-            origin: Monotonic::now(),
+            origin: BootInstant::now(),
         }
     }
 }
@@ -48,13 +48,13 @@ impl Clock for HostClock {
 /// A point in monotonic time, measured since the machine booted.
 #[cfg(target_os = "linux")]
 #[derive(Clone, Copy, Debug)]
-struct Monotonic(Duration);
+struct BootInstant(Duration);
 
 #[cfg(target_os = "linux")]
-impl Monotonic {
+impl BootInstant {
     /// Returns the current monotonic time. If the system's clock jumps back, for example when a machine's
     /// state is restored, the returned time continues from its last value.
-    fn now() -> Monotonic {
+    fn now() -> BootInstant {
         static AHEAD: AtomicU64 = AtomicU64::new(0);
         static LAST: AtomicU64 = AtomicU64::new(0);
         loop {
@@ -62,7 +62,7 @@ impl Monotonic {
             let now = since_boot() + ahead;
             if now >= last {
                 LAST.fetch_max(now, Ordering::SeqCst);
-                return Monotonic(Duration::from_nanos(now));
+                return BootInstant(Duration::from_nanos(now));
             }
             // The system's clock has jumped back. The first thread that notices increases the shared offset
             // `AHEAD` by the size of the jump.
@@ -71,7 +71,7 @@ impl Monotonic {
     }
 
     fn elapsed(self) -> Duration {
-        Monotonic::now().0.saturating_sub(self.0)
+        BootInstant::now().0.saturating_sub(self.0)
     }
 }
 
@@ -85,13 +85,13 @@ fn since_boot() -> u64 {
 
 #[cfg(not(target_os = "linux"))]
 #[derive(Clone, Copy, Debug)]
-struct Monotonic(std::time::Instant);
+struct BootInstant(std::time::Instant);
 
 #[cfg(not(target_os = "linux"))]
-impl Monotonic {
+impl BootInstant {
     #[expect(clippy::disallowed_methods, reason = "the host owns the clock")]
-    fn now() -> Monotonic {
-        Monotonic(std::time::Instant::now())
+    fn now() -> BootInstant {
+        BootInstant(std::time::Instant::now())
     }
 
     fn elapsed(self) -> Duration {

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_lives_where_its_number_says_unless_it_was_settled() {
+    fn the_id_of_a_group_selects_its_worker_unless_it_was_reassigned() {
         let homes = Homes::new(2);
         homes.settle(GroupId(3), 1);
         assert!(

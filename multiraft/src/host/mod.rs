@@ -38,7 +38,7 @@ use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::GroupId;
 use crate::worker::{Clock, Turn, Worker, WorkerOptions};
 use raft::Watches;
-use running::Running;
+use running::WorkerLoop;
 use std::fmt;
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -170,7 +170,7 @@ impl Host {
         parts: Vec<WorkerParts<S, M>>,
         options: &WorkerOptions,
         observer: &Arc<dyn Observer>,
-    ) -> (Host, Vec<Running<S, Arc<N>, M>>) {
+    ) -> (Host, Vec<WorkerLoop<S, Arc<N>, M>>) {
         assert_eq!(parts.len(), intake.workers(), "one set of parts per worker");
         let watches = Arc::new(Watches::new(Arc::clone(intake.homes())));
         // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
@@ -192,7 +192,7 @@ impl Host {
             worker.connect(intake.way_into(number));
             worker.spread(number, intake.workers());
             worker.watch(Arc::clone(&neighbours), number);
-            Running {
+            WorkerLoop {
                 number,
                 worker,
                 inbox: intake.take_inbox(number),

@@ -1,4 +1,4 @@
-//! Futures that resolve to the outcome of one request (`Lone`) or of a batch of requests (`Pending`).
+//! Futures that resolve to the outcome of one request (`SingleOutcome`) or of a batch of requests (`Pending`).
 //!
 //! Most requests are single ones, so they have their own type, which needs only one allocation.
 
@@ -94,23 +94,23 @@ impl Future for Pending {
 }
 
 /// A future for the outcome of one request. Dropping it discards the outcome but does not cancel the request.
-pub(super) struct Lone {
+pub(super) struct SingleOutcome {
     slot: Arc<Slot>,
 }
 
-struct Slot(Mutex<Waiting>);
+struct Slot(Mutex<OutcomeSlot>);
 
-enum Waiting {
+enum OutcomeSlot {
     Unheard(Option<Waker>),
     Answered(Outcome),
     Taken,
 }
 
-impl Lone {
+impl SingleOutcome {
     /// Creates a future that waits for one outcome.
-    pub(super) fn new() -> Lone {
-        let slot = Arc::new(Slot(Mutex::new(Waiting::Unheard(None))));
-        Lone { slot }
+    pub(super) fn new() -> SingleOutcome {
+        let slot = Arc::new(Slot(Mutex::new(OutcomeSlot::Unheard(None))));
+        SingleOutcome { slot }
     }
 
     /// Returns the ticket through which the request is answered. Call this only once.
@@ -123,23 +123,23 @@ impl Lone {
 }
 
 impl Slot {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, OutcomeSlot> {
         self.0.lock().expect("nothing panics while it holds the outcome")
     }
 }
 
 impl AnswerSink for Slot {
     fn answer(&self, _number: u64, outcome: Outcome) {
-        let before = std::mem::replace(&mut *self.lock(), Waiting::Answered(outcome));
+        let before = std::mem::replace(&mut *self.lock(), OutcomeSlot::Answered(outcome));
         match before {
-            Waiting::Unheard(Some(waker)) => waker.wake(),
-            Waiting::Unheard(None) => {}
-            Waiting::Answered(_) | Waiting::Taken => unreachable!("a ticket is answered once"),
+            OutcomeSlot::Unheard(Some(waker)) => waker.wake(),
+            OutcomeSlot::Unheard(None) => {}
+            OutcomeSlot::Answered(_) | OutcomeSlot::Taken => unreachable!("a ticket is answered once"),
         }
     }
 }
 
-impl Future for Lone {
+impl Future for SingleOutcome {
     type Output = Outcome;
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Outcome> {
@@ -147,11 +147,11 @@ impl Future for Lone {
         // immediately.
         let budget = ready!(coop::poll_proceed(cx));
         let mut slot = self.slot.lock();
-        if let Waiting::Unheard(waker) = &mut *slot {
+        if let OutcomeSlot::Unheard(waker) = &mut *slot {
             *waker = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        let Waiting::Answered(outcome) = std::mem::replace(&mut *slot, Waiting::Taken) else {
+        let OutcomeSlot::Answered(outcome) = std::mem::replace(&mut *slot, OutcomeSlot::Taken) else {
             unreachable!("a future is not polled after its end")
         };
         budget.made_progress();

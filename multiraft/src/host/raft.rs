@@ -2,7 +2,7 @@
 
 use super::homes::Homes;
 use super::intake::Intake;
-use super::pending::{Lone, Pending};
+use super::pending::{Pending, SingleOutcome};
 use crate::event::{Control, Event};
 use crate::inbox::Inbox;
 use crate::machine::StateMachine;
@@ -72,7 +72,7 @@ impl Rafts {
         group: GroupId,
         command: Bytes,
     ) -> impl Future<Output = Result<Bytes, Failure>> + Unpin {
-        let mut pending = Lone::new();
+        let mut pending = SingleOutcome::new();
         self.intake.propose(group, command, pending.ticket());
         std::future::poll_fn(move |context| std::pin::Pin::new(&mut pending).poll(context).map(result))
     }
@@ -105,7 +105,7 @@ impl Raft {
     /// In all other cases, returns [`Failure::Refused`] and the command never takes effect. The reason is
     /// `NotLeader`, `NoSuchGroup`, `Overloaded` (retry later), `TooLarge`, `NoSpace` or `Stopping`.
     pub async fn write(&self, command: Bytes) -> Result<Bytes, Failure> {
-        let pending = Lone::new();
+        let pending = SingleOutcome::new();
         self.intake.propose(self.group, command, pending.ticket());
         result(pending.await)
     }
@@ -154,7 +154,7 @@ impl Raft {
     /// Returns the same errors as [`read`](Self::read). A read on the local replica is refused with
     /// `NotLeader(None)` if it must contact the leader and none is known.
     pub async fn read_as(&self, query: Bytes, policy: ReadPolicy) -> Result<Bytes, Failure> {
-        let pending = Lone::new();
+        let pending = SingleOutcome::new();
         self.intake.read_as(self.group, query, policy, pending.ticket());
         result(pending.await)
     }
@@ -186,7 +186,7 @@ impl Raft {
     /// Returns [`Failure::Unknown`] if leadership was lost before the change completed.
     /// [`metrics`](Self::metrics) then shows whether it took effect.
     pub async fn change_membership(&self, changes: Vec<MemberChange>) -> Result<(), Failure> {
-        let pending = Lone::new();
+        let pending = SingleOutcome::new();
         let (group, ticket) = (self.group, pending.ticket());
         self.intake.order(Control::Change {
             group,
@@ -214,7 +214,7 @@ impl Raft {
     /// Returns [`Failure::Refused`] with `NotVoter`, `NotLeader`, `NoSuchGroup` or `Stopping`, or with
     /// `Overloaded` while another transfer is in progress.
     pub async fn transfer_leadership(&self, target: ReplicaId) -> Result<(), Failure> {
-        let pending = Lone::new();
+        let pending = SingleOutcome::new();
         let (group, ticket) = (self.group, pending.ticket());
         self.intake.order(Control::Transfer {
             group,
@@ -253,7 +253,7 @@ impl Raft {
     ///
     /// Returns an error if this node has no replica of the group or the host is stopping.
     pub async fn snapshot(&self) -> Result<Index, Failure> {
-        let pending = Lone::new();
+        let pending = SingleOutcome::new();
         let (group, ticket) = (self.group, pending.ticket());
         self.intake.order(Control::Checkpoint { group, ticket });
         let position = result(pending.await)?;

@@ -25,7 +25,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 /// A worker together with its inbox, clock and observers.
-pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
+pub(super) struct WorkerLoop<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
     pub(super) number: usize,
     pub(super) worker: Worker<S, N, M>,
     pub(super) inbox: Inbox,
@@ -45,14 +45,14 @@ pub(super) struct Running<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
 }
 
 /// The action that the worker's loop takes after a turn.
-enum Next {
+enum LoopAction {
     Turn,
     /// Sleeps until the worker is woken or the deadline, if any, is reached.
     Wait(Option<Instant>),
     End,
 }
 
-impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
     /// Runs the worker on the current thread until it is stopped. It does not run inside a Tokio runtime, so
     /// that a state machine can use its own.
     pub(super) fn run_here(mut self) {
@@ -60,10 +60,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         first.expect("a worker has one thread");
         loop {
             match self.step() {
-                Next::Turn => {}
-                Next::Wait(None) => thread::park(),
-                Next::Wait(Some(due)) => thread::park_timeout(due - self.clock.now()),
-                Next::End => return,
+                LoopAction::Turn => {}
+                LoopAction::Wait(None) => thread::park(),
+                LoopAction::Wait(Some(due)) => thread::park_timeout(due - self.clock.now()),
+                LoopAction::End => return,
             }
         }
     }
@@ -73,29 +73,29 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
         loop {
             match self.step() {
                 // Yield between turns, because the network's tasks may run on the same thread.
-                Next::Turn => tokio::task::yield_now().await,
-                Next::Wait(None) => self.wakeup.task.notified().await,
-                Next::Wait(Some(due)) => {
+                LoopAction::Turn => tokio::task::yield_now().await,
+                LoopAction::Wait(None) => self.wakeup.task.notified().await,
+                LoopAction::Wait(Some(due)) => {
                     let woken = self.wakeup.task.notified();
                     // Both a wake-up and the timeout lead to another turn.
                     let _ = tokio::time::timeout(due - self.clock.now(), woken).await;
                 }
-                Next::End => return,
+                LoopAction::End => return,
             }
         }
     }
 
-    fn step(&mut self) -> Next {
+    fn step(&mut self) -> LoopAction {
         let Some(Turn { now, deadline, .. }) = self.guarded_turn() else {
-            return Next::End;
+            return LoopAction::End;
         };
         let is_due = deadline.is_some_and(|due| due <= now);
         if self.worker.is_stopped() {
-            Next::End
+            LoopAction::End
         } else if is_due || !self.inbox.sleep() {
-            Next::Turn
+            LoopAction::Turn
         } else {
-            Next::Wait(deadline)
+            LoopAction::Wait(deadline)
         }
     }
 
@@ -133,7 +133,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Running<S, N, M> {
     }
 }
 
-impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Drop for Running<S, N, M> {
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Drop for WorkerLoop<S, N, M> {
     /// Stops the worker and answers all pending requests, even if the application drops the runtime that runs
     /// it.
     fn drop(&mut self) {

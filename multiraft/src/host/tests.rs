@@ -165,7 +165,7 @@ fn groups_spread_over_the_workers_and_each_answers_for_itself() {
 }
 
 #[test]
-fn a_stopped_host_refuses_and_tells_its_watchers() {
+fn a_stopped_host_rejects_writes_reads_and_transfers() {
     let hosts = trio(1, 1);
     let raft = hosts[0].raft(GroupId(1));
     runtime().block_on(async {
@@ -242,12 +242,12 @@ fn quiet_trio(runtime: Option<&Handle>) -> Vec<Host> {
 }
 
 #[test]
-fn workers_lose_no_wake() {
+fn workers_lose_no_wake_up() {
     write_beside_other_threads(false);
 }
 
 #[test]
-fn workers_on_the_programs_own_thread_lose_no_wake_of_others() {
+fn workers_on_the_programs_thread_lose_no_wake_up_from_other_threads() {
     write_beside_other_threads(true);
 }
 
@@ -285,7 +285,7 @@ fn write_beside_other_threads(is_here: bool) {
 }
 
 #[test]
-fn who_waits_for_a_worker_whose_runtime_ends_is_answered() {
+fn a_queued_write_is_rejected_when_the_runtime_of_its_worker_ends() {
     let programs = runtime();
     let hosts = quiet_trio(Some(programs.handle()));
     let raft = hosts[0].raft(GroupId(1));

@@ -101,7 +101,7 @@ fn a_drain_takes_everything_by_class() {
 }
 
 #[test]
-fn only_the_first_push_after_sleep_rings() {
+fn only_the_first_push_after_a_sleep_wakes_the_worker() {
     let bell = Arc::new(Bell::default());
     let (mut inbox, sender) = Inbox::new(InboxLimits::default(), Arc::clone(&bell) as Arc<dyn Doorbell>);
     let rings = || bell.rings.load(Ordering::Relaxed);

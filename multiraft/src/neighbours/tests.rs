@@ -21,13 +21,13 @@ impl Pair {
             is_cut: [false; 2],
         };
         pair.a.watch(B);
-        pair.go_on(3);
+        pair.advance(3);
         assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((true, 0), (true, 0)));
         pair
     }
 
     /// Advances both nodes by `intervals` intervals, and delivers their beats.
-    fn go_on(&mut self, intervals: u64) {
+    fn advance(&mut self, intervals: u64) {
         for _ in 0..intervals {
             let (from_a, from_b) = (self.a.beat(), self.b.beat());
             if !self.is_cut[0] {
@@ -54,47 +54,47 @@ fn seen(liveness: &Liveness) -> (bool, u64) {
 }
 
 #[test]
-fn who_is_silent_for_longer_than_patience_is_lost_and_may_return() {
+fn a_silent_node_is_lost_after_the_timeout_and_may_return() {
     let mut pair = Pair::met();
     pair.is_cut = [true; 2];
-    pair.go_on(3);
+    pair.advance(3);
     assert_eq!(pair.seen_by_a(), (true, 0));
-    pair.go_on(1);
+    pair.advance(1);
     assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((false, 1), (false, 1)));
-    pair.go_on(100);
+    pair.advance(100);
     pair.is_cut = [false; 2];
-    pair.go_on(3);
+    pair.advance(3);
     assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((true, 1), (true, 1)));
 }
 
 #[test]
-fn a_link_that_works_one_way_is_none_for_either_side() {
+fn a_one_way_link_counts_as_down_on_both_sides() {
     for deaf in 0..2 {
         let mut pair = Pair::met();
         pair.is_cut[deaf] = true;
-        pair.go_on(7);
+        pair.advance(7);
         assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((false, 1), (false, 1)));
     }
 }
 
 #[test]
-fn whoever_stood_still_blames_nobody() {
+fn a_paused_node_does_not_count_its_peers_as_lost() {
     let mut pair = Pair::met();
     for _ in 0..100 {
         pair.b.beat(); // Node `a` is paused, so it neither sends nor receives beats.
     }
     assert_eq!(pair.seen_by_b(), (false, 1), "it was silent");
     assert_eq!(pair.seen_by_a(), (true, 0));
-    pair.go_on(3);
+    pair.advance(3);
     assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((true, 0), (true, 1)));
 }
 
 #[test]
-fn a_quick_restart_and_a_break_are_losses_without_silence() {
+fn a_quick_restart_and_a_broken_link_count_as_losses_at_once() {
     let mut pair = Pair::met();
     let late = pair.a.beat()[0].1;
     pair.a = Liveness::new(11, 3);
-    pair.go_on(3);
+    pair.advance(3);
     assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((true, 0), (true, 1)));
     pair.b.on_beat(A, late);
     assert_eq!(
@@ -103,22 +103,22 @@ fn a_quick_restart_and_a_break_are_losses_without_silence() {
         "a beat of the life before says nothing"
     );
     pair.a.interrupt();
-    pair.go_on(2);
+    pair.advance(2);
     assert_eq!((pair.seen_by_a(), pair.seen_by_b()), ((true, 0), (true, 2)));
 }
 
 #[test]
-fn a_late_beat_of_a_start_that_nobody_noticed_does_not_hide_the_present_one() {
+fn a_late_beat_of_an_unseen_incarnation_does_not_hide_the_current_one() {
     let mut pair = Pair::met();
     pair.a = Liveness::new(12, 3);
-    pair.go_on(3);
+    pair.advance(3);
     let late = Beat {
         incarnation: 11,
         number: 4,
         ..Beat::default()
     };
     pair.b.on_beat(A, late);
-    pair.go_on(8);
+    pair.advance(8);
     assert!(pair.seen_by_a().0 && pair.seen_by_b().0);
 }
 

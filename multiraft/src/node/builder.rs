@@ -1,7 +1,7 @@
 //! Assembles a node from its storage, network and state machine, and starts these parts in the required
 //! order.
 
-use super::adapter::{Adapter, Common, Make};
+use super::adapter::{Adapter, AdapterShared, MachineFactory};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
 use super::database::{Database, DatabaseLog, DatabaseStaging, Databases};
@@ -31,7 +31,7 @@ pub struct Builder<S, N, M> {
     id: NodeId,
     storage: S,
     network: N,
-    make: Make<M>,
+    make: MachineFactory<M>,
     options: Options,
     stops_on_fatal_error: bool,
     /// The program's database, and the directory for its copies.
@@ -162,7 +162,10 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             check: Adapter::<M>::check,
             check_state: check_state(&self.make),
         });
-        shared.background.runtime.spawn(Arc::clone(&shared).attend(calls));
+        shared
+            .background
+            .runtime
+            .spawn(Arc::clone(&shared).serve_links(calls));
         Ok(Node {
             shared,
             host: Some(host),
@@ -180,18 +183,21 @@ impl<S, N, M> std::fmt::Debug for Builder<S, N, M> {
 
 /// Returns the check of a saved machine. It does not keep `make` alive, because that closure may own resources
 /// of the program, and handles may outlive the node.
-fn check_state<M: Machine>(make: &Make<M>) -> CheckState {
+fn check_state<M: Machine>(make: &MachineFactory<M>) -> CheckState {
     let make = Arc::downgrade(make);
     Box::new(move |group, saved| make.upgrade().ok_or("the node has stopped")?(group).load(saved))
 }
 
 /// Creates the state that the adapters share.
-fn common(fatal: FatalHandler, database: Option<(Box<dyn Database>, PathBuf)>) -> Result<Common, StartError> {
+fn common(
+    fatal: FatalHandler,
+    database: Option<(Box<dyn Database>, PathBuf)>,
+) -> Result<AdapterShared, StartError> {
     let databases = database.map(|(database, directory)| Databases::open(database, directory, fatal.clone()));
-    Ok(Common {
+    Ok(AdapterShared {
         databases: databases.transpose().map_err(StartError::Storage)?.map(Arc::new),
         fatal,
-        ..Common::default()
+        ..AdapterShared::default()
     })
 }
 
@@ -240,8 +246,8 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
     /// Builds the parts of each worker, and loads the states of its groups.
     fn load<M: Machine>(
         &mut self,
-        make: &Make<M>,
-        common: &Common,
+        make: &MachineFactory<M>,
+        common: &AdapterShared,
         signals: &Arc<Signals>,
     ) -> Result<Parts<L, M>, StartError> {
         if let Some(databases) = common.databases.as_ref().map(Arc::downgrade) {

@@ -147,7 +147,7 @@ impl Shared {
 
     /// Creates this node's founding replica of `group`. The worker ignores the request if the replica exists
     /// or was removed.
-    pub(super) fn bear(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
+    pub(super) fn create_founder(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
         self.promise(group, founders)?;
         let voters = || (1..).map(ReplicaId).zip(founders.iter().copied());
         let own = voters().find(|(_, node)| *node == self.id);

@@ -27,7 +27,7 @@ impl Shared {
                     .for_each(|node| self.send_heartbeat(node));
             }
             let roster = Arc::clone(&self.roster);
-            self.background.blocking(move || roster.keep_heard()).await;
+            self.background.blocking(move || roster.persist_positions()).await;
         }
     }
 
@@ -39,7 +39,7 @@ impl Shared {
                 .ok()
                 .and_then(|reply| decode(&unpack_attempt(&reply).ok()?).ok());
             if let (Some(record), Some(roster)) = (record, roster.upgrade()) {
-                roster.hear(node, record);
+                roster.record_position(node, record);
             }
         };
         self.network

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_come_back_changed_or_not_at_all_is_not_written() {
+    fn values_that_would_not_round_trip_are_not_encoded() {
         let deep = |levels| (0..levels).fold(Tree::Leaf, |tree, _| Tree::Not(Box::new(tree)));
         let patch = |field| Tree::Patch { field };
         for tree in [deep(256), patch(None), patch(Some(Some(0)))] {

@@ -76,7 +76,7 @@ impl Arrivals for ArrivalHandler {
 
 impl Shared {
     /// Serves incoming calls, distributes roster changes and runs the timers until the node stops.
-    pub(super) async fn attend(self: Arc<Self>, mut calls: mpsc::UnboundedReceiver<Call>) {
+    pub(super) async fn serve_links(self: Arc<Self>, mut calls: mpsc::UnboundedReceiver<Call>) {
         let serving = async {
             while let Some((call, reply)) = calls.recv().await {
                 let shared = Arc::clone(&self);

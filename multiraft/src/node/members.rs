@@ -180,7 +180,9 @@ impl Shared {
         for &(node, goal) in goals {
             let replica = replica_on(before, node).map(|replica| (replica, before.is_voter(replica)));
             changes.push(match (goal, replica) {
-                (Goal::Member, None) => self.vouch_for(node).map(|()| MemberChange::Add(unused, node))?,
+                (Goal::Member, None) => self
+                    .check_candidate(node)
+                    .map(|()| MemberChange::Add(unused, node))?,
                 (Goal::Voter, Some((replica, false))) => MemberChange::Promote(replica),
                 (Goal::Learner, Some((replica, true))) => MemberChange::Demote(replica),
                 (Goal::Gone, Some((replica, _))) => MemberChange::Remove(replica),
@@ -209,7 +211,7 @@ impl Shared {
 
     /// Checks that `node` may become a member. Its disk must be in the roster, because otherwise a later wipe
     /// of that disk would go undetected.
-    fn vouch_for(&self, node: NodeId) -> Result<(), Miss> {
+    fn check_candidate(&self, node: NodeId) -> Result<(), Miss> {
         if let Some(rejection) = self.roster.banned(node) {
             return Err(Error::Invalid(rejection.words).into());
         }
@@ -256,7 +258,7 @@ impl Shared {
         let mut obstacle = "not all nodes responded".to_owned();
         let attempts = async {
             let mut pauses = Pauses::new();
-            while let Some(why) = self.who_counts_on(node).await? {
+            while let Some(why) = self.groups_with_member(node).await? {
                 obstacle = why;
                 pauses.wait(self).await?;
             }
@@ -277,7 +279,7 @@ impl Shared {
 
     /// Asks all nodes whether `node` is still a member of one of their groups. Returns a reason to retry, or
     /// `None` if no node objects. Fails if a leader reports it as a member.
-    async fn who_counts_on(&self, node: NodeId) -> Result<Option<String>, Error> {
+    async fn groups_with_member(&self, node: NodeId) -> Result<Option<String>, Error> {
         let mut claim = None;
         for other in self.roster.peers().into_keys().chain([self.id]) {
             match self.ask(other, &Request::Release(node), &Bytes::new()).await {

@@ -187,7 +187,7 @@ impl<M> Drop for Node<M> {
         let is_intact = signals.fatal_error().is_none();
         let _ = signals.supervise(move || {
             if is_intact {
-                roster.keep_heard();
+                roster.persist_positions();
             }
             roster.close();
         });

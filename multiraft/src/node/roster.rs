@@ -137,7 +137,7 @@ impl Known {
     /// Returns `true` if an introduction that a third node has passed on should replace the recorded one.
     /// Nodes of release 0.1.1 drop the fields that they do not know, so a start that is already known is
     /// replaced only by a more complete version.
-    fn is_news(&self, node: NodeId, told: &Introduction) -> bool {
+    fn is_newer(&self, node: NodeId, told: &Introduction) -> bool {
         let Some(seen) = self.met.get(&node) else {
             return true;
         };
@@ -257,16 +257,16 @@ impl Roster {
     }
 
     /// Records in memory that the log of `node` is durable up to `record`.
-    pub(super) fn hear(&self, node: NodeId, record: u64) {
+    pub(super) fn record_position(&self, node: NodeId, record: u64) {
         let mut heard = lock(&self.heard);
         let newest = heard.entry(node).or_default();
         *newest = record.max(*newest);
     }
 
     /// Writes the log positions that the peers have reported to the disk, if they have changed.
-    pub(super) fn keep_heard(&self) {
+    pub(super) fn persist_positions(&self) {
         let _changing = lock(&self.changing);
-        let next = self.with_heard();
+        let next = self.with_positions();
         let is_new = next != *self.known();
         if is_new && let Err(why) = self.keep(next) {
             tracing::debug!(%why, "cannot record the log positions of the other nodes");
@@ -322,7 +322,7 @@ impl Roster {
             known.forgotten.extend(theirs.forgotten);
             known.level_in_use = known.level_in_use.max(theirs.level_in_use);
             for (node, told) in theirs.met.into_iter().filter(|(node, _)| *node != self.node) {
-                if known.is_news(node, &told) {
+                if known.is_newer(node, &told) {
                     known.met.insert(node, told);
                 }
             }
@@ -342,7 +342,7 @@ impl Roster {
     /// visible only after it is durable.
     fn change(&self, change: impl FnOnce(&mut Known)) -> Result<bool, String> {
         let _changing = lock(&self.changing);
-        let before = self.with_heard();
+        let before = self.with_positions();
         let mut next = before.clone();
         change(&mut next);
         // New log positions alone are not written here, so that a node with a full disk still admits its peers.
@@ -353,7 +353,7 @@ impl Roster {
     }
 
     /// Returns a copy of the roster that includes the latest log positions.
-    fn with_heard(&self) -> Known {
+    fn with_positions(&self) -> Known {
         let mut known = self.known().clone();
         for (node, record) in lock(&self.heard).iter() {
             let newest = known.heard.entry(*node).or_default();

@@ -105,14 +105,14 @@ impl Route {
         began: Instant,
         miss: Option<Miss>,
     ) -> (Result<Bytes, Error>, bool) {
-        let journey = Journey {
+        let journey = RoutedRequest {
             shared: &self.shared,
             group: self.group,
             request,
             body,
             guide: &self.guide,
         };
-        let mut standing = Standing {
+        let mut standing = RequestProgress {
             obstacle: NO_RESPONSE.into(),
             is_open: false,
             was_unknown: false,
@@ -147,7 +147,7 @@ impl Route {
 }
 
 /// A request that is being routed, with the state needed to retry it.
-struct Journey<'a> {
+struct RoutedRequest<'a> {
     shared: &'a Shared,
     group: GroupId,
     request: Request,
@@ -156,7 +156,7 @@ struct Journey<'a> {
 }
 
 /// The progress of a request, which determines the error to return if it times out.
-struct Standing {
+struct RequestProgress {
     obstacle: Cow<'static, str>,
     /// Whether a write is in flight, in which case a timeout makes its outcome unknown.
     is_open: bool,
@@ -164,13 +164,13 @@ struct Standing {
     was_unknown: bool,
 }
 
-impl Journey<'_> {
+impl RoutedRequest<'_> {
     async fn attempts(
         &self,
         began: Instant,
         timeout: Duration,
         mut miss: Option<Miss>,
-        standing: &mut Standing,
+        standing: &mut RequestProgress,
     ) -> Result<Bytes, Error> {
         if miss.is_none() {
             self.shared.runs()?;

@@ -2,7 +2,7 @@
 
 use super::Error;
 use super::adapter::exports::ExportRequests;
-use super::adapter::{Living, PeerList};
+use super::adapter::{HostedGroups, PeerList};
 use super::background::Background;
 use super::calls::{Attempt, BODY_BYTES_MAX, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
 use super::codec::encode_plain;
@@ -36,7 +36,7 @@ pub(super) struct Shared {
     pub(super) rafts: Rafts,
     pub(super) network: Arc<dyn OpenNetwork>,
     pub(super) roster: Arc<Roster>,
-    pub(super) living: Living,
+    pub(super) living: HostedGroups,
     pub(super) peers: PeerList,
     /// The program's database. The reference is weak, because handles may outlive the node.
     pub(super) databases: Option<Weak<Databases>>,
@@ -138,7 +138,7 @@ impl Shared {
             Request::Force(group, entry) => self.append_forced(*group, entry.clone()).await,
             Request::Transfer(group, node) => self.transfer(*group, *node).await,
             Request::Promise(group, founders) => self.promise(*group, founders),
-            Request::Bear(group, founders) => self.bear(*group, founders),
+            Request::Bear(group, founders) => self.create_founder(*group, founders),
             Request::Release(node) => self.release(*node).await,
             Request::Learn(known) => self.learn(known.clone()),
         };

@@ -194,7 +194,7 @@ impl Cluster {
 }
 
 #[track_caller]
-fn says<T: std::fmt::Debug>(outcome: Result<T, impl ToString>, words: &str) {
+fn assert_error<T: std::fmt::Debug>(outcome: Result<T, impl ToString>, words: &str) {
     let said = outcome.expect_err(words).to_string();
     assert!(said.contains(words), "{said}");
 }

@@ -58,7 +58,7 @@ impl BulkRecorder {
         self.gate.1.notify_all();
     }
 
-    fn tell(&self, seen: BulkSeen) {
+    fn record(&self, seen: BulkSeen) {
         // Sending fails if the test has already finished.
         let _ = self.seen.lock().expect("nobody panics with it").send(seen);
     }
@@ -66,11 +66,11 @@ impl BulkRecorder {
 
 impl BulkSink for BulkRecorder {
     fn begin(&self, from: NodeId, header: Bytes) -> Result<Box<dyn BulkReceiver>, String> {
-        self.tell(BulkSeen::Began(from, header.clone()));
+        self.record(BulkSeen::Began(from, header.clone()));
         if header == "refuse at once" {
             return Err("no room for this".to_owned());
         }
-        Ok(Box::new(Taking {
+        Ok(Box::new(RecordingReceiver {
             recorder: self.clone(),
             refuses: (header == "refuse later").then_some(1 << 20),
             bytes: Vec::new(),
@@ -79,7 +79,7 @@ impl BulkSink for BulkRecorder {
     }
 }
 
-struct Taking {
+struct RecordingReceiver {
     recorder: BulkRecorder,
     /// The number of bytes after which the receiver refuses the stream, if any.
     refuses: Option<usize>,
@@ -87,7 +87,7 @@ struct Taking {
     finished: bool,
 }
 
-impl BulkReceiver for Taking {
+impl BulkReceiver for RecordingReceiver {
     fn piece(&mut self, piece: Bytes) -> Result<(), String> {
         let held = self.recorder.gate.0.lock().expect("nobody panics with it");
         drop(self.recorder.gate.1.wait_while(held, |held| *held));
@@ -101,15 +101,15 @@ impl BulkReceiver for Taking {
     fn finish(mut self: Box<Self>) -> Result<Bytes, String> {
         self.finished = true;
         self.recorder
-            .tell(BulkSeen::Finished(std::mem::take(&mut self.bytes)));
+            .record(BulkSeen::Finished(std::mem::take(&mut self.bytes)));
         Ok(Bytes::from_static(b"thank you"))
     }
 }
 
-impl Drop for Taking {
+impl Drop for RecordingReceiver {
     fn drop(&mut self) {
         if !self.finished {
-            self.recorder.tell(BulkSeen::Dropped(self.bytes.len()));
+            self.recorder.record(BulkSeen::Dropped(self.bytes.len()));
         }
     }
 }
@@ -187,7 +187,7 @@ pub fn bulk_suite<H: NetworkHarness>(mut make: impl FnMut() -> H) {
     words_of_a_refusal_reach_the_sender(&mut make());
     a_stream_without_an_end_leaves_nothing(&mut make());
     a_slow_receiver_holds_the_sender_and_no_frame(&mut make());
-    what_cannot_be_sent_ends_at_once(&mut make());
+    an_unsendable_stream_ends_at_once(&mut make());
 }
 
 struct Pair<'a, H> {
@@ -217,7 +217,7 @@ impl<'a, H: NetworkHarness> Pair<'a, H> {
         })
     }
 
-    fn saw(&self) -> BulkSeen {
+    fn next_event(&self) -> BulkSeen {
         self.seen
             .recv_timeout(WAIT_TIMEOUT)
             .expect("the receiver must report an event")
@@ -226,13 +226,13 @@ impl<'a, H: NetworkHarness> Pair<'a, H> {
     fn began(&self, header: &'static str) {
         let from = self.harness.ends()[0].0;
         assert_eq!(
-            self.saw(),
+            self.next_event(),
             BulkSeen::Began(from, Bytes::from_static(header.as_bytes()))
         );
     }
 
     fn dropped(&self) {
-        let seen = self.saw();
+        let seen = self.next_event();
         assert!(
             matches!(seen, BulkSeen::Dropped(_)),
             "nothing is left behind: {seen:?}"
@@ -258,7 +258,7 @@ fn streams_arrive_whole_and_are_acknowledged<H: NetworkHarness>(harness: &mut H)
         let (source, watch) = BulkRun::new(whole.clone(), piece, false);
         pair.send("all of it", source);
         pair.began("all of it");
-        let BulkSeen::Finished(arrived) = pair.saw() else {
+        let BulkSeen::Finished(arrived) = pair.next_event() else {
             panic!("{bytes} bytes did not arrive")
         };
         assert!(
@@ -338,11 +338,11 @@ fn a_slow_receiver_holds_the_sender_and_no_frame<H: NetworkHarness>(harness: &mu
         "{pulled} bytes pulled while nothing is taken"
     );
     pair.recorder.hold(false);
-    assert!(matches!(pair.saw(), BulkSeen::Finished(arrived) if arrived == whole));
+    assert!(matches!(pair.next_event(), BulkSeen::Finished(arrived) if arrived == whole));
     assert!(matches!(watch.outcome(), BulkOutcome::Taken(_)));
 }
 
-fn what_cannot_be_sent_ends_at_once<H: NetworkHarness>(harness: &mut H) {
+fn an_unsendable_stream_ends_at_once<H: NetworkHarness>(harness: &mut H) {
     let pair = Pair::new(harness);
     let [(_, one), (two, _)] = pair.harness.ends();
     for (to, header) in [(NodeId(77), 1), (two, BULK_HEADER_BYTES_MAX + 1)] {

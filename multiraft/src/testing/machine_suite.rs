@@ -58,9 +58,9 @@ pub trait MachineHarness {
 /// Panics if the state machine fails a check.
 pub fn machine_suite<H: MachineHarness>(mut make: impl FnMut() -> H) {
     let [first, second] = GROUPS.map(|group| Trace::record(&mut make(), group));
-    the_suite_can_see_something(&first, &second);
+    the_queries_reveal_the_state(&first, &second);
     the_clock_is_the_largest_stamp(&first);
-    a_stamp_answers_what_waited_for_it(&mut make(), &first);
+    a_stamp_answers_the_queries_that_waited_for_it(&mut make(), &first);
     for size in [2, 7, ENTRIES] {
         batches_change_nothing(&mut make(), &first, size);
     }
@@ -70,8 +70,8 @@ pub fn machine_suite<H: MachineHarness>(mut make: impl FnMut() -> H) {
 pub(super) fn checkpoints_and_crashes<H: MachineHarness>(make: &mut impl FnMut() -> H, traces: [&Trace; 2]) {
     a_group_does_not_see_another(&mut make(), traces);
     a_freeze_is_not_seen(&mut make(), traces[0]);
-    a_restart_goes_on_after_what_it_kept(&mut make(), traces);
-    what_was_never_kept_is_applied_again(&mut make(), traces[0]);
+    a_restart_resumes_at_the_last_checkpoint(&mut make(), traces);
+    entries_after_the_checkpoint_are_applied_again(&mut make(), traces[0]);
 }
 
 pub(super) const GROUPS: [GroupId; 2] = [GroupId(7), GroupId(8)];
@@ -131,7 +131,7 @@ impl Trace {
     }
 }
 
-fn the_suite_can_see_something(first: &Trace, second: &Trace) {
+fn the_queries_reveal_the_state(first: &Trace, second: &Trace) {
     for trace in [first, second] {
         let changes = trace.views.windows(2).filter(|pair| pair[0].now != pair[1].now);
         assert!(changes.count() > ENTRIES / 4, "the queries hardly show the state");
@@ -152,7 +152,7 @@ fn the_clock_is_the_largest_stamp(trace: &Trace) {
     }
 }
 
-fn a_stamp_answers_what_waited_for_it<H: MachineHarness>(harness: &mut H, trace: &Trace) {
+fn a_stamp_answers_the_queries_that_waited_for_it<H: MachineHarness>(harness: &mut H, trace: &Trace) {
     let waits = |queried: &&Queried| **queried == Queried::AdvanceClock;
     let before = &trace.views[ENTRIES - 1];
     assert!(before.late.iter().any(|queried| waits(&queried)), "{before:?}");
@@ -201,7 +201,7 @@ fn a_freeze_is_not_seen<H: MachineHarness>(harness: &mut H, trace: &Trace) {
 
 /// Checks that a restart resumes exactly at the last checkpoint. Each process applies further entries both
 /// before and after the checkpoint becomes durable, and the next process must not see them.
-fn a_restart_goes_on_after_what_it_kept<H: MachineHarness>(harness: &mut H, traces: [&Trace; 2]) {
+fn a_restart_resumes_at_the_last_checkpoint<H: MachineHarness>(harness: &mut H, traces: [&Trace; 2]) {
     let mut run = Run::begin(harness, &GROUPS);
     let mut kept = [0, 0];
     for reached in [[20, 11], [21, 41], [47, 42]] {
@@ -224,7 +224,7 @@ fn a_restart_goes_on_after_what_it_kept<H: MachineHarness>(harness: &mut H, trac
     }
 }
 
-fn what_was_never_kept_is_applied_again<H: MachineHarness>(harness: &mut H, trace: &Trace) {
+fn entries_after_the_checkpoint_are_applied_again<H: MachineHarness>(harness: &mut H, trace: &Trace) {
     let mut run = Run::begin(harness, &[trace.group]);
     run.follow(trace, 0, 30);
     run.freeze(); // The process crashes before this checkpoint is durable.

@@ -468,11 +468,11 @@ impl Cut {
     }
 }
 
-type Done = (Arc<dyn CompletionSink>, Vec<Completion>);
+type CompletionBatch = (Arc<dyn CompletionSink>, Vec<Completion>);
 type CheckpointNotice = (Arc<dyn CompletionSink>, Vec<(GroupId, Life, Index)>);
 
 impl Disk {
-    fn sync_one(&mut self) -> Option<Done> {
+    fn sync_one(&mut self) -> Option<CompletionBatch> {
         if let Some((worker, batch)) = self.queue.pop_front() {
             return Some((Arc::clone(&self.sinks[worker]), self.write(batch)));
         }
@@ -504,7 +504,7 @@ impl Disk {
             && !self.logs.iter().any(|(child, log)| needs(child, log))
     }
 
-    fn bear(&mut self, birth: Birth) {
+    fn create_replica(&mut self, birth: Birth) {
         if self.is_forbidden(birth.group, birth.replica) {
             return;
         }
@@ -555,7 +555,7 @@ impl Disk {
         }
     }
 
-    fn bury(&mut self, tombstone: Tombstone) {
+    fn apply_tombstone(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
         let known = self.tombstones.entry(group).or_insert(lowest);
         *known = lowest.max(*known);
@@ -568,7 +568,10 @@ impl Disk {
 
     fn write(&mut self, batch: LogBatch) -> Vec<Completion> {
         self.label.records += 1;
-        batch.births.into_iter().for_each(|birth| self.bear(birth));
+        batch
+            .births
+            .into_iter()
+            .for_each(|birth| self.create_replica(birth));
         let mut told: Vec<Completion> = batch
             .installs
             .into_iter()
@@ -583,7 +586,7 @@ impl Disk {
         batch
             .tombstones
             .into_iter()
-            .for_each(|tombstone| self.bury(tombstone));
+            .for_each(|tombstone| self.apply_tombstone(tombstone));
         told.push(Completion::Durable {
             batch: batch.id,
             writes,

@@ -4,7 +4,7 @@
 //! running node if both sides admit each other. Cutting a path drops frames and calls, but does not close the
 //! link.
 
-use super::mem_network::{Links, MemLink, MemNetwork, Running};
+use super::mem_network::{Links, MemLink, MemNetwork, RunningNetwork};
 use crate::bulk::{Bulk, BulkHandle, refuse_bulk};
 use crate::network::{Outgoing, RaftNetwork};
 use crate::parts::{Answer, Arrivals, CallFault, Caller, Cause, Network, OpenNetwork};
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Running {
-    fn admits(&self, other: &Running) -> bool {
+impl RunningNetwork {
+    fn admits(&self, other: &RunningNetwork) -> bool {
         let verdict = self.arrivals.admit(other.caller.node, &other.caller.introduction);
         if let Err(rejection) = &verdict
             && rejection.is_final
@@ -48,7 +48,7 @@ impl Network for MemNetwork {
     }
 
     fn open(self, caller: Caller, arrivals: Arc<dyn Arrivals>) -> Result<Arc<dyn OpenNetwork>, Cause> {
-        let (node, new) = (caller.node, Running { caller, arrivals });
+        let (node, new) = (caller.node, RunningNetwork { caller, arrivals });
         let mut links = self.links();
         if links.nodes.get(&node).is_some_and(Option::is_some) {
             return Err(format!("{node} is already running").into());
@@ -117,10 +117,10 @@ impl OpenNetwork for Open {
         let Some(arrivals) = self.linked(to).filter(|_| !network.is_cut((from, to))) else {
             return answer(Err(CallFault::NotSent("no link is up".to_owned())));
         };
-        let mut waiting = Waiting(Some(answer));
+        let mut waiting = PendingCallback(Some(answer));
         let reply = move |reply| {
             if !network.is_cut((to, from)) {
-                waiting.tell(Ok(reply));
+                waiting.complete(Ok(reply));
             }
         };
         arrivals.call(from, payload, Box::new(reply));
@@ -136,18 +136,18 @@ impl OpenNetwork for Open {
 }
 
 /// The callback of an unanswered call. Dropping it reports the call as lost.
-struct Waiting(Option<Answer>);
+struct PendingCallback(Option<Answer>);
 
-impl Waiting {
-    fn tell(&mut self, outcome: Result<Bytes, CallFault>) {
+impl PendingCallback {
+    fn complete(&mut self, outcome: Result<Bytes, CallFault>) {
         if let Some(answer) = self.0.take() {
             answer(outcome);
         }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingCallback {
     fn drop(&mut self) {
-        self.tell(Err(CallFault::Lost));
+        self.complete(Err(CallFault::Lost));
     }
 }

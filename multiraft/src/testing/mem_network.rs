@@ -20,13 +20,13 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 #[derive(Default)]
 pub(super) struct Links {
     /// All nodes that were ever started. The value is `None` for a node that has stopped.
-    pub(super) nodes: BTreeMap<NodeId, Option<Running>>,
+    pub(super) nodes: BTreeMap<NodeId, Option<RunningNetwork>>,
     /// The links that are up. Each link is stored once per direction.
     pub(super) up: BTreeSet<(NodeId, NodeId)>,
 }
 
 #[derive(Clone)]
-pub(super) struct Running {
+pub(super) struct RunningNetwork {
     pub(super) caller: Caller,
     pub(super) arrivals: Arc<dyn Arrivals>,
 }
@@ -168,7 +168,7 @@ impl RaftNetwork for MemLink {
             return refuse_bulk(bulk, "the header is too long");
         }
         let cancelled = Arc::new(AtomicBool::new(false));
-        let carrying = Carrying {
+        let carrying = BulkTransfer {
             way: (self.node, bulk.to),
             network: self.network.clone(),
             cancelled: cancelled.clone(),
@@ -185,14 +185,14 @@ impl RaftNetwork for MemLink {
 }
 
 /// A bulk stream in progress.
-struct Carrying {
+struct BulkTransfer {
     way: (NodeId, NodeId),
     network: MemNetwork,
     cancelled: Arc<AtomicBool>,
     fault: Option<BulkFault>,
 }
 
-impl Carrying {
+impl BulkTransfer {
     fn run(self, sink: &dyn BulkSink, bulk: Bulk) {
         let Bulk { header, source, .. } = bulk;
         let mut source = source;

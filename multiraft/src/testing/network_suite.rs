@@ -32,13 +32,13 @@ pub trait NetworkHarness {
 ///
 /// Panics if the network fails a check.
 pub fn network_suite<H: NetworkHarness>(mut make: impl FnMut() -> H) {
-    frames_arrive_whole_in_order_and_say_who_sent_them(&mut make());
+    frames_arrive_whole_in_order_and_with_their_sender(&mut make());
     chunks_arrive_as_one_frame(&mut make());
     sending_never_blocks_and_order_survives_drops(&mut make());
     frames_to_unknown_nodes_vanish(&mut make());
 }
 
-fn frames_arrive_whole_in_order_and_say_who_sent_them<H: NetworkHarness>(harness: &mut H) {
+fn frames_arrive_whole_in_order_and_with_their_sender<H: NetworkHarness>(harness: &mut H) {
     let [(one, _), (two, _)] = harness.ends();
     for (from, to) in [(0, two), (1, one)] {
         for lane in [Lane::Control, Lane::Entries] {

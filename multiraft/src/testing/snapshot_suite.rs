@@ -44,8 +44,8 @@ pub fn snapshot_suite<H: SnapshotHarness>(mut make: impl FnMut() -> H) {
 
 pub(super) fn snapshots_and_stops<H: SnapshotHarness>(make: &mut impl FnMut() -> H, traces: [&Trace; 2]) {
     let pieces = a_snapshot_is_of_the_checkpoint(&mut make(), traces);
-    what_was_installed_survives_a_crash(&mut make(), traces, &pieces[0]);
-    a_checkpoint_goes_on_from_what_was_installed(&mut make(), traces, &pieces[1]);
+    an_installed_snapshot_survives_a_crash(&mut make(), traces, &pieces[0]);
+    a_checkpoint_continues_from_the_installed_snapshot(&mut make(), traces, &pieces[1]);
     a_clean_stop_keeps_state_and_position_together(&mut make(), traces[0]);
 }
 
@@ -79,7 +79,7 @@ fn a_snapshot_is_of_the_checkpoint<H: SnapshotHarness>(
     })
 }
 
-fn what_was_installed_survives_a_crash<H: SnapshotHarness>(
+fn an_installed_snapshot_survives_a_crash<H: SnapshotHarness>(
     harness: &mut H,
     traces: [&Trace; 2],
     pieces: &[Bytes],
@@ -91,7 +91,7 @@ fn what_was_installed_survives_a_crash<H: SnapshotHarness>(
     run.follow(trace, SENT, ENTRIES);
 }
 
-fn a_checkpoint_goes_on_from_what_was_installed<H: SnapshotHarness>(
+fn a_checkpoint_continues_from_the_installed_snapshot<H: SnapshotHarness>(
     harness: &mut H,
     traces: [&Trace; 2],
     pieces: &[Bytes],

@@ -55,10 +55,10 @@ pub trait StorageHarness {
 /// Panics if the storage fails a check.
 pub fn storage_suite<H: StorageHarness>(mut make: impl FnMut() -> H) {
     an_empty_store_restores_nothing(&mut make());
-    what_is_acknowledged_survives(&mut make());
+    acknowledged_writes_survive(&mut make());
     completions_come_in_order_and_echo(&mut make());
-    what_is_not_acknowledged_survives_as_a_prefix(&mut make());
-    entries_replace_what_stood_there(&mut make());
+    unacknowledged_writes_survive_as_a_prefix(&mut make());
+    new_entries_replace_conflicting_ones(&mut make());
     hard_state_and_entries_do_not_disturb_each_other(&mut make());
     every_payload_survives(&mut make());
     fetches_are_prefixes_within_their_bytes(&mut make());
@@ -68,7 +68,7 @@ pub fn storage_suite<H: StorageHarness>(mut make: impl FnMut() -> H) {
     an_install_replaces_the_log(&mut make());
     a_snapshot_at_or_below_commit_installs_nothing(&mut make());
     a_tombstone_forbids_lower_replicas(&mut make());
-    a_removed_replica_is_gone_and_a_higher_one_may_be_born(&mut make());
+    a_removed_replica_is_gone_and_a_higher_one_may_be_created(&mut make());
     a_child_needs_its_parent_until_a_checkpoint_holds_it(&mut make());
 }
 
@@ -82,7 +82,7 @@ fn an_empty_store_restores_nothing<H: StorageHarness>(harness: &mut H) {
     assert_eq!(run.storage().cut_wanted(), None);
 }
 
-fn what_is_acknowledged_survives<H: StorageHarness>(harness: &mut H) {
+fn acknowledged_writes_survive<H: StorageHarness>(harness: &mut H) {
     let mut run = Run::open(harness);
     run.submit(vec![birth(GROUP)], vec![write(GROUP, 1, commands(1, 1..=3))]);
     run.await_durable();
@@ -124,7 +124,7 @@ fn completions_come_in_order_and_echo<H: StorageHarness>(harness: &mut H) {
     }
 }
 
-fn what_is_not_acknowledged_survives_as_a_prefix<H: StorageHarness>(harness: &mut H) {
+fn unacknowledged_writes_survive_as_a_prefix<H: StorageHarness>(harness: &mut H) {
     let mut run = Run::open(harness);
     run.submit(vec![birth(GROUP)], vec![write(GROUP, 1, commands(1, 1..=1))]);
     run.await_durable();
@@ -145,7 +145,7 @@ fn what_is_not_acknowledged_survives_as_a_prefix<H: StorageHarness>(harness: &mu
     );
 }
 
-fn entries_replace_what_stood_there<H: StorageHarness>(harness: &mut H) {
+fn new_entries_replace_conflicting_ones<H: StorageHarness>(harness: &mut H) {
     let mut run = Run::open(harness);
     run.submit(vec![birth(GROUP)], vec![write(GROUP, 1, commands(1, 1..=6))]);
     run.submit(Vec::new(), vec![write(GROUP, 2, commands(2, 3..=4))]);
@@ -332,7 +332,7 @@ fn a_snapshot_at_or_below_commit_installs_nothing<H: StorageHarness>(harness: &m
 fn a_tombstone_forbids_lower_replicas<H: StorageHarness>(harness: &mut H) {
     let mut run = Run::open(harness);
     for lowest in [75, 71] {
-        run.bury(lowest);
+        run.write_tombstone(lowest);
     }
     for _ in 0..2 {
         assert!(!run.storage().may_bear(GROUP, ReplicaId(74)));
@@ -345,14 +345,14 @@ fn a_tombstone_forbids_lower_replicas<H: StorageHarness>(harness: &mut H) {
     }
 }
 
-fn a_removed_replica_is_gone_and_a_higher_one_may_be_born<H: StorageHarness>(harness: &mut H) {
+fn a_removed_replica_is_gone_and_a_higher_one_may_be_created<H: StorageHarness>(harness: &mut H) {
     let mut run = Run::open(harness);
     let mut first = write(GROUP, 1, commands(3, 1..=9));
     first.commit = Index(9);
     run.submit(vec![birth(GROUP)], vec![first]);
     run.await_durable();
     run.checkpoint(GROUP, EntryId::new(3, 8));
-    run.bury(71);
+    run.write_tombstone(71);
     run.reopen();
     assert_eq!(run.restored.len(), 0);
     let born = Birth {
@@ -411,7 +411,7 @@ fn a_child_needs_its_parent_until_a_checkpoint_holds_it<H: StorageHarness>(harne
     run.harness.split_state(GROUP, CHILD, b"k");
     run.checkpoint_all(&[(GROUP, EntryId::new(1, 3)), (CHILD, EntryId::new(5, 5))]);
     assert!(run.storage().is_settled(GROUP));
-    run.bury(71);
+    run.write_tombstone(71);
     run.reopen();
     assert_eq!(run.restored.len(), 1);
     assert_eq!(run.group(CHILD).after, None);
@@ -519,7 +519,7 @@ impl<'a, H: StorageHarness> Run<'a, H> {
     }
 
     /// Writes a tombstone that removes the test group's replicas with IDs below `lowest`.
-    fn bury(&mut self, lowest: u64) {
+    fn write_tombstone(&mut self, lowest: u64) {
         self.submit_batch(LogBatch {
             tombstones: vec![Tombstone {
                 group: GROUP,

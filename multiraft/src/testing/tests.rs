@@ -22,11 +22,11 @@ pub(super) fn failure<T>(check: impl FnOnce() -> T) -> String {
 }
 
 #[derive(Default)]
-struct Collected {
+struct CompletionQueue {
     completions: Mutex<VecDeque<Completion>>,
 }
 
-impl CompletionSink for Collected {
+impl CompletionSink for CompletionQueue {
     fn complete(&self, completion: Completion) {
         self.completions.lock().unwrap().push_back(completion);
     }
@@ -34,7 +34,7 @@ impl CompletionSink for Collected {
 
 struct DiskHarness {
     disk: MemDisk,
-    collected: Arc<Collected>,
+    collected: Arc<CompletionQueue>,
 }
 
 impl StorageHarness for DiskHarness {
@@ -91,18 +91,18 @@ fn the_disk_passes_when_it_syncs_at_once() {
     });
 }
 
-type Arrived = Arc<Mutex<VecDeque<(NodeId, Bytes)>>>;
+type FrameQueue = Arc<Mutex<VecDeque<(NodeId, Bytes)>>>;
 
 struct LinkHarness {
     links: [(NodeId, MemLink); 2],
-    arrived: [Arrived; 2],
+    arrived: [FrameQueue; 2],
 }
 
 impl LinkHarness {
     fn new() -> LinkHarness {
         let network = MemNetwork::new();
         let nodes = [NodeId(1), NodeId(2)];
-        let arrived = [Arrived::default(), Arrived::default()];
+        let arrived = [FrameQueue::default(), FrameQueue::default()];
         for (node, arrived) in nodes.into_iter().zip(&arrived) {
             let arrived = Arc::clone(arrived);
             let receive = move |from, bytes| arrived.lock().unwrap().push_back((from, bytes));
@@ -202,7 +202,7 @@ impl MachineHarness for TallyHarness {
 
     fn start(&mut self) -> (Tally, Vec<RestoredGroup>) {
         let restored = self.disk.restore();
-        self.disk.start(vec![Arc::<Collected>::default()]);
+        self.disk.start(vec![Arc::<CompletionQueue>::default()]);
         (Tally::new(self.disk.clone()), restored)
     }
 

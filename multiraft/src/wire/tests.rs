@@ -170,7 +170,7 @@ fn encode_all(contents: &Contents) -> Frame {
 
 proptest! {
     #[test]
-    fn what_goes_in_comes_out(contents in contents(1..12)) {
+    fn frames_round_trip(contents in contents(1..12)) {
         let frame = encode_all(&contents);
         prop_assert!(frame.chunks.iter().all(|chunk| !chunk.is_empty()));
         prop_assert_eq!(decode(&frame.to_bytes()), Ok(contents));

@@ -58,7 +58,7 @@ struct ApplyQueue {
 
 /// The entries to apply in this turn, and the groups that wait for disk loads or for time to apply.
 #[derive(Debug, Default)]
-pub(super) struct Applying {
+pub(super) struct ApplyState {
     /// The queue of all groups that are not catching up, followed by the queue of those that are.
     queues: [ApplyQueue; 2],
     /// A reusable buffer for the state machine's answers to one batch.
@@ -70,7 +70,7 @@ pub(super) struct Applying {
     appended: Vec<(GroupId, Entries)>,
 }
 
-impl Applying {
+impl ApplyState {
     /// Queues the committed entries that the replica of `group` has handed out.
     pub(super) fn on_committed(&mut self, id: GroupId, group: &Group, entries: Entries) {
         let queue = &mut self.queues[usize::from(group.is_catching_up())];

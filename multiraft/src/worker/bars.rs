@@ -15,7 +15,7 @@
 //!   was removed (R9).
 
 use super::Worker;
-use super::lifecycle::{Barred, removal_check};
+use super::lifecycle::{BarredReplica, removal_check};
 use super::opening::{entry_id_at, was_member};
 use crate::limits::REMOVAL_CHECK_INTERVAL;
 use crate::machine::StateMachine;
@@ -41,7 +41,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let (replica, horizon) = (barred.id, barred.horizon());
         self.lifecycle.barred.insert(
             id,
-            Barred {
+            BarredReplica {
                 replica,
                 horizon,
                 row,
@@ -63,7 +63,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let row = None;
         self.lifecycle.barred.insert(
             id,
-            Barred {
+            BarredReplica {
                 replica,
                 horizon,
                 row,

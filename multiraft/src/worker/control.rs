@@ -81,7 +81,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         for (id, group) in &mut self.groups {
             group
                 .waiters
-                .dismiss(&Outcome::Refused(Refusal::Stopping), &mut self.requests.answers);
+                .fail_pending(&Outcome::Refused(Refusal::Stopping), &mut self.requests.answers);
             touch(&mut self.busy, *id, group);
         }
     }

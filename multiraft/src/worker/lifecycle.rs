@@ -59,7 +59,7 @@
 //!
 //! [`GONE_ASKS_MAX`]: crate::limits::GONE_ASKS_MAX
 
-use super::splits::HeldBack;
+use super::splits::DeferredChild;
 use super::{Worker, touch};
 use crate::group::Group;
 use crate::limits::{DESCRIPTOR_BYTES_MAX, STATELESS_MAX, STATELESS_PATIENCE};
@@ -85,19 +85,19 @@ pub(super) struct Lifecycle {
     /// The replicas whose removal is applied and that have not been destroyed yet.
     pub(super) removed: Vec<GroupId>,
     /// The destroyed replicas whose tombstones are not durable yet.
-    leaving: BTreeMap<GroupId, Leaving>,
+    leaving: BTreeMap<GroupId, PendingRemoval>,
     /// The quarantined replicas, which remain members but do nothing. See `worker::bars`.
-    pub(super) barred: BTreeMap<GroupId, Barred>,
+    pub(super) barred: BTreeMap<GroupId, BarredReplica>,
     /// The time at which the quarantined replicas next ask whether they were removed.
     pub(super) barred_check_at: Instant,
     /// The restored children of splits that cannot start until the replay of their parent's log has recreated
     /// their state.
-    pub(super) held_back: BTreeMap<GroupId, HeldBack>,
+    pub(super) held_back: BTreeMap<GroupId, DeferredChild>,
 }
 
 /// A quarantined replica, which remains a member of its group but does nothing.
 #[derive(Debug)]
-pub(super) struct Barred {
+pub(super) struct BarredReplica {
     pub(super) replica: ReplicaId,
     /// A log position at or after the entry that added the replica. See `Group::horizon`.
     pub(super) horizon: EntryId,
@@ -107,7 +107,7 @@ pub(super) struct Barred {
 
 /// A destroyed replica whose tombstone is not durable yet.
 #[derive(Debug)]
-struct Leaving {
+struct PendingRemoval {
     /// The batch that contains the tombstone.
     batch: BatchId,
     /// The replica's last checkpoint row. A checkpoint that is taken before the tombstone is durable needs
@@ -401,7 +401,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     fn introduce_by(&mut self, id: GroupId, messages: &[Envelope], is_durable: bool) {
         let group = self.groups.get(&id).expect("touched groups exist");
-        let unheard = group.members.unheard(messages);
+        let unheard = group.members.needing_contact(messages);
         if unheard.is_empty() {
             return;
         }
@@ -560,7 +560,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.lifecycle.dormant.remove(&group);
         self.output.batch.tombstones.push(Tombstone { group, lowest });
         let batch = BatchId(self.ids.batch + 1);
-        self.lifecycle.leaving.insert(group, Leaving { batch, row });
+        self.lifecycle
+            .leaving
+            .insert(group, PendingRemoval { batch, row });
         if let Some((node, notice)) = asker {
             self.output.after_fsync.notify(node, &absent(&notice, lowest));
         }
@@ -577,7 +579,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let mut group = self.detach(id)?;
         self.lifecycle.uninitialized.remove(&id);
         let refused = Outcome::Refused(Refusal::NoSuchGroup);
-        group.waiters.dismiss(&refused, &mut self.requests.answers);
+        group.waiters.fail_pending(&refused, &mut self.requests.answers);
         self.requests.waiting_bytes -= group.waiters.released_bytes();
         self.shipping.cancel_all(id, group.life);
         self.answer_checkpoint_requests();

@@ -64,7 +64,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             if let Err(ignored) = touch(&mut self.busy, group, found).step(now, envelope) {
                 *self.counters.ignored.entry(ignored).or_default() += 1;
             }
-            found.on_heard(sender, now);
+            found.on_message_from(sender, now);
             // Remember the node of a sender that is not a member. This includes a leader whose own append has
             // just removed it, because it still waits for the acknowledgement.
             if may_be_non_member && found.replica().node_of(sender).is_none() {

@@ -167,7 +167,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.check_liveness_now();
         for arrival in arrivals {
             match self.stopped {
-                true => arrival.dismiss(),
+                true => arrival.fail_pending(),
                 false => self.adopt(arrival),
             }
         }

@@ -2,7 +2,7 @@
 //! checks, installs and acknowledges incoming snapshots.
 
 use super::{Worker, touch};
-use crate::group::Installing;
+use crate::group::PendingInstall;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::shipping::Order;
@@ -101,7 +101,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 let replica = touch(&mut self.busy, address.group, found);
                 let installed = replica.install(now, address.from, address.term, snapshot);
                 installed.expect("the replica has just accepted the offer");
-                found.installing = Some(Box::new(Installing {
+                found.installing = Some(Box::new(PendingInstall {
                     staging: staged.hand_over(),
                     head,
                     reply,
@@ -143,7 +143,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 "a group that was split off {group} needs its log until the next checkpoint"
             ));
         }
-        found.on_heard(from, self.moment.now);
+        found.on_message_from(from, self.moment.now);
         Ok(touch(&mut self.busy, group, found))
     }
 
@@ -176,7 +176,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
         let group = self.groups.get_mut(&id).expect("it is live");
         let installing = group.installing.take();
-        let Installing { head, reply, .. } = *installing.expect("what is installed was submitted");
+        let PendingInstall { head, reply, .. } = *installing.expect("what is installed was submitted");
         assert!(
             is_installed,
             "{id}: raft-core and the store disagree about {}",

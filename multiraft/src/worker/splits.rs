@@ -36,7 +36,7 @@ use raft_core::ReadId;
 
 /// A restored child group that cannot start until the replay of its parent's log reaches the split.
 #[derive(Debug)]
-pub(super) struct HeldBack {
+pub(super) struct DeferredChild {
     found: RestoredGroup,
     /// The `lowest` ID of a `Control::Remove` that arrived while the child was held back. The removal is
     /// executed as soon as the child starts.
@@ -49,7 +49,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub(super) fn hold_back(&mut self, found: &RestoredGroup) -> bool {
         let waits = found.after.is_some();
         if waits {
-            let held_back = HeldBack {
+            let held_back = DeferredChild {
                 found: found.clone(),
                 removed_below: None,
             };
@@ -127,7 +127,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Starts a child that was held back, after its parent has replayed the split. The child can then apply
     /// its own log.
-    fn open_held_back(&mut self, held_back: HeldBack) {
+    fn open_held_back(&mut self, held_back: DeferredChild) {
         let RestoredGroup {
             group,
             replica,

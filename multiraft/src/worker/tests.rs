@@ -77,11 +77,11 @@ impl CompletionSink for Sink {
 }
 
 #[derive(Default)]
-struct Clerk {
+struct OutcomeSink {
     outcomes: Mutex<BTreeMap<u64, Outcome>>,
 }
 
-impl AnswerSink for Clerk {
+impl AnswerSink for OutcomeSink {
     fn answer(&self, number: u64, outcome: Outcome) {
         let before = self.outcomes.lock().unwrap().insert(number, outcome);
         assert_eq!(before, None, "{number} is answered twice");
@@ -155,7 +155,7 @@ impl Node {
 struct Trio {
     nodes: Vec<Node>,
     clock: TestClock,
-    clerk: Arc<Clerk>,
+    clerk: Arc<OutcomeSink>,
     options: WorkerOptions,
     /// The partitioned nodes, which can neither send nor receive.
     cut_off: Vec<usize>,
@@ -453,7 +453,7 @@ fn an_acknowledgement_leaves_only_after_the_followers_own_sync() {
 }
 
 #[test]
-fn reads_of_one_turn_share_one_round_and_see_what_was_answered_before() {
+fn reads_of_one_turn_share_one_round_and_see_acknowledged_writes() {
     let mut trio = Trio::led_by_first(1);
     trio.propose(0, GROUP, Tally::add(3));
     trio.settle();
@@ -529,7 +529,7 @@ fn a_follower_refuses_and_names_the_leader() {
 }
 
 #[test]
-fn a_proposal_whose_leader_lost_contact_is_unknown_after_its_patience() {
+fn a_proposal_whose_leader_lost_contact_is_unknown_after_its_timeout() {
     let mut trio = Trio::led_by_first(1);
     trio.cut_off.push(0);
     let ticket = trio.propose(0, GROUP, Tally::add(1));
@@ -582,7 +582,7 @@ fn a_proposal_that_another_leader_replaced_is_refused_for_good() {
 }
 
 #[test]
-fn proposals_beyond_the_log_of_a_leader_that_won_it_back_are_given_up() {
+fn proposals_beyond_the_log_of_a_reelected_leader_are_abandoned() {
     let mut trio = Trio::led_by_first(1);
     trio.cut_off.push(0);
     let tickets = [1, 2, 3].map(|number| trio.propose(0, GROUP, Tally::add(number)));
@@ -640,7 +640,7 @@ fn votes_may_arrive_before_the_report_that_the_request_for_them_could_leave() {
 }
 
 #[test]
-fn too_much_waiting_is_refused_at_once() {
+fn requests_beyond_the_pending_limit_are_rejected_at_once() {
     let mut trio = Trio::with_options(
         3,
         WorkerOptions {
@@ -736,7 +736,7 @@ fn an_entry_too_large_for_a_follower_leaves_it_behind_and_alive() {
 }
 
 #[test]
-fn a_leader_hears_that_a_quorum_is_short_of_space() {
+fn a_leader_rejects_writes_while_a_quorum_is_short_of_space() {
     let mut trio = Trio::led_by_first(1);
     let short = Room {
         space: Space::Short,
@@ -842,7 +842,7 @@ fn a_stalled_group_holds_no_more_than_its_limit_and_leaves_the_others_theirs() {
 }
 
 #[test]
-fn a_checkpoint_asked_for_is_answered_when_it_holds_what_was_applied() {
+fn a_checkpoint_request_completes_once_the_applied_entries_are_stored() {
     let mut trio = Trio::led_by_first(1);
     let ask = |trio: &mut Trio, group| {
         let ticket = trio.ticket();
@@ -884,7 +884,7 @@ fn a_checkpoint_asked_for_is_answered_when_it_holds_what_was_applied() {
 }
 
 #[test]
-fn a_clock_that_steps_back_stands_still_until_it_is_where_it_was() {
+fn time_pauses_after_a_backward_clock_step_until_the_clock_has_caught_up() {
     let mut trio = Trio::led_by_first(1);
     trio.pass(Duration::from_millis(100));
     let before = trio.turn(0).now;
@@ -899,7 +899,7 @@ fn a_clock_that_steps_back_stands_still_until_it_is_where_it_was() {
 }
 
 #[test]
-fn a_disk_that_went_back_is_reported_and_gets_again_what_it_had() {
+fn a_rolled_back_disk_is_reported_and_receives_its_entries_again() {
     let mut trio = Trio::led_by_first(1);
     let old = trio.nodes[2].disk.copy();
     trio.propose(0, GROUP, Tally::add(40));
@@ -997,7 +997,7 @@ fn a_message_from_a_node_that_does_not_hold_its_sender_is_dropped() {
 }
 
 #[test]
-fn a_restart_finds_what_was_acknowledged_with_and_without_a_checkpoint() {
+fn acknowledged_writes_survive_a_restart_with_and_without_a_checkpoint() {
     let mut trio = Trio::led_by_first(3);
     for round in 0..30 {
         trio.propose(0, GroupId(1 + round % 3), Tally::add(round));
@@ -1052,7 +1052,7 @@ fn a_checkpoint_has_rows_for_groups_that_changed_and_only_those() {
 }
 
 #[test]
-fn leadership_moves_on_request_and_the_answer_says_it_began() {
+fn a_transfer_request_is_acknowledged_and_moves_the_leadership() {
     let mut trio = Trio::led_by_first(1);
     let ticket = trio.ticket();
     let number = ticket.number;
@@ -1067,7 +1067,7 @@ fn leadership_moves_on_request_and_the_answer_says_it_began() {
 }
 
 #[test]
-fn stopping_answers_everyone_once_and_takes_nothing_more() {
+fn stopping_answers_each_pending_request_once_and_rejects_new_ones() {
     let mut trio = Trio::led_by_first(2);
     let write = trio.propose(0, GROUP, Tally::add(1));
     let read = trio.read(0, GroupId(2), b"");

@@ -29,7 +29,7 @@ use flotilla_client::protocol::collections::Member;
 use flotilla_client::protocol::spans::{KeySpan, Record};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use selection::scope_of;
-use sources::{Merged, Source};
+use sources::{MergedSources, Source};
 use std::collections::VecDeque;
 
 /// The number of indexes that are fetched at once.
@@ -120,7 +120,7 @@ impl Chain {
         let base = Source::of_parts(&self.selection, &self.full, &section.parts, &section.span);
         let sources = std::iter::once(base).chain(self.changes.sources(&section.span));
         Ok(Records {
-            merged: Merged::new(sources.collect()).await?,
+            merged: MergedSources::new(sources.collect()).await?,
             grouper: Grouper::default(),
             held: None,
         })
@@ -203,7 +203,7 @@ async fn sort_changes(
 
 /// The keys of a section that exist, in key order. Keys whose deadline has passed since the backup are included.
 pub struct Records {
-    merged: Merged,
+    merged: MergedSources,
     grouper: Grouper,
     /// The change that has ended the last collection.
     held: Option<Change>,

@@ -81,7 +81,7 @@ async fn measure(target: Rc<Target>, plan: Plan) -> (Report, bool) {
     (report, watched.interrupted)
 }
 
-struct Watched {
+struct Measurement {
     measured: Duration,
     cpu: Duration,
     interrupted: bool,
@@ -130,7 +130,7 @@ impl Run {
 
     /// Updates the progress bar until the run finishes or Ctrl-C is pressed. Returns the measured duration
     /// and CPU time.
-    async fn watch(&self) -> Watched {
+    async fn watch(&self) -> Measurement {
         let bar = progress_bar((self.end.get() - self.start).as_millis() as u64);
         let mut cpu_before = None;
         let mut interrupted = false;
@@ -159,7 +159,7 @@ impl Run {
         self.end.set(now.min(self.end.get()));
         bar.finish_and_clear();
         let cpu = process_cpu();
-        Watched {
+        Measurement {
             measured: self.end.get().saturating_duration_since(self.measure_from),
             cpu: cpu - cpu_before.unwrap_or(cpu),
             interrupted,
@@ -268,7 +268,7 @@ mod tests {
     /// A server stall of 300 ms must count towards the latency of every request scheduled during it, even
     /// those that could not be sent on time.
     #[tokio::test]
-    async fn the_open_loop_does_not_omit_what_was_due_during_a_stall() {
+    async fn the_open_loop_counts_requests_that_were_due_during_a_stall() {
         let plan = Plan {
             rate: Some(500),
             clients: 2,

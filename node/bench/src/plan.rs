@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_ask_different_things_and_the_same_again() {
+    fn requests_differ_between_clients_and_are_reproducible() {
         let plan = plan("put=1");
         let ask = |client| {
             let mut requests = Requests::new(&plan, client);

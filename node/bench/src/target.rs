@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redis_errors_are_sorted_by_what_they_mean() {
+    fn redis_errors_are_classified_by_their_code() {
         let error = |text: &str| understand(Some(Reply::Error(text.to_string())), Operation::Put);
         assert_eq!(error("UNKNOWN the outcome"), Err(RequestError::Unknown));
         assert_eq!(

@@ -244,7 +244,7 @@ mod tests {
     use flotilla_access::Table;
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let seen = ["cli", "cron"].map(|name| (name.to_owned(), "10.0.0.9".to_owned()));
         let access = NodeAccess {
             version: 7,

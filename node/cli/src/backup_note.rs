@@ -32,7 +32,7 @@ pub(super) async fn note_success(client: &Client, note: BackupNote) -> Result<()
 }
 
 /// Returns the last backup of each repository, or `None` if the meta group does not respond promptly.
-pub(super) async fn glance(client: &Client) -> Option<Vec<LastBackup>> {
+pub(super) async fn fetch_quickly(client: &Client) -> Option<Vec<LastBackup>> {
     tokio::time::timeout(GLANCE, recorded(client)).await.ok()?.ok()
 }
 

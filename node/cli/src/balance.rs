@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use flotilla_config::exit::Failure;
 use flotilla_config::options::values;
 use flotilla_meta::{NodeState, Planned, Settings};
-use flotilla_placement::orders::{AdminRequest, NodeAction, Rules, after, spoken, weigh};
+use flotilla_placement::orders::{AdminRequest, NodeAction, Rules, after, format_duration, weigh};
 use flotilla_placement::words::counted;
 use flotilla_placement::{Blocked, ClusterState, Health, Node, plan};
 use multiraft::GroupId;
@@ -68,7 +68,7 @@ pub(super) struct PlanArguments {
     ///
     /// The actions are `decommission 3`, `drain 3`, `undrain 3`, `replace 3`, `label 3 zone=a` and
     /// `replicas 5`, where 3 is a node ID. Nothing is changed.
-    #[arg(long = "if", value_name = "ORDER", value_parser = supposed)]
+    #[arg(long = "if", value_name = "ORDER", value_parser = parse_hypothesis)]
     supposed: Vec<AdminRequest>,
     #[command(flatten)]
     watch: WatchArguments,
@@ -88,7 +88,7 @@ fn label_name(text: &str) -> Result<String, String> {
 }
 
 /// Parses the value of `balance plan --if` into the admin request that it describes.
-fn supposed(text: &str) -> Result<AdminRequest, String> {
+fn parse_hypothesis(text: &str) -> Result<AdminRequest, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let id = |text: &str| values::count(text, 1, u64::MAX);
     let action = |node: &str, action| id(node).map(|node| AdminRequest::Node { node, action });
@@ -228,7 +228,7 @@ fn average(cluster_state: &ClusterState) -> [f64; 2] {
 fn remarks(cluster_state: &ClusterState, id: u64, node: &Node) -> Vec<String> {
     let maintenance = cluster_state
         .maintenance_left(id)
-        .map(|left| format!("maintenance ends in {}", spoken(left)));
+        .map(|left| format!("maintenance ends in {}", format_duration(left)));
     let state = (node.state != NodeState::Joined).then(|| node.state.to_string());
     let health = match node.health {
         Health::Live => None,
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let mut cluster_state = cluster(4, 3);
         put_down(&mut cluster_state, 4);
         cluster_state.nodes.get_mut(&2).unwrap().state = NodeState::Draining;
@@ -435,12 +435,15 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_supposed_is_an_order_of_the_command_line() {
+    fn a_hypothetical_change_is_parsed_like_its_admin_command() {
         let node = |node, action| Ok(AdminRequest::Node { node, action });
-        assert_eq!(supposed("decommission 3"), node(3, NodeAction::Decommission));
-        assert_eq!(supposed(" drain  3"), node(3, NodeAction::Drain));
+        assert_eq!(
+            parse_hypothesis("decommission 3"),
+            node(3, NodeAction::Decommission)
+        );
+        assert_eq!(parse_hypothesis(" drain  3"), node(3, NodeAction::Drain));
         assert!(
-            matches!(supposed("label 3 zone=a old-"), Ok(AdminRequest::Label { labels, .. }) if labels.len() == 2)
+            matches!(parse_hypothesis("label 3 zone=a old-"), Ok(AdminRequest::Label { labels, .. }) if labels.len() == 2)
         );
         for bad in [
             "",
@@ -451,7 +454,7 @@ mod tests {
             "replicas 300",
             "fly 3",
         ] {
-            assert!(supposed(bad).is_err(), "{bad}");
+            assert!(parse_hypothesis(bad).is_err(), "{bad}");
         }
     }
 }

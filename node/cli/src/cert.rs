@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_made_is_named() {
+    fn the_output_names_the_created_files() {
         let files = Files::of_node("c".as_ref(), NodeId(2));
         assert_eq!(
             render("node 2", &files, Format::Table),

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_is_not_reported() {
+    fn consistent_ranges_have_no_findings() {
         let ranges = [range(2, "", Some("m"), 1), range(3, "m", None, 1)];
         let views = [view(1, &ranges), view(2, &ranges)];
         assert_eq!(found(&views), []);

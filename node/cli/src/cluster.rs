@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let nodes = [
             NodeRow {
                 id: 1,

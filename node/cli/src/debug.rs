@@ -111,13 +111,13 @@ impl TableName {
 
 pub(super) fn run(command: &DebugCommand, output: Format) -> Result<(), Failure> {
     match command {
-        DebugCommand::Store(command) => look(command, output),
+        DebugCommand::Store(command) => inspect_store(command, output),
         DebugCommand::Recover(command) => recover::run(command, output),
         DebugCommand::Isolate(arguments) => isolate::run(arguments, output),
     }
 }
 
-fn look(command: &StoreCommand, output: Format) -> Result<(), Failure> {
+fn inspect_store(command: &StoreCommand, output: Format) -> Result<(), Failure> {
     match command {
         StoreCommand::Check(file) => check(&file.log.files(&file.path), output),
         StoreCommand::Stats(file) => {
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_look_like_this() {
+    fn rows_match_the_golden_file() {
         golden(
             "debug-dump.txt",
             &render_rows(&rows(), KeyFormat::Escaped, Format::Table),
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_look_like_this() {
+    fn facts_match_the_golden_file() {
         let found = vec![
             ("node", Cell::Number(3)),
             ("stopped", Cell::Text("cleanly".to_string())),

@@ -30,7 +30,7 @@ pub(super) struct NodeExplainArguments {
 }
 
 pub(super) fn range(arguments: &ExplainArguments, output: Format) -> Result<(), Failure> {
-    tell(
+    print_explanation(
         (arguments.id, &arguments.connection),
         output,
         ("range", "RangeExplanationList"),
@@ -40,7 +40,7 @@ pub(super) fn range(arguments: &ExplainArguments, output: Format) -> Result<(), 
 }
 
 pub(super) fn node(arguments: &NodeExplainArguments, output: Format) -> Result<(), Failure> {
-    tell(
+    print_explanation(
         (
             arguments.node.resolve(&arguments.connection)?,
             &arguments.connection,
@@ -52,7 +52,7 @@ pub(super) fn node(arguments: &NodeExplainArguments, output: Format) -> Result<(
     )
 }
 
-fn tell<T: Serialize>(
+fn print_explanation<T: Serialize>(
     (id, connection): (u64, &ConnectArguments),
     output: Format,
     (what, kind): (&str, &str),
@@ -124,7 +124,7 @@ mod tests {
     use flotilla_placement::testing::cluster;
 
     #[test]
-    fn stories_name_every_node_and_what_comes_next() {
+    fn explanations_name_every_node_and_the_next_step() {
         let cluster_state = cluster(4, 3);
         let id = *cluster_state.ranges.keys().last().expect("ranges");
         let text = range_text(&explain_range(&cluster_state, id).expect("it is there"));

@@ -26,7 +26,7 @@ pub(super) struct HotArguments {
         default_value_t,
         value_name = "MEASURE"
     )]
-    by: By,
+    by: LoadMeasure,
     /// The encoding of keys in the table.
     #[arg(long, value_enum, default_value_t)]
     key_format: KeyFormat,
@@ -38,7 +38,7 @@ pub(super) struct HotArguments {
 
 /// The measure of load by which ranges are sorted.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum By {
+enum LoadMeasure {
     /// Reads and writes per second.
     #[default]
     Requests,
@@ -50,26 +50,26 @@ enum By {
     Bytes,
 }
 
-impl By {
+impl LoadMeasure {
     fn of(self, load: &LoadRow) -> u64 {
         match self {
-            By::Requests => load.reads + load.writes,
-            By::Reads => load.reads,
-            By::Writes => load.writes,
-            By::Bytes => load.written,
+            LoadMeasure::Requests => load.reads + load.writes,
+            LoadMeasure::Reads => load.reads,
+            LoadMeasure::Writes => load.writes,
+            LoadMeasure::Bytes => load.written,
         }
     }
 }
 
 /// A range and its load, as measured by its leader `node`.
-struct Hot {
+struct HotRange {
     node: u64,
     load: LoadRow,
     range: RangeRow,
 }
 
 /// A node's ID, with either the load of the ranges that it leads or the reason why it did not respond.
-type Heard = (u64, Result<Vec<LoadRow>, String>);
+type NodeLoads = (u64, Result<Vec<LoadRow>, String>);
 
 pub(super) fn run(arguments: &HotArguments, output: Format) -> Result<(), Failure> {
     arguments.watch.run(output, || {
@@ -89,7 +89,7 @@ pub(super) fn run(arguments: &HotArguments, output: Format) -> Result<(), Failur
     })
 }
 
-async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<RangeRow>, Vec<Heard>), Failure> {
+async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<RangeRow>, Vec<NodeLoads>), Failure> {
     let client = connect(connection).await?;
     require_role(&client).await?;
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
@@ -104,7 +104,7 @@ async fn ask_all(connection: &ConnectArguments) -> Result<(Vec<RangeRow>, Vec<He
     Ok((ranges, heard))
 }
 
-async fn ask(connection: ConnectArguments, node: NodeRow) -> Heard {
+async fn ask(connection: ConnectArguments, node: NodeRow) -> NodeLoads {
     let loads = async {
         connect_to(&connection, &node)
             .await?
@@ -117,7 +117,7 @@ async fn ask(connection: ConnectArguments, node: NodeRow) -> Heard {
 
 /// Returns the `limit` busiest ranges, the busiest first. If two nodes both claim to lead a range, the report
 /// with the higher load is used.
-fn rank(ranges: Vec<RangeRow>, heard: &[Heard], by: By, limit: usize) -> Vec<Hot> {
+fn rank(ranges: Vec<RangeRow>, heard: &[NodeLoads], by: LoadMeasure, limit: usize) -> Vec<HotRange> {
     let mut busiest: BTreeMap<u64, (u64, &LoadRow)> = BTreeMap::new();
     for (node, loads) in heard {
         for load in loads.iter().flatten() {
@@ -130,17 +130,17 @@ fn rank(ranges: Vec<RangeRow>, heard: &[Heard], by: By, limit: usize) -> Vec<Hot
     let hot = |range: RangeRow| {
         let (node, load) = *busiest.get(&range.id)?;
         let load = load.clone();
-        Some(Hot { node, load, range })
+        Some(HotRange { node, load, range })
     };
-    let mut hottest: Vec<Hot> = ranges.into_iter().filter_map(hot).collect();
+    let mut hottest: Vec<HotRange> = ranges.into_iter().filter_map(hot).collect();
     hottest.sort_by_key(|hot| (Reverse(by.of(&hot.load)), hot.range.id));
     hottest.truncate(limit);
     hottest
 }
 
-fn render(hottest: &[Hot], key_format: KeyFormat, output: Format) -> String {
+fn render(hottest: &[HotRange], key_format: KeyFormat, output: Format) -> String {
     if output == Format::Json {
-        let item = |Hot { node, load, range }: &Hot| {
+        let item = |HotRange { node, load, range }: &HotRange| {
             let mut shown = load_json(load);
             shown["id"] = json!(range.id);
             shown["start"] = json_bytes(&range.start);
@@ -161,7 +161,7 @@ fn render(hottest: &[Hot], key_format: KeyFormat, output: Format) -> String {
         ("SIZE", Align::Right),
         ("NOT SPLIT BECAUSE", Align::Left),
     ];
-    let cells = |Hot { node, load, range }: &Hot| {
+    let cells = |HotRange { node, load, range }: &HotRange| {
         vec![
             range.id.to_string(),
             bound(Some(&range.start), key_format),
@@ -221,7 +221,7 @@ mod tests {
         ]
     }
 
-    fn heard() -> Vec<Heard> {
+    fn node_loads() -> Vec<NodeLoads> {
         vec![
             (1, Ok(vec![load(2, 10, 5), load(4, 900, 0), load(99, 1, 1)])),
             (2, Ok(vec![load(3, 0, 400), load(4, 2, 0)])),
@@ -232,20 +232,20 @@ mod tests {
     #[test]
     fn the_hottest_come_first_and_stale_leaders_do_not_count() {
         let order = |by, limit| {
-            let hottest = rank(ranges(), &heard(), by, limit);
+            let hottest = rank(ranges(), &node_loads(), by, limit);
             hottest
                 .iter()
                 .map(|hot| (hot.range.id, hot.node))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(order(By::Requests, 9), [(4, 1), (3, 2), (2, 1)]);
-        assert_eq!(order(By::Writes, 2), [(3, 2), (2, 1)]);
-        assert_eq!(order(By::Bytes, 1), [(3, 2)]);
+        assert_eq!(order(LoadMeasure::Requests, 9), [(4, 1), (3, 2), (2, 1)]);
+        assert_eq!(order(LoadMeasure::Writes, 2), [(3, 2), (2, 1)]);
+        assert_eq!(order(LoadMeasure::Bytes, 1), [(3, 2)]);
     }
 
     #[test]
-    fn hot_ranges_look_like_this() {
-        let hottest = rank(ranges(), &heard(), By::Requests, 9);
+    fn hot_ranges_match_the_golden_file() {
+        let hottest = rank(ranges(), &node_loads(), LoadMeasure::Requests, 9);
         let text = [Format::Table, Format::Json].map(|output| render(&hottest, KeyFormat::Escaped, output));
         golden("hot.txt", &text.join("\n\n"));
     }

@@ -27,7 +27,9 @@ pub(super) async fn through<T: DeserializeOwned>(
     };
     let question = serde_json::to_vec(question).expect("plain data always has a JSON form");
     match client.inquire(&question).await {
-        Ok(told) => serde_json::from_slice(&told).map(understood).map_err(|_| older()),
+        Ok(told) => serde_json::from_slice(&told)
+            .map(decode_each)
+            .map_err(|_| older()),
         Err(error) if error.is_unsupported() => Err(older()),
         Err(error) => Err(failure(error)),
     }
@@ -35,7 +37,7 @@ pub(super) async fn through<T: DeserializeOwned>(
 
 /// Deserializes each node's response separately, so that one malformed response does not invalidate the
 /// others.
-pub(super) fn understood<T: DeserializeOwned>(told: Responses<Value>) -> Responses<T> {
+pub(super) fn decode_each<T: DeserializeOwned>(told: Responses<Value>) -> Responses<T> {
     let read = |answer: Value| serde_json::from_value(answer).map_err(|_| Silence::NotUnderstood);
     told.into_iter()
         .map(|(node, answer)| (node, answer.and_then(read)))

@@ -60,7 +60,7 @@ pub(super) struct NodeShowArguments {
 }
 
 /// The state of one member of a range, as reported by the node that hosts it.
-struct Seen {
+struct MemberDetails {
     node: u64,
     /// The result of the range's latest audit, as seen by this member.
     audit: Option<AuditRow>,
@@ -73,7 +73,8 @@ struct Seen {
 
 pub(super) fn show(arguments: &ShowArguments, output: Format) -> Result<(), Failure> {
     arguments.watch.run(output, || {
-        let (range, seen, frozen) = runtime()?.block_on(look(&arguments.connection, arguments.range))?;
+        let (range, seen, frozen) =
+            runtime()?.block_on(fetch_range_details(&arguments.connection, arguments.range))?;
         let now = meta::now();
         output::print(&render_range(
             &range,
@@ -89,10 +90,10 @@ pub(super) fn show(arguments: &ShowArguments, output: Format) -> Result<(), Fail
 
 /// Fetches the range from the connected node, and then fetches the state of each replica from its own node,
 /// concurrently. Also returns the range's freeze, if it is frozen for a merge.
-async fn look(
+async fn fetch_range_details(
     connection: &ConnectArguments,
     id: u64,
-) -> Result<(RangeRow, Vec<Seen>, Option<FrozenRange>), Failure> {
+) -> Result<(RangeRow, Vec<MemberDetails>, Option<FrozenRange>), Failure> {
     let client = connect(connection).await?;
     require_role(&client).await?;
     let (ranges, nodes) = tokio::try_join!(client.ranges(), client.nodes()).map_err(failure)?;
@@ -102,7 +103,7 @@ async fn look(
             .hint("run `flotilla range ls` to list the ranges")
     })?;
     let members = nodes.iter().filter(|node| range.homes().contains(&node.id));
-    let looks = members.map(|node| tokio::spawn(look_at(connection.clone(), node.clone(), id)));
+    let looks = members.map(|node| tokio::spawn(fetch_member(connection.clone(), node.clone(), id)));
     let (looks, mut seen) = (looks.collect::<Vec<_>>(), Vec::new());
     let frozen = StuckReplicas::ask(&client).await.freeze_of(id, range.generation);
     for look in looks {
@@ -111,7 +112,7 @@ async fn look(
     Ok((range, seen, frozen))
 }
 
-async fn look_at(connection: ConnectArguments, node: NodeRow, range: u64) -> Seen {
+async fn fetch_member(connection: ConnectArguments, node: NodeRow, range: u64) -> MemberDetails {
     let seen = async {
         let client = connect_to(&connection, &node).await?;
         tokio::try_join!(client.replica(range), client.loads(), client.audits()).map_err(failure)
@@ -120,7 +121,7 @@ async fn look_at(connection: ConnectArguments, node: NodeRow, range: u64) -> See
         Ok((replica, loads, audits)) => (Ok(replica), loads, audits),
         Err(failure) => (Err(failure.message), Vec::new(), Vec::new()),
     };
-    Seen {
+    MemberDetails {
         node: node.id,
         audit: audits.into_iter().find(|audit| audit.range == range),
         replica,
@@ -130,7 +131,7 @@ async fn look_at(connection: ConnectArguments, node: NodeRow, range: u64) -> See
 
 fn render_range(
     range: &RangeRow,
-    seen: &[Seen],
+    seen: &[MemberDetails],
     frozen: Option<FrozenRange>,
     now: u64,
     key_format: KeyFormat,
@@ -190,13 +191,13 @@ fn load_lines(load: &LoadRow) -> String {
     lines
 }
 
-fn is_barred(seen: &Seen) -> bool {
+fn is_barred(seen: &MemberDetails) -> bool {
     let audit = seen.audit.as_ref();
     audit.is_some_and(|audit| audit.verdict == AuditVerdict::Barred)
 }
 
 /// Describes the latest audit that any member has completed, ignoring the verdicts of quarantined replicas.
-fn audit_line(seen: &[Seen], now: u64) -> String {
+fn audit_line(seen: &[MemberDetails], now: u64) -> String {
     let audits = seen.iter().filter_map(|seen| seen.audit);
     let others = audits.filter(|audit| audit.verdict != AuditVerdict::Barred);
     match others.max_by_key(|audit| audit.at) {
@@ -211,7 +212,7 @@ fn audit_line(seen: &[Seen], now: u64) -> String {
     }
 }
 
-fn leading(seen: &Seen) -> Option<&ReplicaRow> {
+fn leading(seen: &MemberDetails) -> Option<&ReplicaRow> {
     let replica = seen.replica.as_ref().ok()?.as_ref()?;
     (replica.role == ReplicaRole::Leader).then_some(replica)
 }
@@ -224,7 +225,7 @@ fn leader_line(range: &RangeRow, leader: Option<&ReplicaRow>) -> String {
     }
 }
 
-fn render_replicas(seen: &[Seen], leader: Option<&ReplicaRow>) -> String {
+fn render_replicas(seen: &[MemberDetails], leader: Option<&ReplicaRow>) -> String {
     let columns = [
         ("NODE", Align::Right),
         ("REPLICA", Align::Right),
@@ -245,7 +246,7 @@ fn render_replicas(seen: &[Seen], leader: Option<&ReplicaRow>) -> String {
     )
 }
 
-fn replica_cells(seen: &Seen, leader: Option<&ReplicaRow>) -> Vec<String> {
+fn replica_cells(seen: &MemberDetails, leader: Option<&ReplicaRow>) -> Vec<String> {
     let replica = match &seen.replica {
         Ok(Some(replica)) => replica,
         Ok(None) if is_barred(seen) => return absent(seen.node, "barred"),
@@ -286,7 +287,7 @@ fn votes(replica: &ReplicaRow) -> &'static str {
     }
 }
 
-fn seen_json(seen: &Seen) -> Value {
+fn seen_json(seen: &MemberDetails) -> Value {
     let mut shown = match &seen.replica {
         Ok(Some(replica)) => replica_json(seen.node, replica),
         Ok(None) => json!({ "node": seen.node, "replica": null }),
@@ -403,7 +404,7 @@ fn render_found(found: &[(&[u8], Option<&RangeRow>)], key_format: KeyFormat, out
 pub(super) fn show_node(arguments: &NodeShowArguments, output: Format) -> Result<(), Failure> {
     arguments.watch.run(output, || {
         let node = arguments.node.resolve(&arguments.connection)?;
-        let looked = runtime()?.block_on(look_at_node(&arguments.connection, node))?;
+        let looked = runtime()?.block_on(fetch_node_details(&arguments.connection, node))?;
         output::print(&render_node(&looked, arguments.key_format, output));
         match &looked.own {
             Ok(_) => Ok(()),
@@ -416,13 +417,13 @@ pub(super) fn show_node(arguments: &NodeShowArguments, output: Format) -> Result
 }
 
 /// The data for `node show`: the connected node's view of a node and, if that node responds, its own status.
-struct Looked {
+struct NodeDetails {
     row: NodeRow,
     ranges: Vec<RangeRow>,
     own: Result<Status, String>,
 }
 
-async fn look_at_node(connection: &ConnectArguments, id: u64) -> Result<Looked, Failure> {
+async fn fetch_node_details(connection: &ConnectArguments, id: u64) -> Result<NodeDetails, Failure> {
     let client = connect(connection).await?;
     let nodes = client.nodes().await.map_err(failure)?;
     let row = nodes.into_iter().find(|node| node.id == id);
@@ -436,7 +437,7 @@ async fn look_at_node(connection: &ConnectArguments, id: u64) -> Result<Looked, 
         Err(_) => client.ranges().await.map_err(failure)?,
     };
     let here = |range: &RangeRow| range.homes().contains(&id);
-    Ok(Looked {
+    Ok(NodeDetails {
         row,
         ranges: ranges.into_iter().filter(here).collect(),
         own: own.map(|(status, _)| status).map_err(|failure| failure.message),
@@ -451,8 +452,8 @@ async fn ask_itself(
     tokio::try_join!(client.status(), client.ranges()).map_err(failure)
 }
 
-fn render_node(looked: &Looked, key_format: KeyFormat, output: Format) -> String {
-    let Looked { row, ranges, own } = looked;
+fn render_node(looked: &NodeDetails, key_format: KeyFormat, output: Format) -> String {
+    let NodeDetails { row, ranges, own } = looked;
     let state = if own.is_ok() { "live" } else { "unreachable" };
     if output == Format::Json {
         let item = json!({

@@ -80,7 +80,7 @@ pub(super) enum KvCommand {
         #[arg(long)]
         delete: bool,
         #[command(flatten)]
-        expected: Expected,
+        expected: CasCondition,
         #[command(flatten)]
         shared: Shared,
     },
@@ -144,7 +144,7 @@ pub(super) struct Span {
 /// The condition of `kv cas`.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(super) struct Expected {
+pub(super) struct CasCondition {
     /// Require that the key does not exist.
     #[arg(long)]
     absent: bool,
@@ -179,7 +179,7 @@ pub(super) fn run(command: &KvCommand, output: Format) -> Result<(), Failure> {
             keys_only,
             shared,
         } => {
-            let what = What {
+            let what = ScanParameters {
                 bounds: span.bounds(shared)?,
                 limit: if *all { usize::MAX } else { *limit },
                 values: !keys_only,
@@ -341,7 +341,7 @@ fn render_changes(verb: &str, changes: &[(Vec<u8>, bool)], output: Format) -> St
 }
 
 /// The parameters of a scan.
-struct What {
+struct ScanParameters {
     bounds: (Vec<u8>, Option<Vec<u8>>),
     limit: usize,
     values: bool,
@@ -353,7 +353,7 @@ type Row = (Bytes, Option<Bytes>);
 /// one, and the number of collections that were omitted.
 async fn scan(
     client: &Client,
-    what: &What,
+    what: &ScanParameters,
     mut take: impl FnMut(&[Row]),
 ) -> Result<(Option<Bytes>, usize), Failure> {
     const PAGE: usize = 1000;
@@ -475,7 +475,7 @@ fn row_json((key, value): &Row) -> Value {
 fn cas(
     key: &[u8],
     value: Option<&[u8]>,
-    expected: &Expected,
+    expected: &CasCondition,
     shared: &Shared,
     output: Format,
 ) -> Result<(), Failure> {
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let rows: Vec<Row> = vec![
             (Bytes::from("a"), Some(Bytes::from("1"))),
             (Bytes::from(&b"longer\x00"[..]), Some(Bytes::from("two\nlines"))),

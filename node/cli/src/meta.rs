@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let faces = [Format::Table, Format::Json].map(|output| {
             let (status, members) = (
                 render_status(&sample(), 260_000, output),

@@ -122,7 +122,7 @@ async fn begin(
         generation: arguments.generation,
         change,
     };
-    let given = order::give(client, &order, arguments.order.dry_run).await?;
+    let given = order::submit_order(client, &order, arguments.order.dry_run).await?;
     let awaited = given.operation.filter(|_| arguments.wait.is_asked());
     given.show(awaited.is_some(), output);
     let Some(id) = awaited else {

@@ -11,7 +11,7 @@ use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_meta::{NodeState, OperationKind};
-use flotilla_placement::orders::{AdminRequest, NodeAction, spoken, weigh};
+use flotilla_placement::orders::{AdminRequest, NodeAction, format_duration, weigh};
 use flotilla_placement::words::named;
 use flotilla_placement::{ClusterState, Health, plan};
 use std::collections::BTreeMap;
@@ -163,7 +163,7 @@ fn replace_warning(cluster_state: &ClusterState, id: u64) -> Result<Option<Strin
         )),
         Some((state, Health::Silent(seconds))) if state.serves() => Some(format!(
             "node {id} was seen only {} ago, and may just be restarting. {NO_RETURN}",
-            spoken(Duration::from_secs(seconds))
+            format_duration(Duration::from_secs(seconds))
         )),
         _ => None,
     })
@@ -203,7 +203,7 @@ async fn begin(
     output: Format,
 ) -> Result<(), Failure> {
     let wait = &arguments.wait;
-    let given = order::give(client, order, arguments.node.order.dry_run).await?;
+    let given = order::submit_order(client, order, arguments.node.order.dry_run).await?;
     given.show(wait.is_asked(), output);
     if !wait.is_asked() {
         return Ok(());
@@ -326,7 +326,7 @@ mod tests {
     use flotilla_placement::testing::cluster;
 
     #[test]
-    fn who_waits_hears_what_is_left_until_nothing_is() {
+    fn waiting_reports_the_remaining_work_until_none_is_left() {
         let mut cluster_state = cluster(4, 3);
         let state =
             |cluster_state: &mut ClusterState, state| cluster_state.nodes.get_mut(&2).unwrap().state = state;
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minus_takes_a_label_back() {
+    fn a_trailing_minus_removes_a_label() {
         let given = |text| labels(text).map(|labels| labels.into_iter().collect::<Vec<_>>());
         let set = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
         assert_eq!(

@@ -277,7 +277,7 @@ mod tests {
     use multiraft::{GroupId, NodeId};
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let operation = |id, state, step: &str| Operation {
             id,
             planned: Planned {

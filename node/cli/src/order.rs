@@ -15,7 +15,9 @@ use flotilla_config::options::values;
 use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_meta::{Answer, Command};
 use flotilla_placement::ClusterState;
-use flotilla_placement::orders::{AdminRequest, Change, Channel, Submitted, operation_of, submit, weigh};
+use flotilla_placement::orders::{
+    AdminRequest, Change, Channel, SubmittedOrder, operation_of, submit, weigh,
+};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -86,7 +88,7 @@ impl WaitArguments {
 
 /// The result of an admin request that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Given {
+pub(super) struct AcceptedOrder {
     says: String,
     is_dry: bool,
     /// Whether the request changes anything, or would do so if it were not a dry run.
@@ -97,23 +99,27 @@ pub(super) struct Given {
 
 /// Submits an admin request and prints the result, without waiting for the change to complete.
 pub(super) fn run(order: &AdminRequest, arguments: &OrderArguments, output: Format) -> Result<(), Failure> {
-    let give = async |client| give(&client, order, arguments.dry_run).await;
+    let give = async |client| submit_order(&client, order, arguments.dry_run).await;
     let given = with_client(&arguments.connection, give)?;
     output::print(&render(&given, None, output));
     Ok(())
 }
 
 /// Checks an admin request, and submits it unless it is a dry run.
-pub(super) async fn give(client: &Client, order: &AdminRequest, is_dry: bool) -> Result<Given, Failure> {
+pub(super) async fn submit_order(
+    client: &Client,
+    order: &AdminRequest,
+    is_dry: bool,
+) -> Result<AcceptedOrder, Failure> {
     let channel = ClientChannel { client, order };
-    let Submitted { decision, operation } = match is_dry {
-        true => Submitted {
+    let SubmittedOrder { decision, operation } = match is_dry {
+        true => SubmittedOrder {
             decision: weigh(&channel.cluster_state().await?, order)?,
             operation: None,
         },
         false => submit(&channel, order).await?,
     };
-    Ok(Given {
+    Ok(AcceptedOrder {
         has_effect: decision.command.is_some(),
         says: decision.says,
         is_dry,
@@ -175,7 +181,7 @@ fn unanswered(error: Error) -> Failure {
     }
 }
 
-impl Given {
+impl AcceptedOrder {
     /// Prints the result. JSON output must be a single document, so if `will_wait` is set, `show_end` prints
     /// it instead.
     pub(super) fn show(&self, will_wait: bool, output: Format) {
@@ -193,7 +199,7 @@ impl Given {
     }
 }
 
-fn render(given: &Given, outcome: Option<&str>, output: Format) -> String {
+fn render(given: &AcceptedOrder, outcome: Option<&str>, output: Format) -> String {
     if output == Format::Json {
         let item = json!({
             "says": given.says,
@@ -220,8 +226,8 @@ mod tests {
     use crate::tests::golden;
 
     #[test]
-    fn results_look_like_this() {
-        let given = |is_dry, has_effect, operation| Given {
+    fn output_matches_the_golden_file() {
+        let given = |is_dry, has_effect, operation| AcceptedOrder {
             says: "a replica of range 7 moves from node 1 to node 4".to_owned(),
             is_dry,
             has_effect,

@@ -171,7 +171,7 @@ pub(crate) fn print_failure(failure: &Failure, format: Format) {
     if format != Format::Json && colourful {
         text = text.replacen("error:", "\x1b[1;31merror:\x1b[0m", 1);
     }
-    flotilla_telemetry::log::say(&text);
+    flotilla_telemetry::log::print_after_log(&text);
 }
 
 /// The result of the first write to stdout that failed. A broken pipe is stored as `Ok`.
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_in_json_say_what_they_are() {
+    fn bytes_in_json_are_tagged_with_their_encoding() {
         assert_eq!(json_bytes(b"k").to_string(), r#"{"utf8":"k"}"#);
         assert_eq!(json_bytes(b"\xff").to_string(), r#"{"hex":"ff"}"#);
     }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_have_two_faces() {
+    fn failures_are_rendered_as_text_and_as_json() {
         let failure = Failure::new(Code::CannotConnect, "no answer").hint("start a node");
         assert_eq!(
             render_failure(&failure, Format::Table),

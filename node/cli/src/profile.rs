@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_dev_writes_is_found() {
+    fn the_profile_of_dev_round_trips() {
         let directory = tempfile::tempdir().expect("a directory");
         assert_eq!(Profile::read(directory.path()), Ok(None));
         let profile = Profile::of_dev(vec!["127.0.0.1:7400".to_string()], vec![]);

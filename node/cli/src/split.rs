@@ -30,7 +30,7 @@ pub(super) struct SplitArguments {
     ///
     /// `size` creates parts of the same size. `load` creates two parts that each get half of the requests.
     #[arg(long, value_enum, requires = "range", conflicts_with_all = ["at", "parts"])]
-    by: Option<By>,
+    by: Option<SplitCriterion>,
     /// Proceed only if the range still has this generation.
     #[arg(long, value_name = "N", requires = "range")]
     generation: Option<u64>,
@@ -46,7 +46,7 @@ pub(super) struct SplitArguments {
 
 /// The criterion by which the split keys are chosen.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum By {
+enum SplitCriterion {
     Size,
     Load,
 }
@@ -66,12 +66,12 @@ pub(super) fn run(arguments: &SplitArguments, output: Format) -> Result<(), Fail
         parts: arguments.parts,
         dry_run: arguments.dry_run,
         by: arguments.by.map(|by| match by {
-            By::Size => SplitBy::Size,
-            By::Load => SplitBy::Load,
+            SplitCriterion::Size => SplitBy::Size,
+            SplitCriterion::Load => SplitBy::Load,
         }),
     };
     let report = runtime()?.block_on(async {
-        let client = whom(&arguments.connection, &order).await?;
+        let client = connect_for_split(&arguments.connection, &order).await?;
         let attempt = async |timeout| client.with_timeout(timeout).split(&order).await;
         let report = with_enough_time(arguments.connection.timeout, attempt).await;
         report.map_err(|error| split_failure(error, &order))
@@ -123,7 +123,7 @@ fn split_failure(error: Error, order: &SplitOrder) -> Failure {
 
 /// Connects to a node that can execute the split. Any node can, except that a split by load needs the range's
 /// leader, because only the leader knows the load.
-async fn whom(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
+async fn connect_for_split(connection: &ConnectArguments, order: &SplitOrder) -> Result<Client, Failure> {
     let client = connect(connection).await?;
     let Some(id) = order.range else {
         return Ok(client);

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn dev_refuses_what_names_one_node_and_ports_that_meet() {
+    fn dev_rejects_single_node_flags_and_overlapping_ports() {
         assert!(Dev::try_parse_from(["dev", "--node-id", "1"]).is_err());
         assert!(Dev::try_parse_from(["dev", "--nodes", "0"]).is_err());
         assert!(Dev::try_parse_from(["dev", "--quic-port", "65500"]).is_err());

@@ -240,7 +240,7 @@ fn render_options(told: &Responses<Vec<Setting>>, output: Format) -> String {
 }
 
 #[test]
-fn nodes_stand_side_by_side_also_those_that_are_silent() {
+fn every_node_has_a_column_even_if_it_does_not_respond() {
     let stats = Stats {
         version: "0.1.0".to_owned(),
         commit: "c145072".to_owned(),

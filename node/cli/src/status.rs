@@ -3,7 +3,7 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::output::{self, Format, json_list};
 use super::range_table::listed;
-use super::survey::{GLANCE, glance};
+use super::survey::{GLANCE, fetch_quickly};
 use super::watch::WatchArguments;
 use super::{access, backup_note, inquire, meta, survey};
 use clap::Args;
@@ -69,9 +69,9 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
     let (verdict, clocks, cluster_state, stats, backups) = tokio::join!(
         survey::verdict(client),
         client.clocks(),
-        glance(client),
+        fetch_quickly(client),
         stats,
-        backup_note::glance(client)
+        backup_note::fetch_quickly(client)
     );
     let asked = client.status().await.map_err(failure)?;
     let (verdict, now) = (verdict?, meta::now());
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let status = |cluster: &Cluster, clocks| ClusterStatus {
             verdict: cluster.verdict(),
             warnings: Vec::new(),

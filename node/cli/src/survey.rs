@@ -4,7 +4,7 @@
 //! that, this module assembles the facts from the queries that the node does support.
 
 use super::connect::failure;
-use super::inquire::understood;
+use super::inquire::decode_each;
 use super::meta;
 use super::meta::not_understood;
 use flotilla_client::{Client, Error, NodeRow, RangeRow};
@@ -14,7 +14,7 @@ use flotilla_placement::health::{
     Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
 };
 use flotilla_placement::{ClusterState, Health, Range};
-use flotilla_server::admin::inquiry::{Question, Responses, Silence, Used};
+use flotilla_server::admin::inquiry::{Question, RangeLoad, Responses, Silence};
 use flotilla_server::admin::legacy_report::{self, LegacyRange};
 use flotilla_server::admin::stats::Stats;
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +81,7 @@ async fn ask(client: &Client, fresh: bool) -> Result<Option<Facts>, Failure> {
         Err(error) if error.is_unsupported() => return Ok(None),
         Err(error) => return Err(failure(error)),
     };
-    let facts = understood::<Facts>(told).into_values().flatten().next();
+    let facts = decode_each::<Facts>(told).into_values().flatten().next();
     facts.map(Some).ok_or_else(not_understood)
 }
 
@@ -92,7 +92,7 @@ async fn legacy_facts(client: &Client) -> Result<Facts, Failure> {
         client.status(),
         client.nodes(),
         client.ranges(),
-        glance(client),
+        fetch_quickly(client),
         stats,
         loads
     );
@@ -123,7 +123,7 @@ fn assemble(
     rows: &[RangeRow],
     cluster_state: &ClusterState,
     told: &Responses<Stats>,
-    loads: &Responses<Vec<Used>>,
+    loads: &Responses<Vec<RangeLoad>>,
 ) -> Facts {
     let ranges = legacy_ranges(rows, cluster_state);
     let stats: BTreeMap<u64, Stats> = told
@@ -239,7 +239,7 @@ pub(super) async fn cluster_state(client: &Client) -> Result<ClusterState, Failu
 
 /// Fetches the cluster state with a short timeout, for commands that can do without it. Returns `None` if the
 /// node's version does not provide it in a readable form, and an error message if it is unavailable.
-pub(super) async fn glance(client: &Client) -> Option<Result<ClusterState, String>> {
+pub(super) async fn fetch_quickly(client: &Client) -> Option<Result<ClusterState, String>> {
     match tokio::time::timeout(GLANCE, client.picture()).await {
         Ok(Err(error)) if error.is_unsupported() => None,
         Ok(Ok(cluster_state)) => ClusterState::decode(&cluster_state).map(Ok),

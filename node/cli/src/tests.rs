@@ -85,7 +85,7 @@ fn misuse_is_json_where_json_is_asked_for() {
 }
 
 #[test]
-fn usage_errors_say_what_is_accepted() {
+fn usage_errors_name_the_accepted_arguments() {
     let text = |line| parse(line).expect_err("it is invalid").to_string();
     let split = text("range split 1");
     assert!(
@@ -103,7 +103,7 @@ fn clap_finds_no_fault() {
 }
 
 #[test]
-fn these_parse() {
+fn valid_command_lines_parse() {
     for line in [
         "dev",
         "dev --data-dir d --nodes 5 --ranges 32 --split-keys a,b --resp-port 6390",
@@ -169,7 +169,7 @@ fn these_parse() {
 }
 
 #[test]
-fn these_do_not() {
+fn invalid_command_lines_are_rejected() {
     for line in [
         "",
         "fly",
@@ -229,7 +229,7 @@ fn these_do_not() {
 }
 
 #[test]
-fn orders_parse_and_halves_of_them_do_not() {
+fn admin_commands_parse_only_if_they_are_complete() {
     for line in [
         "range add-replica 7 --dry-run",
         "range add-replica 7 --node 4 --wait=1m --generation 3",
@@ -271,7 +271,7 @@ fn orders_parse_and_halves_of_them_do_not() {
 
 /// Every option in the table appears in `start --help`, with its environment variable.
 #[test]
-fn help_is_fed_by_the_table() {
+fn the_help_is_generated_from_the_option_table() {
     let mut command = Arguments::command();
     let start = command.find_subcommand_mut("start").expect("there is one");
     let help = start.render_long_help().to_string();

@@ -11,13 +11,13 @@ use crate::limits::{
     BATCH_OPERATIONS_MAX, CLOCK_STEP_MIN_MS, CLOCKS_DIFFER_MAX, RANGE_AHEAD_MAX, REQUEST_BYTES_MAX,
     RESEND_WAIT_MAX, RESEND_WAIT_MIN, TIMEOUT_MAX,
 };
-use crate::link::{NotQueued, Outstanding, Shared, State, keep};
+use crate::link::{QueueError, RequestHandle, Shared, State, keep};
 use crate::protocol::collections::CountedPage;
 use crate::protocol::{
     Action, AuditRow, ClockRow, DENIED, Envelope, Expect, LoadRow, NodeRow, Operation, RangeRow, Reason,
     ReplicaRow, Request, Response, Routes, Row, Slice, SplitOrder, SplitReport, Status, Unreadable,
 };
-use crate::session::{Session, Wanted};
+use crate::session::{Session, WantedMark};
 use crate::tls::Tls;
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
@@ -565,7 +565,7 @@ impl Client {
     ) -> Result<T, Error> {
         check_size(&request)?;
         let is_write = request.is_write();
-        let read = |payload: &Bytes| understand(payload, is_write, &read);
+        let read = |payload: &Bytes| decode_response(payload, is_write, &read);
         self.perform(Action::Request(request), read).await
     }
 
@@ -607,7 +607,7 @@ impl Client {
             other => unexpected(&other),
         };
         let envelope = Envelope::new(0, Action::Request(Request::Clock));
-        self.exchange(envelope, |payload| understand(payload, false, clock))
+        self.exchange(envelope, |payload| decode_response(payload, false, clock))
             .await
     }
 
@@ -617,10 +617,10 @@ impl Client {
     async fn better_mark(
         &self,
         session: &Session,
-        old: Wanted,
+        old: WantedMark,
         why: &Error,
         deadline: Instant,
-    ) -> Option<Wanted> {
+    ) -> Option<WantedMark> {
         let left = deadline.saturating_duration_since(Instant::now());
         session.set_clock(self.with_timeout(left).clock().await.ok()?);
         let new = session.mark(self.timeout, old.slack);
@@ -713,16 +713,16 @@ impl Client {
 
     /// Queues a request, waiting for a connection if there is none. Any error means that the request was not
     /// sent.
-    async fn send(&self, envelope: &mut Envelope<'_>, deadline: Instant) -> Result<Outstanding, Error> {
+    async fn send(&self, envelope: &mut Envelope<'_>, deadline: Instant) -> Result<RequestHandle, Error> {
         loop {
             envelope.timeout_ms = node_timeout(deadline);
             // Subscribe before calling `enqueue`, so that a notification right after it is not missed.
             let settled = self.shared.settled.notified();
             match self.shared.enqueue(envelope) {
                 Ok(outstanding) => return Ok(outstanding),
-                Err(NotQueued::Full) => return Err(Error::Refused(Reason::Overloaded)),
-                Err(NotQueued::Down) => self.wait_until_up(deadline).await?,
-                Err(NotQueued::BehindAbandoned) => {
+                Err(QueueError::Full) => return Err(Error::Refused(Reason::Overloaded)),
+                Err(QueueError::Down) => self.wait_until_up(deadline).await?,
+                Err(QueueError::BehindAbandoned) => {
                     timeout_at(deadline, settled).await.map_err(|_| Error::TimedOut)?;
                 }
             }
@@ -828,7 +828,7 @@ fn operation_size(operation: &Operation<'_>) -> usize {
 }
 
 /// Decodes a response, and passes it to `read` unless it is a rejection.
-pub(crate) fn understand<T>(
+pub(crate) fn decode_response<T>(
     payload: &Bytes,
     is_write: bool,
     read: impl Fn(&Bytes, Response<'_>) -> Result<T, Error>,

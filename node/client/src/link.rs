@@ -40,7 +40,7 @@ struct Queue {
     outgoing: BytesMut,
     waiting: Slab<Waiter>,
     /// The number of unanswered writes whose caller has stopped waiting, by the hash of their key or `{tag}`
-    /// (see `Written`).
+    /// (see `WrittenKeys`).
     abandoned: HashMap<u64, usize>,
     stamp: u32,
     up: bool,
@@ -62,21 +62,21 @@ impl Queue {
 struct Waiter {
     stamp: u32,
     answer: oneshot::Sender<Bytes>,
-    written: Written,
+    written: WrittenKeys,
     is_abandoned: bool,
 }
 
 /// The keys that a request writes. Each is represented by a hash of its database and its tag, or of the whole
 /// key if it has no tag. The first hash is stored apart, so that most requests need no allocation.
 #[derive(Default)]
-struct Written {
+struct WrittenKeys {
     first: Option<u64>,
     others: Vec<u64>,
 }
 
-impl Written {
-    fn by(envelope: &Envelope<'_>) -> Written {
-        let mut written = Written::default();
+impl WrittenKeys {
+    fn by(envelope: &Envelope<'_>) -> WrittenKeys {
+        let mut written = WrittenKeys::default();
         envelope.action.each_written(|Slice(key)| {
             let tag = key
                 .strip_prefix(b"{")
@@ -99,7 +99,7 @@ impl Written {
 
 /// The reason why a request was not queued. The request was definitely not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NotQueued {
+pub(crate) enum QueueError {
     /// The client is not connected.
     Down,
     /// The send queue is full, or too many requests are in flight.
@@ -110,13 +110,13 @@ pub(crate) enum NotQueued {
 }
 
 /// A handle to a request in flight. If it is dropped, a later response is ignored.
-pub(crate) struct Outstanding {
+pub(crate) struct RequestHandle {
     shared: Arc<Shared>,
     number: u64,
     pub(crate) answer: oneshot::Receiver<Bytes>,
 }
 
-impl Drop for Outstanding {
+impl Drop for RequestHandle {
     fn drop(&mut self) {
         // The response arrived or the connection was lost, so the slot is already free.
         if self.answer.is_terminated() {
@@ -183,18 +183,18 @@ impl Shared {
     }
 
     /// Queues a request for sending.
-    pub(crate) fn enqueue(self: &Arc<Self>, envelope: &Envelope<'_>) -> Result<Outstanding, NotQueued> {
+    pub(crate) fn enqueue(self: &Arc<Self>, envelope: &Envelope<'_>) -> Result<RequestHandle, QueueError> {
         let (answer, receiver) = oneshot::channel();
-        let written = Written::by(envelope);
+        let written = WrittenKeys::by(envelope);
         let mut queue = self.lock();
         if !queue.up {
-            return Err(NotQueued::Down);
+            return Err(QueueError::Down);
         }
         if queue.outgoing.len() >= QUEUE_BYTES_MAX || queue.waiting.len() >= OUTSTANDING_MAX {
-            return Err(NotQueued::Full);
+            return Err(QueueError::Full);
         }
         if written.hashes().any(|hash| queue.abandoned.contains_key(&hash)) {
-            return Err(NotQueued::BehindAbandoned);
+            return Err(QueueError::BehindAbandoned);
         }
         queue.stamp = queue.stamp.wrapping_add(1);
         let stamp = queue.stamp;
@@ -212,7 +212,7 @@ impl Shared {
         if was_empty {
             self.wake.notify_one();
         }
-        Ok(Outstanding {
+        Ok(RequestHandle {
             shared: self.clone(),
             number,
             answer: receiver,
@@ -334,7 +334,7 @@ mod tests {
     use crate::Transaction;
     use crate::protocol::{Action, Request};
 
-    fn delete(shared: &Arc<Shared>, key: &[u8]) -> Result<Outstanding, NotQueued> {
+    fn delete(shared: &Arc<Shared>, key: &[u8]) -> Result<RequestHandle, QueueError> {
         let action = Action::Request(Request::Delete { key: Slice(key) });
         shared.enqueue(&Envelope::new(1, action))
     }
@@ -346,7 +346,7 @@ mod tests {
         let transaction = Transaction::new().get("read").delete("a").delete("b").delete("b");
         let mut envelope = Envelope::new(1, Action::Transaction(transaction.steps()));
         let number = shared.enqueue(&envelope).unwrap().number;
-        assert_eq!(delete(&shared, b"b").err(), Some(NotQueued::BehindAbandoned));
+        assert_eq!(delete(&shared, b"b").err(), Some(QueueError::BehindAbandoned));
         assert!(delete(&shared, b"read").is_ok());
         envelope.database = 1;
         assert!(shared.enqueue(&envelope).is_ok());
@@ -361,7 +361,7 @@ mod tests {
         let concurrent = [b"{a}1", b"{a}2"].map(|key| delete(&shared, key).unwrap());
         let numbers = concurrent.map(|abandoned| abandoned.number);
         for number in numbers {
-            assert_eq!(delete(&shared, b"{a}3").err(), Some(NotQueued::BehindAbandoned));
+            assert_eq!(delete(&shared, b"{a}3").err(), Some(QueueError::BehindAbandoned));
             shared.answer(&mut vec![(number, Bytes::new())]);
         }
         assert!(delete(&shared, b"{a}3").is_ok());
@@ -373,7 +373,7 @@ mod tests {
         let shared = Arc::new(Shared::new());
         shared.up(Version::Two);
         drop(delete(&shared, b"key"));
-        assert_eq!(delete(&shared, b"key").err(), Some(NotQueued::BehindAbandoned));
+        assert_eq!(delete(&shared, b"key").err(), Some(QueueError::BehindAbandoned));
         shared.down("lost".to_owned());
         shared.up(Version::Two);
         assert!(delete(&shared, b"key").is_ok());

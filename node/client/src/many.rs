@@ -180,7 +180,7 @@ fn keys_of<'a>(part: &[Item<'a>]) -> Vec<Slice<'a>> {
 
 /// Returns the bytes by which keys are grouped into requests. This is the leading `{tag}` if it is not empty,
 /// and otherwise the whole key.
-fn bond(key: &[u8]) -> &[u8] {
+fn grouping_key(key: &[u8]) -> &[u8] {
     match key.iter().position(|byte| *byte == b'}') {
         Some(close @ 2..) if key[0] == b'{' => &key[..=close],
         _ => key,
@@ -191,7 +191,7 @@ fn cut<'a>(pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<Part<'a>> {
     let mut parts: BTreeMap<&[u8], Part<'a>> = BTreeMap::new();
     for (place, (key, value)) in pairs.enumerate() {
         parts
-            .entry(bond(key))
+            .entry(grouping_key(key))
             .or_default()
             .push(Item { place, key, value });
     }
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_call_that_did_nothing_becomes_an_error_that_says_so() {
+    fn a_call_fails_definitely_only_if_no_part_took_effect() {
         let parts = cut_keys(&["a", "b"]);
         let whole =
             |outcomes: [Result<(), Error>; 2]| Error::from(all_done(&parts, outcomes.into()).unwrap_err());

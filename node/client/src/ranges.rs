@@ -211,15 +211,15 @@ mod tests {
     const KEYS: usize = 64;
 
     /// The true current ranges of the model cluster, with every state that any range has had.
-    struct Truth {
+    struct ModelCluster {
         now: BTreeMap<usize, (u64, u64, usize)>,
         history: Vec<Piece<u64>>,
         ids: u64,
     }
 
-    impl Truth {
-        fn new() -> Truth {
-            let mut truth = Truth {
+    impl ModelCluster {
+        fn new() -> ModelCluster {
+            let mut truth = ModelCluster {
                 now: BTreeMap::new(),
                 history: Vec::new(),
                 ids: 2,
@@ -230,7 +230,8 @@ mod tests {
 
         fn set(&mut self, start: usize, id: u64, generation: u64, end: usize) {
             self.now.insert(start, (id, generation, end));
-            self.history.push(Truth::piece(start, (id, generation, end)));
+            self.history
+                .push(ModelCluster::piece(start, (id, generation, end)));
         }
 
         fn piece(start: usize, (id, generation, end): (u64, u64, usize)) -> Piece<u64> {
@@ -238,7 +239,9 @@ mod tests {
         }
 
         fn current(&self) -> impl Iterator<Item = Piece<u64>> {
-            self.now.iter().map(|(start, range)| Truth::piece(*start, *range))
+            self.now
+                .iter()
+                .map(|(start, range)| ModelCluster::piece(*start, *range))
         }
 
         fn change(&mut self, dice: &mut Dice) {
@@ -274,7 +277,7 @@ mod tests {
         }
     }
 
-    fn check_against(ranges: &Ranges<u64>, truth: &Truth, told: &[Piece<u64>]) {
+    fn check_against(ranges: &Ranges<u64>, truth: &ModelCluster, told: &[Piece<u64>]) {
         for current in truth.current().filter(|current| told.contains(current)) {
             let (_, found) = ranges.nearest(&current.start).expect("something is known");
             assert_eq!(*found, current, "what is true was told and must not be lost");
@@ -282,10 +285,10 @@ mod tests {
     }
 
     #[test]
-    fn whatever_the_order_what_is_true_stays_known_once_it_was_told() {
+    fn current_descriptors_stay_known_in_any_order_of_updates() {
         for seed in 1..300 {
             let mut dice = Dice(u64::wrapping_mul(seed, 0x9e37_79b9_7f4a_7c15));
-            let mut truth = Truth::new();
+            let mut truth = ModelCluster::new();
             (0..dice.roll(25)).for_each(|_| truth.change(&mut dice));
             let (mut ranges, mut told) = (Ranges::default(), Vec::new());
             for _ in 0..60 {

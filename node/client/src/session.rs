@@ -27,7 +27,7 @@ struct Clock {
 }
 
 impl Clock {
-    fn says(said: u64) -> Clock {
+    fn reading(said: u64) -> Clock {
         let when = Instant::now();
         Clock { said, when }
     }
@@ -52,32 +52,32 @@ impl Session {
         Session {
             client: u128::from_ne_bytes(client),
             next: AtomicU64::new(0),
-            clock: Mutex::new(Clock::says(clock_ms)),
+            clock: Mutex::new(Clock::reading(clock_ms)),
         }
     }
 
     /// Updates the estimate of the nodes' time with a current reading.
     pub(crate) fn set_clock(&self, clock_ms: u64) {
-        *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Clock::says(clock_ms);
+        *self.clock.lock().unwrap_or_else(PoisonError::into_inner) = Clock::reading(clock_ms);
     }
 
     /// Returns the deduplication ID (`Mark`) for a new write that is retried for at most `timeout`. The mark
     /// expires `slack` after that timeout.
-    pub(crate) fn mark(&self, timeout: Duration, slack: Duration) -> Wanted {
+    pub(crate) fn mark(&self, timeout: Duration, slack: Duration) -> WantedMark {
         let clock = *self.clock.lock().unwrap_or_else(PoisonError::into_inner);
         let mark = Mark {
             client: self.client,
             number: self.next.fetch_add(1, Ordering::Relaxed),
             expires: clock.now().saturating_add(milliseconds(timeout + slack)),
         };
-        Wanted { mark, slack }
+        WantedMark { mark, slack }
     }
 }
 
 /// The deduplication ID of a write, with the margin (`slack`) that was added to its expiry time. The margin
 /// allows for a range's clock that is ahead of the client's estimate of the nodes' time.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedMark {
     pub(crate) mark: Mark,
     pub(crate) slack: Duration,
 }

@@ -3,7 +3,7 @@
 //! [`protocol::spans`](crate::protocol::spans) describes the requests. Most programs need only
 //! [`Client::watch`].
 
-use crate::client::{Client, understand, unexpected};
+use crate::client::{Client, decode_response, unexpected};
 use crate::error::Error;
 use crate::limits::{RESEND_WAIT_MAX, RESEND_WAIT_MIN};
 use crate::protocol::Action;
@@ -64,7 +64,7 @@ impl Client {
         let is_write = request.is_write();
         let read = |payload: &Bytes| match SpanResponse::read(payload) {
             Some(response) => Ok(response),
-            None => understand(payload, is_write, |_, other| unexpected(&other)),
+            None => decode_response(payload, is_write, |_, other| unexpected(&other)),
         };
         match self.perform(Action::Span(request), read).await? {
             SpanResponse::Refused(refusal) => Err(refusal.into()),

@@ -4,7 +4,8 @@
 //! earlier reads, require the versions that were read, and start again if a condition fails.
 
 use crate::client::{
-    CONTENT_BYTES_MAX, Client, Condition, Found, expect, expected_size, keep_slice, understand, unexpected,
+    CONTENT_BYTES_MAX, Client, Condition, Found, decode_response, expect, expected_size, keep_slice,
+    unexpected,
 };
 use crate::error::Error;
 use crate::expiry::milliseconds;
@@ -218,7 +219,7 @@ impl Client {
         // not take it for the rejection of one attempt.
         let read = |payload: &Bytes| match Transacted::read(payload) {
             Some(response) => Ok(outcome_of(payload, response)),
-            None => understand(payload, is_write, |_, other| unexpected(&other)),
+            None => decode_response(payload, is_write, |_, other| unexpected(&other)),
         };
         self.perform(action, read).await?
     }

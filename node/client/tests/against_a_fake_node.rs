@@ -160,7 +160,7 @@ impl FakeNode {
         if let Request::Once { mark, write } = call.request {
             return self.answer_once(number, mark, write, connection);
         }
-        match told_by(&call.request) {
+        match fault_selector(&call.request) {
             Some(b"drop once") if self.connections.load(Ordering::SeqCst) > 1 => {}
             Some(b"drop" | b"drop once") => {
                 connection.close(1u32.into(), b"told to");
@@ -187,7 +187,7 @@ impl FakeNode {
             _ => {}
         }
         let version = if self.is_old() { Version::One } else { Version::Two };
-        self.obey(&call.request, |response| {
+        self.execute(&call.request, |response| {
             response.encode_frame_in(version, number, &mut out)
         });
         Some(out)
@@ -223,7 +223,7 @@ impl FakeNode {
         self.answer(number, &call, connection)
     }
 
-    fn obey(&self, request: &Request<'_>, respond: impl FnOnce(Response<'_>)) {
+    fn execute(&self, request: &Request<'_>, respond: impl FnOnce(Response<'_>)) {
         let mut data = self.data.lock().expect("not poisoned");
         respond(match request {
             Request::Ping => Response::Done,
@@ -249,7 +249,7 @@ impl FakeNode {
                 Response::Done
             }
             Request::Delete { key } => Response::Deleted(data.remove(key.0).is_some()),
-            Request::Batch { .. } if told_by(request) == Some(b"drop once") => {
+            Request::Batch { .. } if fault_selector(request) == Some(b"drop once") => {
                 Response::Rejected(Rejection::BadRequest("too many ranges".to_owned()))
             }
             Request::Batch { .. } => Response::Done,
@@ -277,7 +277,7 @@ impl FakeNode {
 }
 
 /// Returns the bytes that select the fake node's misbehaviour for a request, which are usually its key.
-fn told_by<'a>(request: &Request<'a>) -> Option<&'a [u8]> {
+fn fault_selector<'a>(request: &Request<'a>) -> Option<&'a [u8]> {
     match request {
         Request::Get { key } | Request::Put { key, .. } | Request::Increment { key, .. } => Some(key.0),
         Request::DeleteMany { keys } if keys[0].0.starts_with(b"{") || keys[0].0 == b"a" => Some(b"silence"),
@@ -370,7 +370,7 @@ async fn refused_unknown_and_timed_out_are_kept_apart() {
 }
 
 #[tokio::test]
-async fn a_lost_connection_makes_writes_unknown_and_reads_go_on() {
+async fn a_lost_connection_makes_writes_unknown_and_reads_are_retried() {
     let node = FakeNode::default();
     let (client, _node) = connected(&node).await;
     assert_eq!(client.get(b"drop once").await, Ok(None), "a read is sent again");
@@ -389,7 +389,7 @@ const DAY: u64 = 24 * 60 * 60 * 1000;
 /// The monotonic clock of a suspended machine stops, so to the client the nodes' clocks appear to have
 /// jumped.
 #[tokio::test]
-async fn a_client_that_slept_or_whose_nodes_clocks_were_set_writes_on() {
+async fn writes_continue_after_a_client_pause_or_a_step_of_the_node_clocks() {
     let node = FakeNode::default();
     node.clock.store(30 * DAY, Ordering::SeqCst);
     let (client, _node) = connected_as(&node, true).await;
@@ -462,7 +462,7 @@ async fn another_endpoint_takes_over() {
 }
 
 #[tokio::test]
-async fn strangers_are_told_apart_at_once() {
+async fn certificates_of_another_ca_fail_the_connection() {
     let (authority, stranger) = (Authority::new(), Authority::new());
     let (at, _node) = FakeNode::default().start(&authority);
     let (chain, key) = stranger.issue("client-test");
@@ -543,7 +543,7 @@ impl FakeNode {
 }
 
 #[tokio::test]
-async fn each_connection_speaks_what_its_node_does() {
+async fn each_connection_uses_the_protocol_version_of_its_node() {
     let node = FakeNode::old_from(2);
     let (client, _node) = connected_as(&node, true).await;
     assert_eq!(client.put(b"drop once", b"v").await, Ok(()));
@@ -551,7 +551,7 @@ async fn each_connection_speaks_what_its_node_does() {
 }
 
 #[tokio::test]
-async fn an_old_node_serves_old_calls_and_newer_ones_say_to_upgrade_it() {
+async fn an_old_node_serves_old_calls_and_newer_ones_fail_with_an_upgrade_hint() {
     for exactly_once in [false, true] {
         let (client, _node) = connected_as(&FakeNode::old_from(1), exactly_once).await;
         assert_eq!(client.put(b"k", b"1").await, Ok(()));
@@ -564,14 +564,14 @@ async fn an_old_node_serves_old_calls_and_newer_ones_say_to_upgrade_it() {
 }
 
 #[tokio::test]
-async fn an_old_node_that_refuses_a_repetition_does_not_tell_that_nothing_was_done() {
+async fn a_retry_that_an_old_node_rejects_has_an_unknown_outcome() {
     let (client, _node) = connected_as(&FakeNode::old_from(2), true).await;
     let client = client.with_timeout(Duration::from_secs(2));
     assert_eq!(client.increment(b"drop once", 1).await, Err(Error::Unknown));
 }
 
 #[tokio::test]
-async fn an_answer_of_a_next_version_says_to_upgrade_the_client() {
+async fn a_response_of_a_newer_version_fails_with_an_upgrade_hint() {
     let (client, _node) = connected(&FakeNode::default()).await;
     let why = client.get(b"newer").await.unwrap_err().to_string();
     assert!(
@@ -603,7 +603,7 @@ async fn a_scan_reads_no_page_before_it_is_wanted_and_ends_at_an_error() {
 }
 
 #[tokio::test]
-async fn a_call_for_several_keys_has_one_deadline_and_tells_what_was_never_sent() {
+async fn a_call_for_several_keys_has_one_deadline_and_reports_unsent_keys() {
     let (client, _node) = connected(&FakeNode::default()).await;
     let keys: Vec<String> = (0..300).map(|number| format!("{{{number:03}}}")).collect();
     let client = client.with_timeout(Duration::from_millis(300));
@@ -638,7 +638,7 @@ async fn first_writes_do_not_wait_for_each_others_timeouts() {
 }
 
 #[tokio::test]
-async fn a_node_with_lower_limits_does_not_tell_that_nothing_was_done() {
+async fn a_retry_that_exceeds_the_limits_of_a_node_has_an_unknown_outcome() {
     let (client, _node) = connected_as(&FakeNode::default(), true).await;
     client.with_timeout(Duration::MAX).put(b"k", b"v").await.unwrap();
     let client = client.with_timeout(Duration::from_secs(2));
@@ -658,7 +658,7 @@ async fn more_is_written_at_once_than_the_queue_holds() {
 }
 
 #[tokio::test]
-async fn what_no_frame_holds_is_not_sent() {
+async fn a_request_larger_than_a_frame_is_not_sent() {
     let (client, _node) = connected(&FakeNode::default()).await;
     let large = vec![0; 16 << 20];
     let swapped = client.cas(b"k", Condition::Value(&large), None).await;
@@ -685,7 +685,7 @@ fn a_blocking_client_keeps_its_connection_between_calls() {
 }
 
 #[test]
-fn pem_from_memory_says_which_piece_is_wrong() {
+fn errors_for_pem_in_memory_name_the_invalid_part() {
     let made = rcgen::generate_simple_self_signed(["client-test".to_owned()]).unwrap();
     let (cert, key) = (&made.cert.pem()[..], &made.signing_key.serialize_pem()[..]);
     assert!(Tls::from_pem(cert, cert, key).is_ok());

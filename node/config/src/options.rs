@@ -532,7 +532,7 @@ pub struct Layers<'a> {
 }
 
 /// The unparsed value of an option, with its origin.
-struct Said {
+struct RawValue {
     spec: &'static OptionSpec,
     text: String,
     origin: Origin,
@@ -584,7 +584,7 @@ fn layered(
     }
     let all = TABLE.iter().filter(|spec| wanted(spec));
     all.for_each(|spec| options.note(spec.key, spec.default, Origin::Default));
-    for said in said(layers, wanted)? {
+    for said in raw_values(layers, wanted)? {
         (said.spec.set)(&mut options, &said.text).map_err(|problem| bad_value(&said, problem))?;
         let shown = match said.spec.key {
             _ if said.spec.is_secret() => "(secret)",
@@ -598,7 +598,7 @@ fn layered(
 }
 
 /// Collects the values that the user set for the `wanted` options, from the lowest precedence to the highest.
-fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>, ConfigError> {
+fn raw_values(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<RawValue>, ConfigError> {
     let mut all = match layers.file {
         Some((path, text)) => file::read(path, text)?,
         None => Vec::new(),
@@ -608,7 +608,7 @@ fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>
         // Compose files and systemd units pass undefined variables as empty strings, so treat a blank value
         // as unset. A password may consist of spaces, though.
         let is_said = |text: &String| !text.is_empty() && (spec.is_secret() || !text.trim().is_empty());
-        Some(Said {
+        Some(RawValue {
             spec,
             text: (layers.env)(&name).filter(is_said)?,
             origin: Origin::Env(name),
@@ -617,7 +617,7 @@ fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>
     all.extend(TABLE.iter().filter_map(from_env));
     all.extend(layers.flags.iter().map(|(spec, text)| {
         let origin = Origin::Flag(spec.flag());
-        Said {
+        RawValue {
             spec,
             text: text.clone(),
             origin,
@@ -627,7 +627,7 @@ fn said(layers: Layers<'_>, wanted: fn(&OptionSpec) -> bool) -> Result<Vec<Said>
     Ok(all)
 }
 
-fn bad_value(said: &Said, problem: String) -> ConfigError {
+fn bad_value(said: &RawValue, problem: String) -> ConfigError {
     let problem = if said.spec.is_secret() && said.text.is_empty() {
         "the value is empty: set one, or omit this option".to_string()
     } else if said.spec.is_secret() {

@@ -722,7 +722,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_can_be_loaded() {
+    fn created_certificates_can_be_loaded() {
         let (directory, id) = cluster();
         node(directory.path(), 3);
         create_client(directory.path(), "app-1", LEAF_LIFETIME).unwrap();
@@ -802,7 +802,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_files_are_told_apart() {
+    fn each_kind_of_damaged_file_has_its_own_error() {
         let (directory, _) = cluster();
         let files = node(directory.path(), 1);
         let other = node(directory.path(), 2);
@@ -839,7 +839,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_certificate_is_called_expired() {
+    fn an_expired_certificate_is_reported_as_expired() {
         let (directory, _) = cluster();
         let files = Files::of_node(directory.path(), NodeId(1));
         let usages = [ExtendedKeyUsagePurpose::ClientAuth];
@@ -864,7 +864,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_certificate_that_only_clients_may_use_is_refused_before_anybody_dials() {
+    fn a_node_certificate_without_both_key_usages_is_rejected_when_loaded() {
         let (directory, _) = cluster();
         let files = Files::of_node(directory.path(), NodeId(1));
         let leaf = Leaf {
@@ -889,7 +889,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encrypted_key_is_called_so() {
+    fn an_encrypted_key_is_reported_as_encrypted() {
         let (directory, _) = cluster();
         let files = node(directory.path(), 1);
         let forms = [

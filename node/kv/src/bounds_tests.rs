@@ -18,14 +18,14 @@ const KEYS: usize = 5000;
 
 /// A `State` that measures how many bytes are read from it. As in the store, reading only the start of a row
 /// (`State::head`) counts for less than reading the whole row.
-struct Metered {
+struct MeteredState {
     rows: BTreeMap<Bytes, Bytes>,
     looked: Cell<(usize, usize)>,
 }
 
-impl Metered {
+impl MeteredState {
     /// Creates a state with many keys that all have the same large value.
-    fn new() -> Metered {
+    fn new() -> MeteredState {
         let row = record::Record::encode(7, None, &[&vec![b'v'; VALUE_BYTES]]);
         let rows = (0..KEYS).map(|number| (user_row(name(number).as_bytes()), row.clone()));
         let mut rows: BTreeMap<Bytes, Bytes> = rows.collect();
@@ -35,7 +35,7 @@ impl Metered {
         };
         counters.save(&mut rows);
         let looked = Cell::default();
-        Metered { rows, looked }
+        MeteredState { rows, looked }
     }
 
     fn count(&self, bytes: usize) {
@@ -56,7 +56,7 @@ fn name(number: usize) -> String {
     format!("k{number:05}")
 }
 
-impl State for Metered {
+impl State for MeteredState {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let row = self.rows.get(key).cloned();
         self.count(row.as_ref().map_or(0, Bytes::len));
@@ -99,8 +99,8 @@ impl State for Metered {
 }
 
 #[test]
-fn no_read_looks_at_more_than_it_may() {
-    let rows = Metered::new();
+fn the_bytes_that_a_read_examines_are_bounded() {
+    let rows = MeteredState::new();
     let names: Vec<String> = (0..KEYS).map(name).collect();
     let keys: Vec<Slice<'_>> = names.iter().map(|name| Slice(name.as_bytes())).collect();
     let often = vec![keys[0]; KEYS];
@@ -161,7 +161,7 @@ fn no_read_looks_at_more_than_it_may() {
 }
 
 #[test]
-fn whoever_removes_keys_reads_no_values() {
+fn commands_that_remove_keys_read_no_values() {
     let names: Vec<String> = (0..KEYS).map(name).collect();
     let keys: Vec<Slice<'_>> = names.iter().map(|name| Slice(name.as_bytes())).collect();
     let operations = keys.iter().map(|key| Operation::Delete(*key)).collect();
@@ -172,7 +172,7 @@ fn whoever_removes_keys_reads_no_values() {
         Command::Key(KeyCommand::Flush),
         Command::Key(KeyCommand::FlushSpan { start, end }),
     ] {
-        let mut rows = Metered::new();
+        let mut rows = MeteredState::new();
         let mut applier = Applier::begin(&mut rows);
         applier.command(Stamp(1), &command.encode());
         applier.finish();
@@ -184,7 +184,7 @@ fn whoever_removes_keys_reads_no_values() {
 
 #[test]
 fn a_look_answers_a_part_and_only_for_its_own_keys() {
-    let rows = Metered::new();
+    let rows = MeteredState::new();
     let names: Vec<String> = (0..KEYS).map(name).collect();
     let multi_get = |from: usize, values| {
         let keys = names[from..].iter().map(|name| Slice(name.as_bytes())).collect();
@@ -224,8 +224,8 @@ fn a_look_answers_a_part_and_only_for_its_own_keys() {
 }
 
 #[test]
-fn what_is_weighed_in_steps_is_all_there_is() {
-    let rows = Metered::new();
+fn weighing_in_steps_counts_every_key() {
+    let rows = MeteredState::new();
     let (mut next, mut keys, mut steps) = (Some(Bytes::new()), 0, 0);
     while let Some(start) = next {
         let query = Query::Weigh {

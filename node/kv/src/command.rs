@@ -176,32 +176,32 @@ impl<'a> Command<'a> {
 }
 
 /// A step of a transaction, after decoding.
-pub(crate) enum Decoded<'a> {
+pub(crate) enum DecodedStep<'a> {
     Write(Command<'a>),
     Read(Query<'a>),
 }
 
-impl<'a> Decoded<'a> {
+impl<'a> DecodedStep<'a> {
     pub(crate) fn keys(&self) -> Keys<'_, 'a> {
         match self {
-            Decoded::Write(command) => command.info().keys,
-            Decoded::Read(query) => query.info().keys,
+            DecodedStep::Write(command) => command.info().keys,
+            DecodedStep::Read(query) => query.info().keys,
         }
     }
 }
 
 impl<'a> Step<'a> {
     /// Decodes the step. A command that contains other commands is rejected, which bounds the recursion.
-    pub(crate) fn decode(&self) -> Result<Decoded<'a>, Undecodable> {
+    pub(crate) fn decode(&self) -> Result<DecodedStep<'a>, Undecodable> {
         match *self {
-            Step::Read(query) => Query::decode(query.0).map(Decoded::Read),
+            Step::Read(query) => Query::decode(query.0).map(DecodedStep::Read),
             Step::Write(command) => match Command::decode(command.0)? {
                 Command::Transaction { .. }
                 | Command::Exec { .. }
                 | Command::Atomic { .. }
                 | Command::Install(_)
                 | Command::Once { .. } => Err(Undecodable),
-                command => Ok(Decoded::Write(command)),
+                command => Ok(DecodedStep::Write(command)),
             },
         }
     }

@@ -1,7 +1,7 @@
 //! Estimates from an encoded command how much it makes the state grow. The estimate decides which commands are
 //! rejected while disk space or memory is short.
 
-use crate::command::{Command, Decoded};
+use crate::command::{Command, DecodedStep};
 use crate::encoding::{FORMAT, Slice};
 use crate::info::{Growth, Keys};
 use crate::operands::Step;
@@ -68,7 +68,7 @@ impl Cost {
             return Cost::default();
         };
         Cost::of(payload, || match step.decode() {
-            Ok(Decoded::Write(command)) => Some(command),
+            Ok(DecodedStep::Write(command)) => Some(command),
             _ => None,
         })
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_removes_or_sets_deadlines_does_not_grow() {
+    fn deletions_and_deadline_changes_have_no_growth() {
         let lifetime = Lifetime::After(1);
         let condition = ExpireCondition::default();
         let operations = vec![Operation::Delete(KEY)];
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_writes_values_grows_by_its_bytes_at_least() {
+    fn the_growth_of_a_write_is_at_least_its_size() {
         let (key, value, lifetime) = (KEY, VALUE, Lifetime::Forever);
         let (condition, get, bytes_max) = (Condition::Always, false, 9);
         let operations = vec![Operation::Delete(KEY), Operation::Put(KEY, VALUE)];

@@ -7,7 +7,7 @@
 //!    such as a split, a step of a merge, a flush or a change of the membership, is a barrier that no read overtakes.
 //! 3. No key of the read has a deadline ([`has_deadline`]), because every entry advances the group's clock.
 
-use crate::command::{Command, Decoded};
+use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::{Access, Keys};
 use crate::keyspace::state::{State, user_row};
@@ -112,8 +112,8 @@ fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool)
             Command::decode_once(command).is_ok_and(|command| all_written(&command, accept))
         }
         Keys::Steps(_, steps) => steps.iter().all(|step| match step.decode() {
-            Ok(Decoded::Write(command)) => all_written(&command, accept),
-            Ok(Decoded::Read(_)) => true,
+            Ok(DecodedStep::Write(command)) => all_written(&command, accept),
+            Ok(DecodedStep::Read(_)) => true,
             Err(_) => false,
         }),
         Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => false,

@@ -7,7 +7,7 @@
 //! before the batch, in which rows that are not loaded yet appear absent. A row that it misses is read from
 //! the disk when the entry is applied.
 
-use crate::command::{Command, Decoded};
+use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::{Keys, NamedKeys};
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
@@ -212,8 +212,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         self.purges += steps.len() / PURGE_KEYS_MAX;
         for step in steps.iter().map_while(|step| step.decode().ok()) {
             match step {
-                Decoded::Write(command) => self.write(&command),
-                Decoded::Read(query) => self.read(&query),
+                DecodedStep::Write(command) => self.write(&command),
+                DecodedStep::Read(query) => self.read(&query),
             }
         }
     }

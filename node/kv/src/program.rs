@@ -19,5 +19,5 @@ mod routing;
 mod workspace;
 
 pub use cache::{FetchedHead, Source};
-pub use routing::{Involvement, Reserving, awaited, involvement, is_install, reserving};
+pub use routing::{Involvement, ReservationEffect, awaited, involvement, is_install, reserving};
 pub use workspace::Workspace;

@@ -44,7 +44,7 @@ impl Range {
     }
 
     /// Removes and returns the rows of the keys from `start` onwards.
-    fn give(&mut self, start: &[u8]) -> Rows {
+    fn take_rows_from(&mut self, start: &[u8]) -> Rows {
         let end = Some(&self.end[..]);
         let spans = rows_of(Span { start, end });
         let goes = |row: &Bytes| spans.iter().any(|(start, end)| (start..end).contains(&row));
@@ -56,12 +56,12 @@ impl Range {
     }
 
     fn split(&mut self, start: [u8; 1]) -> Range {
-        let mut rows = self.give(&start);
+        let mut rows = self.take_rows_from(&start);
         let stays = Span {
             start: &self.start,
             end: Some(&start),
         };
-        Inherited::of(&mut self.rows, stays).leave(
+        InheritedState::of(&mut self.rows, stays).leave(
             &mut rows,
             Span {
                 start: &start,
@@ -74,7 +74,7 @@ impl Range {
 
     fn merge(&mut self, mut right: Range) {
         let start = right.start;
-        self.rows.extend(right.give(&start));
+        self.rows.extend(right.take_rows_from(&start));
         absorb(&mut self.rows, &start, &Totals::of(&right.rows));
         self.end = right.end;
     }

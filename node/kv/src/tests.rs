@@ -120,7 +120,7 @@ fn a_watched_key_that_expires_has_changed() {
 }
 
 #[test]
-fn a_step_that_fails_stops_no_other_and_what_is_no_step_stops_all() {
+fn a_failed_step_stops_no_other_and_an_invalid_step_stops_all() {
     let mut rows = Rows::new();
     apply(&mut rows, 1, put("text", "x"));
     let wrong = StringCommand::Add {
@@ -264,7 +264,7 @@ fn the_clock_never_goes_back() {
 }
 
 #[test]
-fn purging_is_bounded_and_goes_on_with_later_entries() {
+fn purging_is_bounded_and_continues_with_later_entries() {
     let mut rows = Rows::new();
     for number in 0..PURGE_KEYS_MAX + 1 {
         apply(&mut rows, 1, set(&number.to_string(), "v", Lifetime::Until(10)));
@@ -321,7 +321,7 @@ fn versions_grow_and_compare_and_set_holds_to_them() {
 }
 
 #[test]
-fn a_flush_is_bounded_and_says_what_is_left() {
+fn a_flush_is_bounded_and_returns_the_number_of_remaining_keys() {
     let mut rows = Rows::new();
     for number in 0..FLUSH_KEYS_MAX + 3 {
         apply(&mut rows, 1, set(&number.to_string(), "v", Lifetime::Until(100)));
@@ -421,7 +421,7 @@ fn answers_survive_the_wire() {
 /// One entry of a generated log: an encoded command or only a timestamp, and the time since the previous
 /// entry.
 #[derive(Clone, Debug)]
-struct Logged {
+struct GeneratedEntry {
     after: u64,
     command: Option<Bytes>,
 }
@@ -455,7 +455,7 @@ fn within_a_transaction(name: Slice<'_>, other: Slice<'_>, value: Slice<'_>) -> 
     Command::Transaction { watched, steps }.encode()
 }
 
-fn steps() -> impl Strategy<Value = Logged> {
+fn steps() -> impl Strategy<Value = GeneratedEntry> {
     let names = prop::sample::select(vec!["a", "b", "c", "{t}1", "{t}2"]);
     let values = prop::sample::select(vec!["", "1", "-7", "2.5", "text"]);
     let conditions = prop::sample::select(vec![Condition::Always, Condition::Absent, Condition::Present]);
@@ -521,12 +521,13 @@ fn steps() -> impl Strategy<Value = Logged> {
             };
             command.encode()
         });
-    (0..15u64, prop::option::weighted(0.9, command)).prop_map(|(after, command)| Logged { after, command })
+    (0..15u64, prop::option::weighted(0.9, command))
+        .prop_map(|(after, command)| GeneratedEntry { after, command })
 }
 
 /// Applies `history` in batches whose sizes cycle through `batches`, and checks the rows after every batch.
 /// Returns the final rows and the answers.
-fn replay(history: &[Logged], batches: &[usize]) -> (Rows, Vec<Bytes>) {
+fn replay(history: &[GeneratedEntry], batches: &[usize]) -> (Rows, Vec<Bytes>) {
     let (mut rows, mut answers, mut now) = (Rows::new(), Vec::new(), 0);
     let mut rest = history;
     for size in batches.iter().cycle() {
@@ -606,7 +607,7 @@ fn rows_of(keys: &[&'static [u8]]) -> BTreeMap<Bytes, Bytes> {
 }
 
 #[test]
-fn what_an_older_version_counted_without_bytes_is_counted_anew() {
+fn counters_of_format_1_are_recounted_with_bytes() {
     let mut rows = rows_of(&[b"a", b"bc"]);
     let counted = range_stats(&rows);
     assert_eq!(counted.bytes, Some(2 * (1 + 10) + 2 * 3));
@@ -641,7 +642,7 @@ fn asked(rows: &BTreeMap<Bytes, Bytes>, span: Span<'_>, query: &Query<'_>) -> An
 const WRONG: Answer = Answer::Failed(Failure::WrongRange);
 
 #[test]
-fn a_scan_ends_with_the_groups_keys_and_says_where_it_would_go_on() {
+fn a_scan_stops_at_the_end_of_its_range_and_returns_the_next_key() {
     let rows = rows_of(&[b"b", b"c", b"m"]);
     let span = Span {
         start: b"b",

@@ -5,7 +5,7 @@
 //! request. A write also has an *extent*, from the least to the greatest of the keys that it accesses atomically.
 //! A border within the extent turns the write into a transaction over several ranges, so splits avoid it.
 
-use crate::command::{Command, Decoded};
+use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::{Access, Keys, NamedKeys};
 use crate::install::Install;
@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 /// The key, or the span of keys, that represents one request in a load sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Touched<'a> {
+pub struct TouchedKeys<'a> {
     /// The accessed key, or the first key of the accessed span.
     pub first: &'a [u8],
     /// The exclusive end of the accessed span, or `None` if the request counts only against `first`.
@@ -29,20 +29,20 @@ pub struct Touched<'a> {
     pub extent: Option<(&'a [u8], &'a [u8])>,
 }
 
-/// An owned copy of a [`Touched`], stored as a load sample.
+/// An owned copy of a [`TouchedKeys`], stored as a load sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Touch {
     /// The accessed key, or the first key of the accessed span.
     pub first: Bytes,
-    /// The exclusive end of the accessed span. See [`Touched::end`].
+    /// The exclusive end of the accessed span. See [`TouchedKeys::end`].
     pub end: Option<Bytes>,
-    /// The least and the greatest key of a write. See [`Touched::extent`].
+    /// The least and the greatest key of a write. See [`TouchedKeys::extent`].
     pub extent: Option<(Bytes, Bytes)>,
     /// The position of the request in the sequence of requests that were offered for sampling.
     pub number: u64,
 }
 
-impl<'a> Touched<'a> {
+impl<'a> TouchedKeys<'a> {
     /// Copies the keys into an owned sample with the sequence number `number`.
     pub fn keep(self, number: u64) -> Touch {
         Touch {
@@ -56,24 +56,24 @@ impl<'a> Touched<'a> {
     }
 
     /// Returns the keys of an encoded query. The random number `draw` selects one key if there are several.
-    pub fn by_query(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
+    pub fn by_query(payload: &'a [u8], draw: u64) -> Option<TouchedKeys<'a>> {
         if let Ok(multi_get) = MultiGet::decode(payload) {
-            return Touched::by_keys(Keys::list(&multi_get.keys, Access::Read), draw);
+            return TouchedKeys::by_keys(Keys::list(&multi_get.keys, Access::Read), draw);
         }
         match Query::decode(payload).ok()? {
             // Do not sample `Weigh`, because only the node itself sends it, so it is not client load.
             Query::Weigh { .. } => None,
-            query => Touched::by_keys(query.info().keys, draw),
+            query => TouchedKeys::by_keys(query.info().keys, draw),
         }
     }
 
     /// Returns the keys of an encoded command or `Lock`. The random number `draw` selects one key if there are several.
-    pub fn by_command(payload: &'a [u8], draw: u64) -> Option<Touched<'a>> {
+    pub fn by_command(payload: &'a [u8], draw: u64) -> Option<TouchedKeys<'a>> {
         // A transaction across ranges counts once in each of its ranges, by the first of its entries there.
         if let Some(Message::Lock(lock)) = Message::decode(payload) {
             let (drawn, _) = lock.keys.get(index(draw, lock.keys.len())?)?;
             let extent = Some((lock.extent.0.0, lock.extent.1.0));
-            return Some(Touched {
+            return Some(TouchedKeys {
                 extent,
                 ..key(drawn.0)
             });
@@ -83,7 +83,7 @@ impl<'a> Touched<'a> {
             command => command,
         };
         let keys = command.info().keys;
-        let touched = Touched::by_keys(keys, draw)?;
+        let touched = TouchedKeys::by_keys(keys, draw)?;
         let extent = match &command {
             // The commands of a joined pipeline are independent, so only the drawn one counts.
             Command::Exec { bytes_max, .. } if *bytes_max == JOINED_ANSWER_BYTES_MAX as u64 => {
@@ -102,10 +102,10 @@ impl<'a> Touched<'a> {
             _ => extent(keys),
         };
         let extent = extent.or(Some((touched.first, touched.first)));
-        Some(Touched { extent, ..touched })
+        Some(TouchedKeys { extent, ..touched })
     }
 
-    fn by_keys(keys: Keys<'_, 'a>, draw: u64) -> Option<Touched<'a>> {
+    fn by_keys(keys: Keys<'_, 'a>, draw: u64) -> Option<TouchedKeys<'a>> {
         match keys {
             // The first key routes the command, so it represents the others.
             Keys::Named(NamedKeys::OneAndList((first, _), _)) => Some(key(first.0)),
@@ -113,12 +113,12 @@ impl<'a> Touched<'a> {
             // A scan without an end reads only one page, so it counts against its start key.
             Keys::Within(Span { start, end })
             | Keys::Exactly(Span { start, end })
-            | Keys::From(Span { start, end }) => Some(Touched { end, ..key(start) }),
+            | Keys::From(Span { start, end }) => Some(TouchedKeys { end, ..key(start) }),
             Keys::Steps(_, steps) => {
                 let rest = draw.checked_div(steps.len() as u64)?;
                 match steps.get(index(draw, steps.len())?)? {
-                    Step::Write(Slice(command)) => Touched::by_command(command, rest),
-                    Step::Read(Slice(query)) => Touched::by_query(query, rest),
+                    Step::Write(Slice(command)) => TouchedKeys::by_command(command, rest),
+                    Step::Read(Slice(query)) => TouchedKeys::by_query(query, rest),
                 }
             }
             Keys::All | Keys::Once(..) => keys.routing_key().map(key),
@@ -126,8 +126,8 @@ impl<'a> Touched<'a> {
     }
 }
 
-fn key(first: &[u8]) -> Touched<'_> {
-    Touched {
+fn key(first: &[u8]) -> TouchedKeys<'_> {
+    TouchedKeys {
         first,
         end: None,
         extent: None,
@@ -142,8 +142,8 @@ fn extent<'a>(keys: Keys<'_, 'a>) -> Option<(&'a [u8], &'a [u8])> {
         Keys::Named(keys) => keys.iter().map(|(key, _)| (key.0, key.0)).reduce(join),
         Keys::Steps(watched, steps) => {
             let steps = steps.iter().filter_map(|step| match step.decode().ok()? {
-                Decoded::Write(command) => extent(command.info().keys),
-                Decoded::Read(query) => extent(query.info().keys),
+                DecodedStep::Write(command) => extent(command.info().keys),
+                DecodedStep::Read(query) => extent(query.info().keys),
             });
             let watched = watched.iter().map(|watched| (watched.key.0, watched.key.0));
             watched.chain(steps).reduce(join)
@@ -163,9 +163,9 @@ mod tests {
     use crate::txn::protocol::{Attempt, Lock};
     use crate::{StringCommand, Watched};
 
-    fn write<'a>(first: &'a [u8], least: &'a [u8], greatest: &'a [u8]) -> Option<Touched<'a>> {
+    fn write<'a>(first: &'a [u8], least: &'a [u8], greatest: &'a [u8]) -> Option<TouchedKeys<'a>> {
         let extent = Some((least, greatest));
-        Some(Touched { extent, ..key(first) })
+        Some(TouchedKeys { extent, ..key(first) })
     }
 
     #[test]
@@ -174,17 +174,20 @@ mod tests {
         let many = Query::GetMany { keys: keys.clone() }.encode();
         let delete = KeyCommand::Delete { keys }.encode();
         for (draw, wanted) in [(0, b"a"), (4, b"b"), (5, b"c")] {
-            assert_eq!(Touched::by_query(&many, draw), Some(key(wanted)));
-            assert_eq!(Touched::by_command(&delete, draw), write(wanted, wanted, wanted));
+            assert_eq!(TouchedKeys::by_query(&many, draw), Some(key(wanted)));
+            assert_eq!(
+                TouchedKeys::by_command(&delete, draw),
+                write(wanted, wanted, wanted)
+            );
         }
         let (start, end) = (Slice(b"a"), Some(Slice(b"x")));
         let flush = KeyCommand::FlushSpan { start, end }.encode();
-        let whole = Some(Touched {
+        let whole = Some(TouchedKeys {
             first: b"a",
             end: Some(b"x"),
             extent: Some((b"a", b"a")),
         });
-        assert_eq!(Touched::by_command(&flush, 1), whole);
+        assert_eq!(TouchedKeys::by_command(&flush, 1), whole);
         let (get, put) = (
             Query::Get { key: Slice(b"a") }.encode(),
             StringCommand::Take { key: Slice(b"b") }.encode(),
@@ -196,20 +199,20 @@ mod tests {
         };
         for (draw, wanted) in [(0, b"a"), (1, b"b"), (2, b"a")] {
             assert_eq!(
-                Touched::by_command(&exec.encode(), draw),
+                TouchedKeys::by_command(&exec.encode(), draw),
                 write(wanted, b"a", b"b")
             );
         }
         let nothing = StringCommand::Batch { operations: vec![] }.encode();
-        assert_eq!(Touched::by_command(&nothing, 1), None);
-        assert_eq!(Touched::by_query(b"garbage", 1), None);
+        assert_eq!(TouchedKeys::by_command(&nothing, 1), None);
+        assert_eq!(TouchedKeys::by_query(b"garbage", 1), None);
     }
 
     #[test]
     fn an_atomic_write_spans_its_keys_but_a_joined_pipeline_does_not() {
         let pairs = [b"m", b"c", b"p"].map(|key| (Slice(key), Slice(b""))).to_vec();
         let many = StringCommand::PutMany { pairs, absent: false }.encode();
-        assert_eq!(Touched::by_command(&many, 0), write(b"m", b"c", b"p"));
+        assert_eq!(TouchedKeys::by_command(&many, 0), write(b"m", b"c", b"p"));
         let take = StringCommand::Take { key: Slice(b"x") }.encode();
         let exec = |watched, bytes_max| {
             let steps = vec![Step::Write(Slice(&many)), Step::Write(Slice(&take))];
@@ -224,10 +227,13 @@ mod tests {
             key: Slice(b"a"),
             version: None,
         }];
-        assert_eq!(Touched::by_command(&exec(watched, 1), 1), write(b"x", b"a", b"x"));
+        assert_eq!(
+            TouchedKeys::by_command(&exec(watched, 1), 1),
+            write(b"x", b"a", b"x")
+        );
         let joined = exec(Vec::new(), JOINED_ANSWER_BYTES_MAX as u64);
-        assert_eq!(Touched::by_command(&joined, 0), write(b"m", b"c", b"p"));
-        assert_eq!(Touched::by_command(&joined, 1), write(b"x", b"x", b"x"));
+        assert_eq!(TouchedKeys::by_command(&joined, 0), write(b"m", b"c", b"p"));
+        assert_eq!(TouchedKeys::by_command(&joined, 1), write(b"x", b"x", b"x"));
     }
 
     #[test]
@@ -249,9 +255,12 @@ mod tests {
             age_us: 0,
             extent: (home, Slice(b"z")),
         });
-        assert_eq!(Touched::by_command(&lock.encode(), 7), write(b"m", b"a", b"z"));
         assert_eq!(
-            Touched::by_command(&Message::Forget { attempt, home }.encode(), 7),
+            TouchedKeys::by_command(&lock.encode(), 7),
+            write(b"m", b"a", b"z")
+        );
+        assert_eq!(
+            TouchedKeys::by_command(&Message::Forget { attempt, home }.encode(), 7),
             None
         );
     }

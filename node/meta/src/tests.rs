@@ -168,7 +168,7 @@ fn a_cluster_is_founded_once() {
 }
 
 #[test]
-fn a_founding_that_cannot_be_is_refused_and_changes_nothing() {
+fn an_invalid_founding_is_rejected_and_changes_nothing() {
     let meta = || range(1, "", Some(""), 1);
     let bad = [
         vec![],
@@ -284,7 +284,7 @@ fn ids_are_given_once() {
 }
 
 #[test]
-fn the_last_id_is_the_last() {
+fn no_id_is_granted_beyond_the_maximum() {
     let mut rows = founded();
     let mut ledger = rows::ledger(&rows);
     ledger.next_id = u64::MAX - 1;
@@ -297,7 +297,7 @@ fn the_last_id_is_the_last() {
 }
 
 #[test]
-fn a_split_is_learned_in_whatever_order_it_is_reported() {
+fn a_split_is_learned_in_any_order_of_reports() {
     let granted = || {
         let mut rows = founded();
         apply(
@@ -336,7 +336,7 @@ fn a_split_is_learned_in_whatever_order_it_is_reported() {
 }
 
 #[test]
-fn what_cannot_be_true_is_refused_and_written_down() {
+fn impossible_range_reports_are_rejected_and_journaled() {
     let mut rows = founded();
     let mut contradiction = range(3, "m", None, 1);
     contradiction.replicas.remove(&ReplicaId(3));
@@ -487,7 +487,7 @@ fn an_operation_is_fenced_and_alone_in_its_group() {
 }
 
 #[test]
-fn what_was_done_already_is_written_down_once() {
+fn a_completed_operation_is_recorded_once() {
     let mut rows = founded();
     let split = |generation| Command::Record {
         planned: Planned {
@@ -522,7 +522,7 @@ fn what_was_done_already_is_written_down_once() {
 }
 
 #[test]
-fn what_is_remembered_is_bounded() {
+fn the_journal_and_the_ended_operations_are_bounded() {
     let mut rows = founded();
     let many = JOURNAL_ENTRIES_MAX.max(ENDED_OPERATIONS_MAX * 2) + 5;
     for id in 1..=many {

@@ -21,9 +21,9 @@ const PER_NODE: usize = 8;
 /// The candidates for a merge. Maps each left range to its right neighbour and the time since which both have
 /// been small and idle.
 #[derive(Debug, Default)]
-pub(crate) struct Cold(BTreeMap<u64, (u64, Instant)>);
+pub(crate) struct MergeCandidates(BTreeMap<u64, (u64, Instant)>);
 
-impl Cold {
+impl MergeCandidates {
     /// Updates the candidates, and returns the next merge if one is due. Call this with every new cluster
     /// state.
     pub(crate) fn next(&mut self, cluster_state: &ClusterState, now: Instant) -> Option<Planned> {
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn small_neighbours_merge_when_they_were_cold_for_long() {
-        let (mut cold, begun) = (Cold::default(), Instant::now());
+        let (mut cold, begun) = (MergeCandidates::default(), Instant::now());
         let mut cluster_state = small(30);
         cluster_state.ranges.get_mut(&9).expect("a range").bytes = 5;
         assert_eq!(cold.next(&cluster_state, begun), None);
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_merge_that_failed_is_not_tried_again_at_once() {
-        let (mut cold, begun, cluster_state) = (Cold::default(), Instant::now(), small(30));
+        let (mut cold, begun, cluster_state) = (MergeCandidates::default(), Instant::now(), small(30));
         cold.next(&cluster_state, begun);
         let first = cold.next(&cluster_state, begun + COLD).expect("it is time");
         let second = cold
@@ -139,9 +139,9 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_keeps_what_it_began_with_and_merges_nothing_while_something_moves() {
+    fn merges_keep_the_minimum_number_of_ranges_and_stop_while_paused() {
         let later = |cluster_state: &ClusterState| {
-            let (mut cold, begun) = (Cold::default(), Instant::now());
+            let (mut cold, begun) = (MergeCandidates::default(), Instant::now());
             cold.next(cluster_state, begun);
             cold.next(cluster_state, begun + COLD).is_some()
         };

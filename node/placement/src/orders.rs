@@ -26,7 +26,7 @@ use std::time::Duration;
 
 pub use conditions::condition_for;
 pub use rules::Rules;
-pub use submit::{Channel, Submitted, operation_of, submit};
+pub use submit::{Channel, SubmittedOrder, operation_of, submit};
 pub use unconditional::Baseline;
 
 /// The maximum number of reasons that one message lists.
@@ -264,7 +264,7 @@ pub(crate) fn is_full(cluster_state: &ClusterState, node: u64) -> bool {
 }
 
 /// Formats a duration in its two largest units: `45s`, `1m 30s`, `2h`.
-pub fn spoken(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let seconds = duration.as_millis().div_ceil(1000);
     match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
         (0, 0, seconds) => format!("{seconds}s"),

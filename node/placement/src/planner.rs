@@ -9,7 +9,7 @@
 
 use crate::cluster_state::{ClusterState, Health, Rest};
 use crate::contention::Contention;
-use crate::merge::{Cold, count};
+use crate::merge::{MergeCandidates, count};
 use crate::plan::{Blocked, plan};
 use crate::{orders, succession, words};
 use flotilla_meta::{
@@ -76,7 +76,7 @@ pub struct PlannerMemory {
     /// planner first saw that report. The timestamp comes from the meta group's clock, which can differ from
     /// this node's wall clock by any amount, so it only identifies the report.
     reports: BTreeMap<u64, (u64, Instant)>,
-    cold: Cold,
+    cold: MergeCandidates,
     contention: Contention,
 }
 
@@ -170,7 +170,7 @@ impl PlannerMemory {
                 _ => now,
             };
             self.reports.insert(operation.id, (operation.changed, since));
-            Some((operation.id, hopeless(cluster_state, operation, now - since)?))
+            Some((operation.id, abort_reason(cluster_state, operation, now - since)?))
         });
         aborted.collect()
     }
@@ -205,13 +205,13 @@ impl<M: MetaGroup> Planner<M> {
     /// # Errors
     ///
     /// Fails if a request to the meta group fails, or is refused for a reason other than a concurrent change.
-    pub async fn go_on(
+    pub async fn run_round(
         &self,
         mut cluster_state: ClusterState,
         begun: &mut PlannerMemory,
         (now, _wall): (Instant, u64),
     ) -> Result<(), Failed> {
-        self.end_what_is_over(&cluster_state, begun, now).await?;
+        self.end_finished_operations(&cluster_state, begun, now).await?;
         if let Some(replacement) = succession::replacement(&cluster_state)
             && self.order(&cluster_state, &replacement).await?.is_some()
         {
@@ -259,7 +259,7 @@ impl<M: MetaGroup> Planner<M> {
     }
 
     /// Fails operations that cannot succeed, completes finished decommissions, and ends expired maintenance.
-    async fn end_what_is_over(
+    async fn end_finished_operations(
         &self,
         cluster_state: &ClusterState,
         begun: &mut PlannerMemory,
@@ -330,7 +330,7 @@ fn maintenance_to_check(cluster_state: &ClusterState) -> Vec<NodeId> {
 
 /// Returns the reason to abort `operation`, or `None` if it can still succeed. `silence` is the time since
 /// its last progress report. A learner that it leaves behind is later removed as surplus.
-fn hopeless(cluster_state: &ClusterState, operation: &Operation, silence: Duration) -> Option<String> {
+fn abort_reason(cluster_state: &ClusterState, operation: &Operation, silence: Duration) -> Option<String> {
     if silence > STUCK {
         return Some(format!(
             "no progress was reported for {} minutes",

@@ -41,7 +41,7 @@ pub(crate) struct PlanningState<'a> {
     pub(crate) nodes: Vec<Site<'a>>,
     /// The IDs of the nodes that the meta group knows, which are the first of `nodes`.
     known: Vec<u64>,
-    pub(crate) ranges: Vec<Placed<'a>>,
+    pub(crate) ranges: Vec<PlannedRange<'a>>,
     /// The nodes that may receive replicas, grouped by failure domain. Searches go through the groups first,
     /// because there are far fewer domains than nodes.
     pub(crate) places: Vec<(Place, Vec<usize>)>,
@@ -110,7 +110,7 @@ impl Load {
 }
 
 /// A range with the replicas and the leader that it will have after all running and planned operations.
-pub(crate) struct Placed<'a> {
+pub(crate) struct PlannedRange<'a> {
     pub(crate) id: u64,
     pub(crate) range: &'a Range,
     pub(crate) homes: Vec<usize>,
@@ -159,7 +159,7 @@ impl<'a> PlanningState<'a> {
         };
         let scale = Scale::of(cluster_state.ranges.values(), staying);
         for (id, range) in &cluster_state.ranges {
-            let placed = Placed {
+            let placed = PlannedRange {
                 id: *id,
                 range,
                 homes: range.homes.iter().map(|home| planning.site_of(*home)).collect(),

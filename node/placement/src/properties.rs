@@ -235,7 +235,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn loads_that_are_measured_a_fifth_wrong_move_nothing_to_and_fro(
+    fn a_load_error_of_20_percent_causes_no_oscillation(
         loads in prop::collection::vec((0..1_u64 << 28, 0..2000_u64), 8..60),
         nodes in 3..9_u64,
         zones in 1..4_u64,

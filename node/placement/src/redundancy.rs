@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_cluster_says_how_many_nodes_may_stop() {
+    fn the_summary_of_a_healthy_cluster_shows_how_many_nodes_may_stop() {
         assert_eq!(
             text(&cluster(3, 3)),
             "4 ranges with 3 of 3 replicas; any one node may stop"
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_and_who_must_stay_is_named() {
+    fn the_summary_names_missing_replicas_and_nodes_that_must_not_stop() {
         let mut cluster_state = cluster(3, 3);
         put_down(&mut cluster_state, 3);
         assert_eq!(

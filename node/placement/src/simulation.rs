@@ -178,7 +178,7 @@ impl World {
     fn run(&mut self, until: u64) -> usize {
         let mut all = 0;
         while self.now < until {
-            let begun = self.look();
+            let begun = self.run_round();
             all += begun;
             let is_unclear = self.silent.values().any(|since| self.now < since + DEAD_AFTER);
             let is_busy = begun > 0 || !self.cluster_state.running.is_empty() || is_unclear;
@@ -188,7 +188,7 @@ impl World {
     }
 
     /// Runs one round of the scheduler. Returns the number of operations that were started.
-    fn look(&mut self) -> usize {
+    fn run_round(&mut self) -> usize {
         self.end_operations();
         self.beat();
         self.measure();
@@ -420,7 +420,7 @@ fn settle(world: &mut World) {
     let begun: usize = (0..60)
         .map(|_| {
             world.now += MINUTE;
-            world.look()
+            world.run_round()
         })
         .sum();
     // Allow a few operations, because occasionally one of the hour's 60 noisy load measurements crosses a
@@ -462,7 +462,7 @@ fn most_moves(world: &World) -> usize {
 }
 
 #[test]
-fn three_thousand_ranges_settle_whatever_happens_to_their_nodes() {
+fn three_thousand_ranges_settle_after_nodes_fail_join_and_leave() {
     let mut world = World::new(10, 3000);
     let events = [
         (10, Event::Loss),

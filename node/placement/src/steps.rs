@@ -91,7 +91,7 @@ impl<'a> Group<'a> {
 
     /// Returns `true` if replica `id` will not catch up, because it has timed out or because it is behind and
     /// its disk is full.
-    fn is_hopeless(&self, id: ReplicaId, nodes: &Nodes) -> bool {
+    fn cannot_catch_up(&self, id: ReplicaId, nodes: &Nodes) -> bool {
         let is_full = self
             .membership
             .nodes
@@ -216,7 +216,11 @@ fn remove(group: &Group<'_>, old: ReplicaId, nodes: &Nodes) -> Step {
     {
         Some(learner) => replace(group, Some(*learner), old),
         None if group.is_lost(old) => replace(group, None, old),
-        None => match learners.iter().copied().find(|id| group.is_hopeless(*id, nodes)) {
+        None => match learners
+            .iter()
+            .copied()
+            .find(|id| group.cannot_catch_up(*id, nodes))
+        {
             Some(learner) => Step::Change(vec![MemberChange::Remove(learner)]),
             None => Step::Wait,
         },
@@ -270,7 +274,7 @@ pub fn complete(id: GroupId, status: &Status, nodes: &Nodes) -> Step {
     let homes: BTreeSet<NodeId> = membership.nodes.values().copied().collect();
     let learners = membership.learners.iter().copied();
     let (lost, others): (Vec<ReplicaId>, Vec<ReplicaId>) =
-        learners.partition(|id| group.is_hopeless(*id, nodes));
+        learners.partition(|id| group.cannot_catch_up(*id, nodes));
     let wanted = wanted(id, nodes.places.len(), nodes.wanted);
     let otherwise = match homes.len() < wanted || !lost.is_empty() {
         true => add(&homes, nodes),
@@ -563,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_goes_on_wherever_it_stopped() {
+    fn an_interrupted_move_continues_from_any_step() {
         let from = NodeId(3);
         for voters in [&[1, 2, 3][..], &[1, 2, 3, 4], &[1, 2, 4]] {
             let learners = if voters.contains(&4) { &[][..] } else { &[4] };
@@ -627,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_planned_for_another_generation_does_not_begin() {
+    fn an_operation_planned_for_another_generation_does_not_begin() {
         let status = group(&[1, 2, 4], &[]);
         let fenced = |kind, node, generation| fence(&planned(kind, node), generation, &status);
         let moves = OperationKind::MoveReplica { from: NodeId(2) };

@@ -73,7 +73,7 @@ pub(crate) fn running(kind: OperationKind, range: u64, node: u64) -> Operation {
 
 /// Formats steps for comparison. `2: 3 -> 4` moves range 2's replica from node 3 to node 4, `2: -3` removes
 /// it, and `2: 3 leads` transfers leadership to node 3.
-fn told(steps: &[Planned]) -> Vec<String> {
+fn format_steps(steps: &[Planned]) -> Vec<String> {
     let told = steps.iter().map(|step| {
         let (range, node) = (step.group.0, step.node.0);
         match step.kind {
@@ -90,7 +90,7 @@ fn told(steps: &[Planned]) -> Vec<String> {
 fn repairs(cluster_state: &ClusterState) -> Vec<String> {
     let plan = plan(cluster_state);
     check(cluster_state, &plan);
-    told(&plan.steps[..plan.repairs])
+    format_steps(&plan.steps[..plan.repairs])
 }
 
 fn blocked(cluster_state: &ClusterState) -> String {
@@ -129,7 +129,7 @@ fn repairs_come_in_the_order_of_urgency() {
 }
 
 #[test]
-fn a_replica_goes_where_the_others_are_not_and_then_where_least_is() {
+fn a_replica_goes_to_an_unused_zone_and_then_to_the_emptiest_node() {
     let mut cluster_state = with(cluster(&["a", "b", "c", "c", "c"]), &[&[1, 2, 3], &[1, 2, 4]]);
     node(&mut cluster_state, 3).health = Health::Dead;
     assert_eq!(repairs(&cluster_state), ["2: 3 -> 5"]);
@@ -154,7 +154,7 @@ fn a_silent_node_is_waited_for() {
 }
 
 #[test]
-fn a_range_without_a_majority_is_left_alone_and_says_what_to_start() {
+fn the_plan_skips_a_range_without_a_majority_and_names_the_nodes_to_start() {
     let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
     node(&mut cluster_state, 1).health = Health::Dead;
     node(&mut cluster_state, 2).health = Health::Silent(9);
@@ -190,7 +190,7 @@ fn no_live_replica_is_given_up_for_a_lost_one() {
 }
 
 #[test]
-fn a_surplus_waits_until_it_is_clear_who_is_lost() {
+fn a_surplus_replica_is_not_removed_while_a_node_is_silent() {
     let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3, 4]]);
     node(&mut cluster_state, 4).health = Health::Silent(9);
     assert_eq!(repairs(&cluster_state), [""; 0]);
@@ -218,7 +218,7 @@ fn nodes_that_leave_take_no_replica_along_that_others_could_have() {
 }
 
 #[test]
-fn a_label_that_nobody_has_costs_no_replica() {
+fn a_required_label_that_no_node_has_removes_no_replica() {
     let mut cluster_state = with(cluster(&["a", "b", "c", "d"]), &[&[1, 2, 3]]);
     cluster_state.settings.require = BTreeMap::from([("disk".to_owned(), "sdd".to_owned())]);
     assert_eq!(plan(&cluster_state).steps, []);
@@ -272,7 +272,7 @@ fn a_new_node_gets_its_share_a_few_at_a_time() {
 }
 
 #[test]
-fn what_is_under_way_counts_as_done_and_against_the_limits() {
+fn running_operations_count_as_done_and_against_the_limits() {
     let mut cluster_state = uneven();
     let from = |node| OperationKind::MoveReplica { from: NodeId(node) };
     cluster_state.running = (2..5).map(|range| running(from(range - 1), range, 4)).collect();
@@ -295,7 +295,7 @@ fn what_is_under_way_counts_as_done_and_against_the_limits() {
 }
 
 #[test]
-fn pausing_stops_what_only_balances() {
+fn pausing_stops_rebalancing_but_not_repairs() {
     let mut cluster_state = uneven();
     cluster_state.settings.is_paused = true;
     assert_eq!(plan(&cluster_state).steps, []);
@@ -339,7 +339,7 @@ fn a_busy_leader_hands_over_to_a_node_that_may_lead() {
         .values_mut()
         .for_each(|range| range.requests = 1000);
     node(&mut cluster_state, 2).unfit = "its clock is wrong".to_owned();
-    assert_eq!(told(&plan(&cluster_state).steps), ["2: 3 leads"]);
+    assert_eq!(format_steps(&plan(&cluster_state).steps), ["2: 3 leads"]);
     node(&mut cluster_state, 3).state = NodeState::Draining;
     assert_eq!(plan(&cluster_state).steps, []);
 }
@@ -382,14 +382,14 @@ fn reasons_fit_into_the_journal_however_long_labels_are() {
 }
 
 #[test]
-fn a_forecast_says_what_a_farewell_leads_to() {
+fn a_forecast_lists_the_moves_of_a_decommission() {
     let mut cluster_state = with(
         cluster(&["a", "b", "c", "a", "b", "c"]),
         &[&[1, 2, 3], &[4, 5, 6], &[1, 5, 6], &[4, 2, 3]],
     );
     node(&mut cluster_state, 3).state = NodeState::Leaving;
     let (steps, then, left) = forecast(&cluster_state, 100);
-    assert_eq!(told(&steps[..2]), ["2: 3 -> 6", "5: 3 -> 6"]);
+    assert_eq!(format_steps(&steps[..2]), ["2: 3 -> 6", "5: 3 -> 6"]);
     assert_eq!((left, explain_node(&then, 3).unwrap().replicas), (vec![], 0));
     assert_eq!(forecast(&cluster_state, 1).0.len(), 1);
     for zone in [2, 5] {
@@ -405,7 +405,7 @@ fn a_forecast_says_what_a_farewell_leads_to() {
 }
 
 #[test]
-fn a_range_says_why_it_is_where_it_is() {
+fn the_explanation_of_a_range_gives_the_reasons_for_its_placement() {
     let mut cluster_state = with(
         cluster(&["a", "b", "c", "c", "a", "b"]),
         &[&[1, 2, 3], &[4, 5, 6]],
@@ -446,7 +446,7 @@ fn a_range_says_why_it_is_where_it_is() {
 }
 
 #[test]
-fn a_node_says_what_keeps_it_from_leaving() {
+fn the_explanation_of_a_leaving_node_lists_its_remaining_replicas() {
     let mut cluster_state = with_equal(cluster(&["a", "b", "c", "d"]), 6);
     node(&mut cluster_state, 3).state = NodeState::Leaving;
     cluster_state.settings.is_paused = true;
@@ -503,7 +503,7 @@ fn the_meta_group_counts_the_nodes_that_can_have_it_and_keeps_three_replicas() {
 }
 
 #[test]
-fn a_learner_is_the_one_too_many_and_is_not_asked_to_lead() {
+fn a_learner_is_the_surplus_replica_and_never_a_transfer_target() {
     let mut cluster_state = with(cluster(&["a"; 4]), &[&[1, 2, 3, 4], &[1, 2, 3]]);
     range(&mut cluster_state, 2).learners = vec![4];
     assert_eq!(repairs(&cluster_state), ["2: -4"]);
@@ -543,7 +543,7 @@ fn a_move_names_the_nodes_that_it_did_not_choose() {
 }
 
 #[test]
-fn moves_of_all_who_led_the_meta_group_count_together_and_roles_are_known() {
+fn usage_reports_sum_the_moves_of_all_nodes_and_supply_replica_roles() {
     let mut cluster_state = with_equal(cluster(&["a"; 3]), 1);
     let moved = |count| Usage {
         moves: BTreeMap::from([(2, count)]),

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_jumps_are_smoothed_too_and_what_is_old_does_not_count() {
+    fn small_jumps_are_smoothed_and_old_samples_expire() {
         let (mut usual, start) = (AverageUsage::default(), Instant::now());
         let mut follow = |second, requests| {
             let used = Used {

@@ -31,7 +31,7 @@ use flotilla_meta::{self as meta, descriptor::RangeDescriptor};
 use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
 use installs::Installs;
-use loads::Counted;
+use loads::RangeCounters;
 use multiraft::host::HostClock;
 use multiraft::{
     Clock, CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
@@ -67,14 +67,14 @@ mod splits_tests;
 #[cfg(test)]
 mod tests;
 
-pub use audits::{Audited, Audits, Barred, Finding};
+pub use audits::{AuditResult, Audits, Barred, Finding};
 pub use loads::{Load, Loads};
 
 /// The state machine of one worker's groups.
 pub struct Machine {
     node: NodeId,
     state: WorkerState,
-    groups: FxHashMap<GroupId, Box<Local>>,
+    groups: FxHashMap<GroupId, Box<LocalGroup>>,
     /// The child replicas that splits created during the last `apply`.
     born: Vec<SplitChild>,
     watch: Watch,
@@ -104,20 +104,20 @@ pub struct Watch {
 }
 
 /// The in-memory state of one group's replica, apart from its rows.
-struct Local {
+struct LocalGroup {
     range: RangeDescriptor,
     clock: Stamp,
     expiry: Arc<AtomicU64>,
     pace: Arc<Mutex<RangeClock>>,
     repairs: Repairs,
     is_repairing: Arc<AtomicBool>,
-    load: Arc<Counted>,
+    load: Arc<RangeCounters>,
     /// The average size of a key with its value, in bytes.
     row_bytes: u64,
     /// The state of the most recently started audit.
     audit: Option<Box<Audit>>,
     /// The ID and the result of the most recently completed audit.
-    audited: Option<(u64, Audited)>,
+    audited: Option<(u64, AuditResult)>,
     is_barred: bool,
     /// Set while the range is frozen for a merge into its left neighbour. A frozen range serves no keys.
     frozen: Option<Frozen>,
@@ -142,13 +142,13 @@ struct Local {
 /// decide when to propose a timestamp.
 #[derive(Default)]
 pub struct Expiries {
-    groups: Mutex<BTreeMap<GroupId, Timed>>,
+    groups: Mutex<BTreeMap<GroupId, GroupTimers>>,
     /// The node's wall clock, smoothed so that it does not jump.
     pub wall: WallClock,
 }
 
 #[derive(Clone)]
-struct Timed {
+struct GroupTimers {
     next: Arc<AtomicU64>,
     /// Whether a repair of the group's clock is unfinished.
     is_repairing: Arc<AtomicBool>,
@@ -164,7 +164,7 @@ impl Expiries {
     pub fn begin(clock: &impl Clock, nodes: usize) -> Arc<Expiries> {
         let expiries = Expiries::default();
         if nodes > 1 {
-            expiries.wall.doubt();
+            expiries.wall.mark_unconfirmed();
         }
         expiries.wall.ahead(clock.now(), clock.stamp());
         Arc::new(expiries)
@@ -203,7 +203,7 @@ impl Expiries {
     /// current reading of the system clock.
     pub fn due(&self, now: Instant, shown: Stamp) -> Vec<GroupId> {
         let ahead = self.wall.ahead(now, shown);
-        let is_due = |timed: &Timed| {
+        let is_due = |timed: &GroupTimers| {
             let next = timed.next.load(Ordering::Relaxed);
             // Use a copy of the range clock, because only the leader may issue timestamps.
             next != NEVER && next <= { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), false).0
@@ -213,8 +213,8 @@ impl Expiries {
         due.map(|(&group, _)| group).collect()
     }
 
-    fn of(&self, group: GroupId) -> Timed {
-        let new = || Timed {
+    fn of(&self, group: GroupId) -> GroupTimers {
+        let new = || GroupTimers {
             next: Arc::new(AtomicU64::new(NEVER)),
             is_repairing: Arc::default(),
             pace: Arc::new(Mutex::new(RangeClock::new(Stamp(0), Instant(0)))),
@@ -278,7 +278,7 @@ impl Machine {
                     let here = (self.node, &self.watch.view);
                     let (answer, born) = local.split(here, &mut self.state, entry);
                     answers.push(answer);
-                    let pace = local.heard(std::slice::from_ref(entry), self.now);
+                    let pace = local.advance_clock(std::slice::from_ref(entry), self.now);
                     for child in &born {
                         *lock(&self.watch.expiries.of(child.group).pace) = pace;
                     }
@@ -300,7 +300,7 @@ impl Machine {
                 .pending
                 .take_if(|pending| pending.is_obsolete(last.id.index));
         }
-        local.heard(entries, self.now);
+        local.advance_clock(entries, self.now);
         self.publish_changes(group, before);
         self.watch.trace.applied(group, since);
         let applied = &self.watch.metrics.raft.applied_entries;
@@ -308,7 +308,7 @@ impl Machine {
     }
 
     /// Publishes the state of a replica that was just opened.
-    fn publish_opened(&self, group: GroupId, local: &Local) {
+    fn publish_opened(&self, group: GroupId, local: &LocalGroup) {
         let view = &self.watch.view;
         view.note(&local.range);
         view.freeze(group, local.frozen.map(|frozen| GroupId(frozen.into)));
@@ -375,7 +375,7 @@ impl StateMachine for Machine {
     }
 
     fn adopt(&mut self, group: GroupId, state: ReleasedState) {
-        let state = state.downcast::<(Box<Local>, ReleasedRows)>();
+        let state = state.downcast::<(Box<LocalGroup>, ReleasedRows)>();
         let (local, rows) = *state.expect("all workers run this state machine");
         self.state.adopt(rows);
         self.watch.view.relocate(group, self.state.worker());
@@ -444,7 +444,7 @@ impl StateMachine for Machine {
         let Some(local) = self.groups.get(&group) else {
             return wall;
         };
-        if clock.is_doubtful() {
+        if clock.is_unconfirmed() {
             return local.repairs.stamp(lock(&local.pace).stamp_from_log(now));
         }
         let ahead = *self.wall_ahead.get_or_insert_with(|| clock.ahead(now, wall));
@@ -517,7 +517,7 @@ impl StateMachine for Machine {
             group,
         };
         let (barred, frozen) = (audits::load_barred(&rows), Frozen::load(&rows));
-        let Timed {
+        let GroupTimers {
             next: expiry,
             is_repairing,
             pace,
@@ -526,7 +526,7 @@ impl StateMachine for Machine {
         is_repairing.store(repairs.is_unfinished(), Ordering::Relaxed);
         let clock = kv::clock(&rows);
         lock(&pace).open(clock, self.now);
-        let mut local = Local {
+        let mut local = LocalGroup {
             range,
             clock,
             expiry,
@@ -597,7 +597,7 @@ impl StateMachine for Machine {
     }
 }
 
-impl Local {
+impl LocalGroup {
     /// Evaluates a query. It has no side effects, because `rows` may lack some rows and the result is then discarded.
     fn evaluate(&self, rows: &impl kv::State, query: &[u8], stamp: Stamp) -> Queried {
         let group = self.range.group;
@@ -673,7 +673,7 @@ impl Local {
     }
 
     /// Updates the range clock with the last nonzero timestamp in `entries`, and returns a copy of the clock.
-    fn heard(&self, entries: &[Entry], now: Instant) -> RangeClock {
+    fn advance_clock(&self, entries: &[Entry], now: Instant) -> RangeClock {
         let stamp = entries.iter().rev().find_map(|entry| match entry.payload {
             Payload::Command(stamp, _) | Payload::Noop(stamp) => (stamp.0 > 0).then_some(stamp),
             Payload::Membership(_) => None,

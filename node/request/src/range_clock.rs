@@ -37,13 +37,13 @@ const BEHIND_MAX: i64 = 20 * 3_600_000;
 
 /// A clock that runs at the speed of the monotonic clock, apart from gradual corrections.
 #[derive(Clone, Copy, Debug)]
-struct Steady {
+struct SteadyClock {
     ahead: i64,
     /// The monotonic time of the last correction, in milliseconds.
     since: i64,
 }
 
-impl Steady {
+impl SteadyClock {
     fn approach(&mut self, target: i64, now: i64) {
         let most = (now - self.since) / SLEW;
         if most > 0 {
@@ -70,20 +70,20 @@ fn signed(stamp: Stamp) -> i64 {
 /// This node's smoothed wall clock, which is used for key expiry, and the measured clocks of the other nodes.
 #[derive(Debug, Default)]
 pub struct WallClock {
-    known: Mutex<Known>,
+    known: Mutex<ClockState>,
     /// Whether the node still waits for the clocks of other nodes.
     is_doubtful: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    ours: Option<Steady>,
+struct ClockState {
+    ours: Option<SteadyClock>,
     others: BTreeMap<NodeId, i64>,
 }
 
 impl WallClock {
     /// Marks the clock as unconfirmed. A process does this when it starts.
-    pub fn doubt(&self) {
+    pub fn mark_unconfirmed(&self) {
         self.is_doubtful.store(true, Ordering::Release);
     }
 
@@ -93,7 +93,7 @@ impl WallClock {
     }
 
     /// Returns `true` while the clock must not be used for a group's time. Call this before reading the clock.
-    pub fn is_doubtful(&self) -> bool {
+    pub fn is_unconfirmed(&self) -> bool {
         self.is_doubtful.load(Ordering::Acquire)
     }
 
@@ -102,7 +102,7 @@ impl WallClock {
     pub fn ahead(&self, now: Instant, shown: Stamp) -> i64 {
         let (shown, since) = (shown_ahead(now, shown), millis(now));
         let mut known = self.lock();
-        let ours = known.ours.get_or_insert(Steady { ahead: shown, since });
+        let ours = known.ours.get_or_insert(SteadyClock { ahead: shown, since });
         ours.approach(shown, since);
         ours.ahead
     }
@@ -115,11 +115,11 @@ impl WallClock {
 
     /// Adopts the clock offset `theirs`, which was derived from the cluster's clocks, if this clock differs
     /// from it by more than `most` milliseconds.
-    pub fn believe(&self, now: Instant, theirs: i64, most: i64) {
+    pub fn adopt_offset(&self, now: Instant, theirs: i64, most: i64) {
         let since = millis(now);
         let mut known = self.lock();
         if known.ours.is_some_and(|ours| (ours.ahead - theirs).abs() > most) {
-            known.ours = Some(Steady { ahead: theirs, since });
+            known.ours = Some(SteadyClock { ahead: theirs, since });
         }
     }
 
@@ -128,7 +128,7 @@ impl WallClock {
     /// That time differs from the node's system clock if that clock was changed recently. The system clock is
     /// not used here, because one that is wrong by seconds could be mistaken for the source of a timestamp
     /// that merely arrived late.
-    pub fn hear(&self, node: NodeId, then: Instant, time: Stamp) {
+    pub fn record_time(&self, node: NodeId, then: Instant, time: Stamp) {
         self.lock().others.insert(node, shown_ahead(then, time));
     }
 
@@ -141,7 +141,7 @@ impl WallClock {
         alike.next()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, ClockState> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -149,15 +149,15 @@ impl WallClock {
 /// A series of entries from other leaders that arrived promptly, and whose timestamps have advanced at the
 /// speed of real time since the first one.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
-    first: Steady,
+struct StampSeries {
+    first: SteadyClock,
     /// The monotonic time at which the last counted entry arrived. Entries within `LATE_MAX` of it count only
     /// once in `moments`.
     last: i64,
     moments: u32,
 }
 
-impl Heard {
+impl StampSeries {
     /// Returns `true` if this series of entries shows that a running leader issued their timestamps recently.
     ///
     /// Two arrivals do not prove that. After a restart, the log is replayed at once and its tail commits when
@@ -172,9 +172,9 @@ impl Heard {
 pub struct RangeClock {
     /// The largest applied timestamp.
     clock: i64,
-    time: Steady,
+    time: SteadyClock,
     /// The current series of entries from other leaders, or `None` if no such entry was applied.
-    heard: Option<Heard>,
+    heard: Option<StampSeries>,
     /// The offset of `time` from the monotonic clock before an entry last set `time` back. An entry does that
     /// if a slower clock stamped it, or if it arrived late after a pause.
     before: i64,
@@ -189,7 +189,7 @@ impl RangeClock {
     /// Creates the range clock of a group whose group clock reads `clock` at the instant `now`.
     pub fn new(clock: Stamp, now: Instant) -> RangeClock {
         let (clock, now) = (signed(clock), millis(now));
-        let time = Steady {
+        let time = SteadyClock {
             ahead: clock - now,
             since: now,
         };
@@ -222,13 +222,13 @@ impl RangeClock {
             let ahead = stamp - now;
             let before = self.time.ahead;
             if ahead > before {
-                self.time = Steady { ahead, since: now };
+                self.time = SteadyClock { ahead, since: now };
             }
             self.time.approach(ahead, now);
             if self.time.ahead < before {
                 self.before = before;
             }
-            self.hear(ahead, now);
+            self.record_time(ahead, now);
             self.is_own = false;
         }
     }
@@ -240,11 +240,11 @@ impl RangeClock {
         self.time.ahead = self.time.ahead.max(shown_ahead(now, clock));
     }
 
-    fn hear(&mut self, ahead: i64, now: i64) {
-        let goes_on = |Heard { first, .. }: &Heard| {
+    fn record_time(&mut self, ahead: i64, now: i64) {
+        let goes_on = |StampSeries { first, .. }: &StampSeries| {
             (self.time.ahead - first.ahead).abs() <= LATE_MAX + (now - first.since) / SLEW
         };
-        let mut heard = self.heard.filter(goes_on).unwrap_or(Heard {
+        let mut heard = self.heard.filter(goes_on).unwrap_or(StampSeries {
             first: self.time,
             last: now,
             moments: 1,
@@ -378,7 +378,7 @@ mod tests {
             let early = node.pace.stamp_from_log(at(1000));
             assert_eq!(early.0 as i64, TRUE - down + 1000);
             node.pace.applied(early, at(1003));
-            node.wall.believe(at(1500), TRUE, 5000);
+            node.wall.adopt_offset(at(1500), TRUE, 5000);
             let seen = node.lead(2000);
             assert!((seen - 2000).abs() < 100, "{seen}");
         }
@@ -395,10 +395,10 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_goes_on_with_the_time_of_the_old_one() {
+    fn a_new_leader_continues_with_the_time_of_the_old_one() {
         for wrong in [HOUR, -HOUR] {
             let (mut old, mut new) = (Node::new(wrong), Node::new(0));
-            new.wall.hear(NodeId(1), at(500), old.shown(500));
+            new.wall.record_time(NodeId(1), at(500), old.shown(500));
             let written = old.lead(1000);
             new.follow(written, 1100);
             assert_passed((1000, written), (31_000, new.lead(31_000)));
@@ -406,16 +406,16 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_last_is_old_where_no_clock_goes_like_it() {
+    fn a_replayed_stamp_that_matches_no_clock_is_treated_as_old() {
         let mut node = Node::new(0);
-        node.wall.hear(NodeId(2), at(0), node.shown(20));
+        node.wall.record_time(NodeId(2), at(0), node.shown(20));
         // The node replays an entry from its log that was stamped ten minutes ago.
         node.follow(-10 * 60_000, 1000);
         assert_eq!(node.lead(2000), 2000);
     }
 
     #[test]
-    fn a_time_that_went_on_steadily_is_gone_on_with_though_no_clock_shows_it_any_more() {
+    fn a_steadily_advancing_time_is_continued_even_if_no_clock_matches_it() {
         let mut node = Node::new(0);
         (1000..=6000)
             .step_by(500)
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_fell_behind_knows_the_time_all_the_same() {
+    fn a_lagging_follower_keeps_the_correct_time() {
         let mut node = Node::new(0);
         node.follow(0, 1);
         // The follower lags by seconds for a while, and then the writes stop.
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_far_behind_the_group_clock_goes_on_from_there() {
+    fn a_restart_far_behind_the_group_clock_continues_from_that_clock() {
         let mut node = Node::new(0);
         node.pace = RangeClock::new(Stamp((TRUE + HOUR) as u64), at(0));
         let first = node.lead(10);
@@ -464,11 +464,11 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_of_most_nodes_is_believed_and_no_group_with_deadlines_notices() {
+    fn adopting_the_majority_clock_does_not_shift_groups_with_deadlines() {
         let mut node = Node::new(-HOUR);
         let before = node.lead(0);
         node.wrong = 0;
-        node.wall.believe(at(1000), TRUE + 100, 5000);
+        node.wall.adopt_offset(at(1000), TRUE + 100, 5000);
         assert_eq!(node.ahead(1000), TRUE + 100);
         assert_passed((0, before), (1000, node.lead(1000)));
         let mut another = Node {
@@ -482,17 +482,17 @@ mod tests {
     fn a_merge_does_not_set_a_time_right_that_is_behind() {
         let mut node = Node::new(-HOUR);
         let before = node.lead(0);
-        node.wall.believe(at(1), TRUE, 5000);
+        node.wall.adopt_offset(at(1), TRUE, 5000);
         node.wrong = 0;
         node.pace.advance(Stamp((TRUE + before + 500) as u64), at(10));
         assert_passed((0, before), (5000, node.lead(5000)));
     }
 
     #[test]
-    fn the_child_of_a_split_goes_on_with_its_parents_time() {
+    fn the_child_of_a_split_continues_with_its_parents_time() {
         let mut node = Node::new(-HOUR);
         let before = node.lead(0);
-        node.wall.believe(at(1), TRUE, 5000);
+        node.wall.adopt_offset(at(1), TRUE, 5000);
         node.wrong = 0;
         let clock = Stamp((TRUE + before) as u64);
         node.pace.open(clock, at(2));

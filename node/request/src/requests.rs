@@ -47,13 +47,13 @@ mod timing;
 mod txn;
 mod wire;
 
-pub use forward::{Call, CallFailed, Done, Reply};
+pub use forward::{Call, CallCallback, CallFailure, Reply};
 pub use peers::PeerList;
 pub use txn::OpenTransaction;
 
 use crate::view::{Routes, View};
 use bytes::Bytes;
-use chunked::{Arriving, ChunkedResponses};
+use chunked::{ChunkedResponses, IncomingResponse};
 use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
 use flotilla_kv::answer::{failed, is_locked, is_wrong_range};
@@ -64,21 +64,21 @@ use flotilla_service::slow::SlowLog;
 use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target};
 use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
 use flotilla_telemetry::stages::WriteTrace;
-use forward::Arrived;
+use forward::ForwardedRequest;
 use limits::{
     BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, LOCK_WAIT_NEEDED, MOVES_AT_ONCE_MAX,
     SWEEP_INTERVAL,
 };
 use multiraft::{AnswerSink, Event, GroupId, NodeId, Outcome, ReadPolicy, Refusal, Term, Ticket};
-use open::{Attempt, LockWait, Open, Place, Table};
-use overdue::Overdue;
+use open::{Attempt, LockWait, OpenRequest, Place, Table};
+use overdue::OverdueSchedule;
 use reach::{Path, Reach};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use timing::Way;
+use timing::RequestPath;
 use txn::Transactions;
-use wire::{Beginning, CallResult, Item};
+use wire::{CallResult, FirstChunk, Item};
 
 /// Puts an event into the inbox of the worker that owns its group.
 pub type Push = Arc<dyn Fn(GroupId, Event) + Send + Sync>;
@@ -87,7 +87,7 @@ pub type Push = Arc<dyn Fn(GroupId, Event) + Send + Sync>;
 pub type WorkerOf = Arc<dyn Fn(GroupId) -> usize + Send + Sync>;
 
 /// A function that returns the current time, either real or simulated.
-pub type Now = Arc<dyn Fn() -> Instant + Send + Sync>;
+pub type TimeSource = Arc<dyn Fn() -> Instant + Send + Sync>;
 
 /// A function that returns `true` if all nodes support the given feature level.
 pub type LevelCheck = Arc<dyn Fn(u16) -> bool + Send + Sync>;
@@ -113,7 +113,7 @@ pub struct Wiring {
     /// Maps a group to the index of its worker.
     pub worker_of: WorkerOf,
     /// The clock against which deadlines are checked.
-    pub now: Now,
+    pub now: TimeSource,
 }
 
 /// Routes the requests of one node. Cheap to clone.
@@ -137,13 +137,13 @@ struct Shared {
     slow: Arc<SlowLog>,
     traces: Vec<Arc<WriteTrace>>,
     worker_of: WorkerOf,
-    now: Now,
+    now: TimeSource,
     /// The long responses that other nodes are fetching in chunks.
     chunked: ChunkedResponses,
     issuer: Issuer,
     checker: Checker,
     reach: Mutex<Reach>,
-    overdue: Mutex<Overdue>,
+    overdue: Mutex<OverdueSchedule>,
     transactions: Transactions,
     reservations: reservations::Reservations,
     hold: cut::Hold,
@@ -165,7 +165,7 @@ impl Requests {
         requests
     }
 
-    /// Creates the router without a timer thread. The caller must call [`Requests::attend`] every few
+    /// Creates the router without a timer thread. The caller must call [`Requests::process_deadlines`] every few
     /// milliseconds.
     pub fn unattended(wiring: Wiring) -> Requests {
         let shared = Arc::new_cyclic(|me| Shared {
@@ -195,7 +195,7 @@ impl Requests {
         });
         shared.deliver_notifications();
         let hears = Arc::downgrade(&shared);
-        shared.view.tell(move |group, leader| {
+        shared.view.subscribe(move |group, leader| {
             if let (Some(leader), Some(shared)) = (leader, hears.upgrade()) {
                 shared.recall(group, leader);
             }
@@ -216,11 +216,11 @@ impl Requests {
 
     /// Retries the requests whose backoff has elapsed, and fails those that are past their deadline. Returns
     /// `false` if nothing is in flight.
-    pub fn attend(&self) -> bool {
-        deadline_timer::attend(&self.shared)
+    pub fn process_deadlines(&self) -> bool {
+        deadline_timer::process_deadlines(&self.shared)
     }
 
-    /// Returns `true` if [`Requests::attend`] has work that no request of this node has started, because a local
+    /// Returns `true` if [`Requests::process_deadlines`] has work that no request of this node has started, because a local
     /// replica has locks or reservations, or another node's request waits for one.
     pub fn needs_attention(&self) -> bool {
         self.shared.has_transactions() || self.shared.reservations.is_active()
@@ -272,7 +272,7 @@ impl Requests {
         let Ok(item) = wire::decode_request(request) else {
             return reply(Bytes::new());
         };
-        let ticket = Arrived::ticket(self.shared.clone(), &item, reply);
+        let ticket = ForwardedRequest::ticket(self.shared.clone(), &item, reply);
         self.shared
             .push_request(item.group, item.kind, item.payload, ticket);
     }
@@ -358,7 +358,7 @@ impl Service for ServiceHandle {
 
 impl AnswerSink for Shared {
     fn answer(&self, number: u64, outcome: Outcome) {
-        let is_held = |open: &Open| open.place == Place::Here && open.group != GroupId::META;
+        let is_held = |open: &OpenRequest| open.place == Place::Here && open.group != GroupId::META;
         if self.hold.is_active() && self.table.peek(number, is_held) == Some(true) {
             let shared = self.arc();
             return self.hold.deliver(move || shared.on_outcome(number, outcome));
@@ -368,7 +368,7 @@ impl AnswerSink for Shared {
 
     /// Returns `false` for a write that timed out while it waited for the worker.
     fn may_propose(&self, number: u64, term: Term) -> bool {
-        let look = |open: &Open| (open.group, fence::is_absorb(&open.request.payload));
+        let look = |open: &OpenRequest| (open.group, fence::is_absorb(&open.request.payload));
         let open = self.table.peek(number, look);
         open.is_some_and(|(group, is_absorb)| self.admit((group, term), None, is_absorb).is_ok())
     }
@@ -427,7 +427,7 @@ impl Shared {
     fn submit(&self, api: Api, source: Source, request: Request, ticket: Ticket) {
         let submitted = (self.now)();
         let deadline = submitted + request.timeout;
-        self.begin(Open {
+        self.begin(OpenRequest {
             request,
             group: GroupId::META,
             generation: 0,
@@ -447,14 +447,14 @@ impl Shared {
         });
     }
 
-    fn begin(&self, open: Open) {
+    fn begin(&self, open: OpenRequest) {
         self.metrics.requests.inflight.inc();
         self.dispatch(open);
         self.deadline_timer.opened();
     }
 
     /// Sends the request to the presumed leader of its group.
-    fn dispatch(&self, mut open: Open) {
+    fn dispatch(&self, mut open: OpenRequest) {
         if matches!(open.request.target, Target::Keys(_)) && self.needs_branches(&open.request) {
             open.place = Place::Here;
             return self.coordinate(open);
@@ -486,7 +486,7 @@ impl Shared {
         }
     }
 
-    fn dispatch_again(&self, mut open: Open) {
+    fn dispatch_again(&self, mut open: OpenRequest) {
         self.metrics.requests.resent.inc();
         open.dispatched = (self.now)();
         self.dispatch(open);
@@ -494,7 +494,7 @@ impl Shared {
 
     /// Returns the path to the leader if it is known and reachable. Otherwise returns the path to a reachable replica: first this
     /// node's own, and after each refusal the next one.
-    fn choose(&self, leader: Option<NodeId>, nodes: &[NodeId], open: &Open) -> Option<Path> {
+    fn choose(&self, leader: Option<NodeId>, nodes: &[NodeId], open: &OpenRequest) -> Option<Path> {
         let path_to = |node| self.path_to(node, open.group);
         leader.and_then(path_to).or_else(|| {
             let own = nodes.iter().position(|&node| node == self.node).unwrap_or(0);
@@ -503,7 +503,7 @@ impl Shared {
         })
     }
 
-    fn dispatch_here(&self, mut open: Open) {
+    fn dispatch_here(&self, mut open: OpenRequest) {
         (open.place, open.attempt.is_queued) = (Place::Here, false);
         let (group, kind) = (open.group, open.request.kind);
         let payload = open.request.payload.clone();
@@ -537,7 +537,7 @@ impl Shared {
             && (is_lock(payload) || Command::decode(payload).is_ok())
     }
 
-    fn dispatch_to(&self, path: Path, mut open: Open) {
+    fn dispatch_to(&self, path: Path, mut open: OpenRequest) {
         open.place = Place::At(path.to);
         if open.request.payload.len() > FORWARDED_BYTES_MAX {
             return self.refuse(open, Refusal::TooLarge);
@@ -565,7 +565,7 @@ impl Shared {
         let (shared, ticket) = (self.arc(), self.ticket(number));
         let done = Box::new(move |answered| match forward::result_of(answered) {
             CallResult::Ended(outcome) => ticket.answer(outcome),
-            CallResult::Begun(begun) => shared.fetch((path, group), Arriving::begin(&begun), ticket),
+            CallResult::Begun(begun) => shared.fetch((path, group), IncomingResponse::begin(&begun), ticket),
             CallResult::Moved(known) => {
                 shared.view.learn(&known);
                 ticket.answer(Outcome::Answered(failed(Failure::WrongRange)));
@@ -609,7 +609,7 @@ impl Shared {
 
     /// Fetches the remaining chunks of a long response. `arriving` is `None` if the last chunk was invalid or
     /// missing. The request has already been executed, so any failure here makes its outcome unknown.
-    fn fetch(&self, (path, group): (Path, GroupId), arriving: Option<Arriving>, ticket: Ticket) {
+    fn fetch(&self, (path, group): (Path, GroupId), arriving: Option<IncomingResponse>, ticket: Ticket) {
         let Some(mut arriving) = arriving else {
             return ticket.answer(Outcome::Unknown);
         };
@@ -630,7 +630,7 @@ impl Shared {
 
     /// Stores a long response for another node to fetch, and returns its first chunk. Returns `None` if too
     /// many bytes are stored already.
-    fn post(&self, answer: &Bytes) -> Option<Beginning> {
+    fn post(&self, answer: &Bytes) -> Option<FirstChunk> {
         let begun = self.chunked.post(answer, (self.now)())?;
         self.deadline_timer.opened();
         Some(begun)
@@ -641,7 +641,7 @@ impl Shared {
         Ticket { sink, number }
     }
 
-    fn learn_leader(&self, open: &Open) {
+    fn learn_leader(&self, open: &OpenRequest) {
         let leader = self.node_at(open.place);
         let routes = self.view.routes();
         if routes.leader(open.group) != Some(leader) {
@@ -651,7 +651,7 @@ impl Shared {
 
     /// Handles a `WrongRange` response, which means that the range lacks at least one key and did nothing.
     /// The routes already include the descriptors that the responder knew.
-    fn moved(&self, mut open: Open, answer: Bytes) {
+    fn moved(&self, mut open: OpenRequest, answer: Bytes) {
         if is_lock(&open.request.payload) {
             // The coordinator plans again from the routes, which only the map can correct after a merge.
             self.view.miss(open.group);
@@ -686,7 +686,7 @@ impl Shared {
 
     /// Handles a `Locked` response, which means that a transaction holds a key and that the range did nothing.
     /// The request waits on the leader's node, and returns here when it has waited there for a while.
-    fn locked(&self, mut open: Open, outcome: Outcome) {
+    fn locked(&self, mut open: OpenRequest, outcome: Outcome) {
         let now = (self.now)();
         open.lock_wait.get_or_insert(LockWait::since(now));
         if open.place == Place::Here && !open.attempt.is_queued {
@@ -718,7 +718,7 @@ impl Shared {
 
     /// Handles a refusal. Nothing was proposed, so the request is retried, at once if the refusal names a new
     /// leader.
-    fn refused(&self, mut open: Open, refusal: Refusal) {
+    fn refused(&self, mut open: OpenRequest, refusal: Refusal) {
         let asked = self.node_at(open.place);
         let routes = self.view.routes();
         if refusal == Refusal::NoSuchGroup && !matches!(open.request.target, Target::Group(_)) {
@@ -744,7 +744,7 @@ impl Shared {
         self.wait_and_retry(open, refusal);
     }
 
-    fn wait_and_retry(&self, mut open: Open, refusal: Refusal) {
+    fn wait_and_retry(&self, mut open: OpenRequest, refusal: Refusal) {
         open.refusals += 1;
         open.has_followed = false;
         open.place = Place::Waiting(refusal);
@@ -787,7 +787,7 @@ impl Shared {
     }
 
     /// Fails a request that has no response. A write that may still be applied gets the outcome `Unknown`.
-    fn give_up(&self, open: Open, refusal: Refusal) {
+    fn give_up(&self, open: OpenRequest, refusal: Refusal) {
         if let Place::At(silent) = open.place {
             self.view.routes().forget_leader(open.group, silent);
         }
@@ -799,16 +799,16 @@ impl Shared {
     }
 
     /// Fails a request that definitely had no effect.
-    fn refuse(&self, open: Open, refusal: Refusal) {
+    fn refuse(&self, open: OpenRequest, refusal: Refusal) {
         self.deliver(open, Outcome::Refused(refusal));
     }
 
-    fn deliver(&self, open: Open, outcome: Outcome) {
+    fn deliver(&self, open: OpenRequest, outcome: Outcome) {
         if outcome == Outcome::Unknown && open.path().is_some() {
             self.issuer.abandon();
         }
         self.metrics.requests.inflight.dec();
-        let way = Way {
+        let way = RequestPath {
             api: open.api,
             source: &open.source,
             kind: open.request.kind,

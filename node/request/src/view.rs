@@ -65,7 +65,7 @@ struct Shared {
     /// The route table of all known ranges.
     routes: ArcSwap<Routes>,
     /// The ranges that have a local replica, or are about to get one.
-    here: DashMap<GroupId, Known>,
+    here: DashMap<GroupId, LocalRange>,
     listeners: Mutex<Vec<Listener>>,
     locks: LockBoard,
     feeds: FeedBoard,
@@ -80,7 +80,7 @@ struct Shared {
 
 /// The state of a range according to its local replica.
 #[derive(Default)]
-struct Known {
+struct LocalRange {
     /// The last applied descriptor, or `None` if the replica has no state yet.
     range: Option<RangeDescriptor>,
     /// The descriptor of a snapshot that is being installed. The group also keeps its old keys until the
@@ -109,14 +109,14 @@ enum Phase {
 
 /// A range's leader, according to the local replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Led {
+pub struct LeaderInfo {
     /// The leader's node, if it is known.
     pub by: Option<NodeId>,
     /// Whether this node is the leader.
     pub here: bool,
 }
 
-impl Known {
+impl LocalRange {
     /// Returns the leader's node. Also returns `None` if the leading replica is not in the local descriptor
     /// yet.
     fn leader(&self) -> Option<NodeId> {
@@ -128,9 +128,9 @@ impl Known {
         self.leadership.is_some_and(|leadership| leadership.is_self)
     }
 
-    fn led(&self) -> Option<Led> {
+    fn led(&self) -> Option<LeaderInfo> {
         let is_counted = self.range.is_some() && self.phase != Phase::Ended;
-        is_counted.then(|| Led {
+        is_counted.then(|| LeaderInfo {
             by: self.leader(),
             here: self.is_led_here(),
         })
@@ -293,7 +293,7 @@ impl View {
     }
 
     /// Registers `listener`. It is called at once for every local range, and then for every change.
-    pub fn tell(&self, listener: impl Fn(GroupId, Option<NodeId>) + Send + Sync + 'static) {
+    pub fn subscribe(&self, listener: impl Fn(GroupId, Option<NodeId>) + Send + Sync + 'static) {
         // Lock the listeners before reading the ranges, so that the new listener misses no change.
         let mut listeners = self.listeners();
         let known = self.collect(|known| known.range.is_some().then(|| known.leader()));
@@ -370,9 +370,9 @@ impl View {
     /// Returns the local groups that may have been merged away. Their replica is frozen, knows no leader, or
     /// has lost all its keys to other ranges. The last test is needed because a learner does not notice that
     /// its leader is gone.
-    pub fn doubtful(&self) -> Vec<GroupId> {
+    pub fn possibly_merged(&self) -> Vec<GroupId> {
         let routes = self.routes();
-        let is_doubtful = |known: &Known| {
+        let is_doubtful = |known: &LocalRange| {
             let is_led = known
                 .leadership
                 .is_some_and(|leadership| leadership.leader.is_some());
@@ -384,8 +384,8 @@ impl View {
     }
 
     /// Returns the leader of each group that has a local replica.
-    pub fn led(&self) -> BTreeMap<GroupId, Led> {
-        self.collect(Known::led)
+    pub fn led(&self) -> BTreeMap<GroupId, LeaderInfo> {
+        self.collect(LocalRange::led)
     }
 
     /// Returns the term in which this node leads the group, or `None` if it does not.
@@ -427,7 +427,7 @@ impl View {
         self.shared.leader_changes.load(Ordering::Relaxed)
     }
 
-    fn change(&self, group: GroupId, change: impl FnOnce(&mut Known)) {
+    fn change(&self, group: GroupId, change: impl FnOnce(&mut LocalRange)) {
         let listeners = self.listeners();
         let mut known = self.shared.here.entry(group).or_default();
         let before = known.leader();
@@ -454,7 +454,7 @@ impl View {
     }
 
     /// Applies `look` to every local group, and returns the results that are `Some`, ordered by group.
-    fn collect<T>(&self, look: impl Fn(&Known) -> Option<T>) -> BTreeMap<GroupId, T> {
+    fn collect<T>(&self, look: impl Fn(&LocalRange) -> Option<T>) -> BTreeMap<GroupId, T> {
         let all = self.shared.here.iter();
         all.filter_map(|known| Some((*known.key(), look(&known)?)))
             .collect()

@@ -19,7 +19,7 @@ use crate::protocol::reply::Protocol;
 use crate::protocol::shape::{Shape, write_outcome};
 use crate::protocol::spec::Spec;
 use crate::task::{self, Class, Task};
-use crate::waiters::{Demand, Interruption, Place, Seen, Waiter, Waiters};
+use crate::waiters::{Demand, Interruption, Place, PollResult, Waiter, Waiters};
 use bytes::Bytes;
 use flotilla_kv::{Answer, Failure, Query, Slice, Tree};
 use flotilla_service::{Kind, Request, Source, Target, oneshot_ticket};
@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// A blocking command that has been parsed.
-pub(crate) struct Blocking {
+pub(crate) struct BlockingCommand {
     pub(crate) client: Arc<Client>,
     pub(crate) waiter: Arc<Waiter>,
     pub(crate) spec: &'static Spec,
@@ -44,7 +44,7 @@ pub(crate) struct Blocking {
     pub(crate) timeout: Option<Duration>,
 }
 
-impl Blocking {
+impl BlockingCommand {
     /// Returns the task that runs the command. It must be started on a runtime.
     pub(crate) fn into_task(self) -> Task {
         Task::new(Class::Alone, self.request.payload.len(), |node, ticket| {
@@ -67,7 +67,7 @@ impl Blocking {
 /// A blocking command that has started.
 struct Run {
     node: Arc<Node>,
-    command: Blocking,
+    command: BlockingCommand,
     operation: Operation,
     place: Place,
     deadline: Option<Instant>,
@@ -105,7 +105,7 @@ impl Run {
             let mut finding = tokio::select! {
                 biased;
                 interruption = stopped(&waiter, deadline) => break interruption,
-                finding = self.look(&mut states) => finding,
+                finding = self.poll_keys(&mut states) => finding,
             };
             if let Finding::Chance(request) = finding {
                 waiter.interruption().map_or(Ok(()), Err)?;
@@ -115,12 +115,12 @@ impl Run {
                 Finding::Ended(outcome) if !is_temporary(&outcome) => return Ok(outcome),
                 Finding::Ended(outcome) => {
                     first_failure = self.operation.is_first().then_some(outcome);
-                    Seen::Failed
+                    PollResult::Failed
                 }
                 _ => {
                     self.operation.found_nothing();
                     first_failure = None;
-                    Seen::States(states)
+                    PollResult::States(states)
                 }
             };
             if waiter.block(seen) {
@@ -142,7 +142,7 @@ impl Run {
     }
 
     /// Reads the keys, and stores their `states`. It changes nothing, so it may be abandoned.
-    async fn look(&mut self, states: &mut BTreeMap<Bytes, Bytes>) -> Finding {
+    async fn poll_keys(&mut self, states: &mut BTreeMap<Bytes, Bytes>) -> Finding {
         let submit = |key| {
             let (ticket, answer) = oneshot_ticket();
             let request = await_request(&self.node, key, self.command.request.timeout);
@@ -241,9 +241,9 @@ fn await_request(node: &Node, key: &Bytes, timeout: Duration) -> Request {
 }
 
 /// The sink for the state of a polled key.
-struct Polled(Arc<Waiters>, Bytes);
+struct PollSink(Arc<Waiters>, Bytes);
 
-impl AnswerSink for Polled {
+impl AnswerSink for PollSink {
     fn answer(&self, _number: u64, outcome: Outcome) {
         if let Outcome::Answered(state) = outcome
             && failure_of(&state).is_none()
@@ -261,7 +261,7 @@ pub(crate) async fn poll(node: &Node) {
         sleep(WAITED_KEYS_POLL_INTERVAL).await;
         for key in node.waiters.keys() {
             let request = await_request(node, &key, WAITED_KEYS_POLL_INTERVAL);
-            let sink = Arc::new(Polled(node.waiters.clone(), key));
+            let sink = Arc::new(PollSink(node.waiters.clone(), key));
             node.service.submit(request, Ticket { sink, number: 0 });
             tokio::task::coop::consume_budget().await;
         }

@@ -14,7 +14,7 @@ use crate::limits::{BUS_TICK, PEER_TIMEOUT};
 use bytes::Bytes;
 use flotilla_service::{Respond, Service};
 use multiraft::NodeId;
-use outbox::{Done, Flight, Outbox};
+use outbox::{Flight, Outbox, PublishCallback};
 use registry::{PubSubCounters, Registry};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -64,7 +64,7 @@ impl Bus {
     }
 
     /// Sends `message` to all nodes, and passes the number of its receivers to `done`.
-    pub(crate) fn publish(self: &Arc<Self>, message: Message, done: Done) {
+    pub(crate) fn publish(self: &Arc<Self>, message: Message, done: PublishCallback) {
         self.counters.published.fetch_add(1, Ordering::Relaxed);
         self.refresh_peers();
         self.update(|outbox, now| outbox.push(message, done, now));

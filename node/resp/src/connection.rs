@@ -29,12 +29,12 @@ use tokio::time::{Instant, sleep_until};
 const LOG_TARGET: &str = "flotilla::gateway::resp::connection";
 
 /// The queue of answers that the connection's task has not processed yet.
-struct Arrived {
+struct AnswerQueue {
     answers: Mutex<Vec<(u64, Outcome)>>,
     wake: Arc<Notify>,
 }
 
-impl AnswerSink for Arrived {
+impl AnswerSink for AnswerQueue {
     fn answer(&self, number: u64, outcome: Outcome) {
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.push((number, outcome));
@@ -64,7 +64,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<Client>, stream: Stream) {
     if let Err(error) = keep_alive(stream.socket()) {
         tracing::debug!(target: LOG_TARGET, %address, %error, "cannot enable TCP keepalive, so a failure of this Redis client's machine will not be detected");
     }
-    let arrived = Arc::new(Arrived {
+    let arrived = Arc::new(AnswerQueue {
         answers: Mutex::default(),
         wake: client.wake.clone(),
     });
@@ -89,7 +89,7 @@ struct Connection {
     node: Arc<Node>,
     stream: Stream,
     session: Session,
-    arrived: Arc<Arrived>,
+    arrived: Arc<AnswerQueue>,
     /// A spare buffer that is swapped with the queue in `arrived`, so that both keep their allocations.
     taken: Vec<(u64, Outcome)>,
     /// The time at which the client last sent data.
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn clients_that_vanish_are_asked_for() {
+    async fn tcp_keepalive_detects_vanished_clients() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         assert!(!rustix::net::sockopt::socket_keepalive(&client).unwrap());

@@ -27,7 +27,7 @@ fn replied(rig: &mut Rig, command: &str, outcomes: [Option<Outcome>; 2]) -> Stri
 }
 
 #[test]
-fn a_write_that_only_some_ranges_did_does_not_say_that_nothing_was_changed() {
+fn a_write_that_only_some_ranges_applied_is_reported_as_unknown() {
     let mut rig = Rig::new(RespOptions::default());
     for name in ["DEL", "UNLINK"] {
         let command = format!("{name} a z\r\n");
@@ -68,7 +68,7 @@ fn flushed(rig: &mut Rig, outcomes: [Option<Outcome>; 2]) -> String {
 }
 
 #[test]
-fn a_flush_whose_answer_is_lost_goes_on() {
+fn a_flush_continues_after_a_lost_response() {
     let mut rig = flushing(Duration::from_secs(60));
     assert_eq!(flushed(&mut rig, [Some(Outcome::Unknown), None]), "+OK\r\n");
     assert_eq!(replied(&mut rig, "EXISTS a z\r\n", [None, None]), ":0\r\n");

@@ -65,7 +65,7 @@ pub use program::ProgramCounters;
 
 use flotilla_service::Service;
 use node::{Client, Node};
-use port::Incoming;
+use port::AcceptedSocket;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -132,7 +132,7 @@ const REFUSED_AT_ONCE: usize = 64;
 /// none of them can be evicted.
 fn take(
     node: &Arc<Node>,
-    incoming: Incoming,
+    incoming: AcceptedSocket,
     shutdown: &watch::Receiver<bool>,
     connections: &mut tokio::task::JoinSet<()>,
 ) {
@@ -168,7 +168,7 @@ fn take(
 }
 
 /// Performs the handshake, and, just after the node's start, waits until its table of users is current.
-async fn open(node: &Node, incoming: Incoming) -> io::Result<Stream> {
+async fn open(node: &Node, incoming: AcceptedSocket) -> io::Result<Stream> {
     let stream = incoming.open().await?;
     // After the deadline, the client gets an error for each command that needs the table. A health check's PING
     // must not wait on a node whose peers are down.
@@ -177,7 +177,7 @@ async fn open(node: &Node, incoming: Incoming) -> io::Result<Stream> {
     Ok(stream)
 }
 
-async fn refuse(incoming: Incoming) -> io::Result<()> {
+async fn refuse(incoming: AcceptedSocket) -> io::Result<()> {
     let mut stream = incoming.open().await?;
     stream.socket().writable().await?;
     // The send buffer of a new socket has room for the whole line.

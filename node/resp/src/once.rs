@@ -88,9 +88,9 @@ struct MarkedWrite {
 }
 
 /// The sink for the outcome of one copy.
-struct Sent(Mutex<Option<MarkedWrite>>);
+struct CopySink(Mutex<Option<MarkedWrite>>);
 
-impl AnswerSink for Sent {
+impl AnswerSink for CopySink {
     fn answer(&self, _number: u64, outcome: Outcome) {
         let write = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         write.expect("a ticket is answered once").on_outcome(outcome);
@@ -100,7 +100,7 @@ impl AnswerSink for Sent {
 impl MarkedWrite {
     fn send(self, copy: Request) {
         let (service, source) = (self.service.clone(), self.source.clone());
-        let sink = Arc::new(Sent(Mutex::new(Some(self))));
+        let sink = Arc::new(CopySink(Mutex::new(Some(self))));
         service.submit_for(source, copy, Ticket { sink, number: 0 });
     }
 

@@ -22,13 +22,13 @@ pub struct Port {
 }
 
 /// A connection that a port has accepted, and whose handshake has not begun.
-pub(crate) struct Incoming {
+pub(crate) struct AcceptedSocket {
     pub(crate) socket: TcpStream,
     pub(crate) address: SocketAddr,
     handshake: Option<Handshake>,
 }
 
-impl Incoming {
+impl AcceptedSocket {
     /// Performs the handshake if the port has one, and returns the open connection.
     pub(crate) async fn open(self) -> io::Result<Stream> {
         let _ = self.socket.set_nodelay(true);
@@ -40,12 +40,12 @@ impl Incoming {
 }
 
 /// Waits for a connection on any of `ports`. The ports take turns, so that a busy one cannot starve another.
-pub(crate) async fn accept(ports: &mut [Port]) -> io::Result<Incoming> {
+pub(crate) async fn accept(ports: &mut [Port]) -> io::Result<AcceptedSocket> {
     std::future::poll_fn(|context| {
         for _ in 0..ports.len() {
             ports.rotate_left(1);
             if let Poll::Ready(accepted) = ports[0].listener.poll_accept(context) {
-                return Poll::Ready(accepted.map(|(socket, address)| Incoming {
+                return Poll::Ready(accepted.map(|(socket, address)| AcceptedSocket {
                     socket,
                     address,
                     handshake: ports[0].handshake.clone(),

@@ -13,8 +13,8 @@ use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::txn::protocol::{Change, Row};
 use flotilla_kv::txn::run::{Input, Transaction};
 use flotilla_kv::{
-    Answer, Applier, Command, Expiring, Failure, Inherited, Install, MultiGet, Query, Slice, Span, State,
-    StringCommand, Watched, evaluate_within, next_expiry,
+    Answer, Applier, Command, Expiring, Failure, InheritedState, Install, MultiGet, Query, Slice, Span,
+    State, StringCommand, Watched, evaluate_within, next_expiry,
 };
 use flotilla_service::interests::Interests;
 use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Target};
@@ -131,7 +131,7 @@ impl MemoryService {
     pub fn forget_counts(&self) {
         locked(&self.groups)
             .values_mut()
-            .for_each(|rows| drop(Inherited::of(rows, Span::ALL)));
+            .for_each(|rows| drop(InheritedState::of(rows, Span::ALL)));
     }
 
     /// Writes a key immediately, bypassing any requests that are held back.
@@ -330,7 +330,7 @@ fn take_from(rows: &mut Rows, span: Span<'_>) -> Rows {
         rows.append(&mut moved.split_off(&end));
         taken.append(&mut moved);
     }
-    Inherited::of(rows, Span::ALL).leave(&mut taken, span);
+    InheritedState::of(rows, Span::ALL).leave(&mut taken, span);
     [rows, &mut taken].into_iter().for_each(keep_up);
     taken
 }

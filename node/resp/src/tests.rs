@@ -183,7 +183,7 @@ fn a_read_after_a_write_waits_for_it_and_sees_it() {
 }
 
 #[test]
-fn what_came_before_the_client_ended_its_side_is_still_done() {
+fn commands_sent_before_a_half_close_are_executed() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
     let mut replies = rig.send("WATCH a\nMULTI\nSET a 1\nEXEC\n");
@@ -276,7 +276,7 @@ fn a_read_of_several_keys_does_not_overtake_one_of_them() {
 }
 
 #[test]
-fn what_follows_watch_waits_for_it_and_a_transaction_is_one_request() {
+fn commands_after_watch_wait_for_it_and_a_transaction_is_one_request() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
     let all = "WATCH {a}1\nSET {a}1 x\nMULTI\nINCR {a}2\nGET {a}2\nPING\nEXEC\nGET {a}2\n";
@@ -293,7 +293,7 @@ fn what_follows_watch_waits_for_it_and_a_transaction_is_one_request() {
 }
 
 #[test]
-fn a_transaction_without_what_watch_saw_is_refused() {
+fn exec_is_aborted_after_a_failed_watch() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
     rig.send("WATCH a\n");
@@ -307,7 +307,7 @@ fn a_transaction_without_what_watch_saw_is_refused() {
 }
 
 #[test]
-fn a_connection_does_not_watch_without_end() {
+fn the_number_of_watched_keys_is_limited() {
     let mut rig = Rig::new(RespOptions::default());
     let watch = format!("WATCH{}\n", " a".repeat(1024));
     let replies: String = (0..5).map(|_| rig.send(&watch)).collect();
@@ -317,7 +317,7 @@ fn a_connection_does_not_watch_without_end() {
 }
 
 #[test]
-fn a_transaction_has_a_size() {
+fn the_size_of_a_transaction_is_limited() {
     let mut rig = Rig::new(RespOptions::default());
     rig.send("MULTI\n");
     let value = "v".repeat(1 << 20);
@@ -506,7 +506,7 @@ fn scan_over(rigs: &mut [Rig], mut meanwhile: impl FnMut(usize, &MemoryService))
 }
 
 #[test]
-fn a_scan_goes_on_at_any_node_while_ranges_split() {
+fn a_scan_continues_at_any_node_while_ranges_split() {
     let service = Arc::new(MemoryService::new(&[b"m"]));
     let mut rigs = [(); 3].map(|()| Rig::over(service.clone(), RespOptions::default()));
     let long = "x".repeat(100);
@@ -623,7 +623,7 @@ fn keys_and_values_have_limits_that_do_not_end_the_connection() {
 }
 
 #[test]
-fn refusals_say_whether_anything_was_changed() {
+fn refusals_and_unknown_outcomes_have_their_own_error_replies() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
     let cases = [

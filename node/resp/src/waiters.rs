@@ -36,7 +36,7 @@ pub(crate) enum Interruption {
 
 /// The result of a command's latest look at its keys.
 #[derive(Default)]
-pub(crate) enum Seen {
+pub(crate) enum PollResult {
     /// The command has not looked yet.
     #[default]
     Pending,
@@ -50,7 +50,7 @@ pub(crate) enum Seen {
 #[derive(Default)]
 pub(crate) struct Waiter {
     is_blocked: AtomicBool,
-    seen: Mutex<Seen>,
+    seen: Mutex<PollResult>,
     /// Signals that one of the keys may have changed.
     pub(crate) changed: Notify,
     interruption: OnceLock<Interruption>,
@@ -64,7 +64,7 @@ impl Waiter {
     }
 
     /// Records that the command waits. Returns `true` if it did not wait before.
-    pub(crate) fn block(&self, seen: Seen) -> bool {
+    pub(crate) fn block(&self, seen: PollResult) -> bool {
         *lock(&self.seen) = seen;
         !self.is_blocked.swap(true, Ordering::Relaxed)
     }
@@ -143,10 +143,10 @@ impl Waiters {
 fn wake_first(queue: &Queue, key: &[u8], state: Option<&Bytes>) {
     for waiter in queue.values() {
         let seen = lock(&waiter.seen);
-        if !matches!(&*seen, Seen::States(states) if state.is_some() && states.get(key) == state) {
+        if !matches!(&*seen, PollResult::States(states) if state.is_some() && states.get(key) == state) {
             waiter.changed.notify_one();
         }
-        if !matches!(*seen, Seen::Failed) {
+        if !matches!(*seen, PollResult::Failed) {
             return;
         }
     }
@@ -161,7 +161,7 @@ impl Drop for Place {
                 continue;
             };
             let mut earlier = queue.range(..self.number).map(|(_, waiter)| waiter);
-            let was_first = earlier.all(|waiter| matches!(*lock(&waiter.seen), Seen::Failed));
+            let was_first = earlier.all(|waiter| matches!(*lock(&waiter.seen), PollResult::Failed));
             queue.remove(&self.number);
             if queue.is_empty() {
                 queues.remove(&self.demand);

@@ -21,7 +21,7 @@ enum Capture {
 }
 
 /// The value of a capture.
-pub(crate) enum Captured<'a> {
+pub(crate) enum CaptureValue<'a> {
     Text(&'a [u8]),
     /// The result of `()`, counted from 1.
     Position(usize),
@@ -74,12 +74,12 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns a capture of the last match, which is `whole`. Without captures, the first is the whole match.
-    pub(crate) fn capture(&self, index: usize, whole: &Range<usize>) -> Result<Captured<'a>> {
+    pub(crate) fn capture(&self, index: usize, whole: &Range<usize>) -> Result<CaptureValue<'a>> {
         match self.captures.get(index) {
-            Some(&Capture::Closed { start, end }) => Ok(Captured::Text(&self.subject[start..end])),
-            Some(&Capture::Position(at)) => Ok(Captured::Position(at + 1)),
+            Some(&Capture::Closed { start, end }) => Ok(CaptureValue::Text(&self.subject[start..end])),
+            Some(&Capture::Position(at)) => Ok(CaptureValue::Position(at + 1)),
             Some(Capture::Open { .. }) => Err(Error::runtime("unfinished capture")),
-            None if index == 0 => Ok(Captured::Text(&self.subject[whole.clone()])),
+            None if index == 0 => Ok(CaptureValue::Text(&self.subject[whole.clone()])),
             None => Err(Error::runtime("invalid capture index")),
         }
     }

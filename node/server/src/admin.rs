@@ -26,10 +26,10 @@ use crate::access::Synchronizer;
 use crate::cluster::clocks::Clocks;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::{self, Reception};
-use crate::gateway::native::{Admin, Done, Ordered, Principal};
+use crate::gateway::native::{Admin, OrderCallback, Principal, ResponseCallback};
 use crate::meta_client::{Ids, MetaClient};
-use crate::ranges::replicas::{STATUS_TIMEOUT, told};
-use crate::ranges::split::{At, Order};
+use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
+use crate::ranges::split::{Order, SplitPoints};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
 use crate::scheduler::gather::Gatherer;
@@ -182,7 +182,7 @@ impl Admin for Overview {
         }
     }
 
-    fn ranges(&self, done: Done) {
+    fn ranges(&self, done: ResponseCallback) {
         let barred = self.audits.barred();
         // Request all statuses before waiting for the first one.
         let ranges = self.known_ranges();
@@ -198,7 +198,7 @@ impl Admin for Overview {
         self.runtime.spawn(async move {
             let mut rows = Vec::with_capacity(asked.len());
             for (row, here) in asked {
-                rows.push(match told(here, until).await {
+                rows.push(match await_status(here, until).await {
                     Some(status) => replica_row::known_here(row, &status),
                     None => row,
                 });
@@ -207,14 +207,14 @@ impl Admin for Overview {
         });
     }
 
-    fn replica(&self, range: GroupId, done: Done) {
+    fn replica(&self, range: GroupId, done: ResponseCallback) {
         let is_barred = self.audits.barred().contains_key(&range);
         let known = self.view.of(range).filter(|_| !is_barred);
         let state = known.as_ref().map(|_| self.rafts.of(range).metrics());
         let until = Instant::now() + STATUS_TIMEOUT;
         let generation = known.map_or(0, |known| known.generation);
         self.runtime.spawn(async move {
-            let status = told(state, until).await;
+            let status = await_status(state, until).await;
             let row = status.map(|status| replica_row::row(&status, generation));
             done(Response::Replica(row));
         });
@@ -238,7 +238,7 @@ impl Admin for Overview {
         }
     }
 
-    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done) {
+    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback) {
         let (meta, origin, transport) = (self.meta.clone(), self.origin, self.transport.clone());
         let (node, cluster_file) = (self.node, self.cluster_file.clone());
         self.runtime.spawn(async move {
@@ -270,14 +270,14 @@ impl Admin for Overview {
         self.clocks.rows()
     }
 
-    fn order(self: Arc<Self>, actor: Actor, command: Command, timeout: Duration, done: Ordered) {
+    fn order(self: Arc<Self>, actor: Actor, command: Command, timeout: Duration, done: OrderCallback) {
         self.runtime.clone().spawn(async move {
             let outcome = tokio::time::timeout(timeout, self.check_and_order(actor, command)).await;
             done(outcome.unwrap_or(multiraft::Outcome::Unknown));
         });
     }
 
-    fn cluster_state(&self, client: Option<SocketAddr>, done: Done) {
+    fn cluster_state(&self, client: Option<SocketAddr>, done: ResponseCallback) {
         let (gatherer, orders) = (self.gatherer.clone(), self.orders.clone());
         self.runtime.spawn(async move {
             done(match gatherer.cluster_state().await {
@@ -296,7 +296,7 @@ impl Admin for Overview {
         });
     }
 
-    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: Done) {
+    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: ResponseCallback) {
         let Ok(question) = serde_json::from_slice::<Question>(&question) else {
             return done(Response::Rejected(Rejection::BadRequest(
                 Malformed::Garbage.to_string(),
@@ -349,7 +349,7 @@ impl Admin for Overview {
         rows
     }
 
-    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: Done) {
+    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback) {
         let part_bytes = self.auto_split.part_bytes();
         let order = match order_of(order, &actor.user, part_bytes, timeout) {
             Ok(order) => order,
@@ -357,7 +357,7 @@ impl Admin for Overview {
         };
         let auto_split = self.auto_split.clone();
         self.runtime.spawn(async move {
-            done(match auto_split.obey(order).await {
+            done(match auto_split.run_manual_split(order).await {
                 Ok(report) => Response::Split(report),
                 Err(rejection) => Response::Rejected(rejection),
             });
@@ -406,13 +406,16 @@ fn order_of(order: SplitOrder, user: &str, part_bytes: u64, timeout: Duration) -
     let (at, inputs) = match (parts, by, range) {
         (None, None, _) if !keys.is_empty() => {
             let keys = keys.into_iter().map(Bytes::from).collect();
-            (At::Keys(keys), "at keys")
+            (SplitPoints::Keys(keys), "at keys")
         }
-        (Some(parts @ 2..=256), None, Some(_)) if keys.is_empty() => {
-            (At::Parts(u64::from(parts)), "into parts of the same size")
+        (Some(parts @ 2..=256), None, Some(_)) if keys.is_empty() => (
+            SplitPoints::Parts(u64::from(parts)),
+            "into parts of the same size",
+        ),
+        (None, Some(SplitBy::Size), Some(_)) if keys.is_empty() => {
+            (SplitPoints::Bytes(part_bytes), "by size")
         }
-        (None, Some(SplitBy::Size), Some(_)) if keys.is_empty() => (At::Bytes(part_bytes), "by size"),
-        (None, Some(SplitBy::Load), Some(_)) if keys.is_empty() => (At::Load, "by load"),
+        (None, Some(SplitBy::Load), Some(_)) if keys.is_empty() => (SplitPoints::Load, "by load"),
         _ => {
             let why = "invalid split request: give either keys, or a range with a number of parts (2 to \
                  256) or a criterion (size or load)";

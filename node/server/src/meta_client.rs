@@ -6,7 +6,7 @@
 mod due;
 pub mod ids;
 
-pub use due::Due;
+pub use due::DueGroups;
 pub use ids::Ids;
 
 use bytes::Bytes;

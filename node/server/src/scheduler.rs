@@ -76,7 +76,7 @@ impl Scheduler {
                         }
                     }
                     if let Err(why) = planner
-                        .go_on(cluster_state, &mut begun, (Instant::now(), 0))
+                        .run_round(cluster_state, &mut begun, (Instant::now(), 0))
                         .await
                     {
                         tracing::debug!(target: LOG_TARGET, %why, "cannot carry out the placement plan; will retry");

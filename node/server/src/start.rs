@@ -108,7 +108,7 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
     };
     let listen = plan.options.listen.clone();
     let (id, joins) = (plan.options.node_id, Joins::of(&plan.options)?);
-    memory::tell(&plan.options);
+    memory::log_estimate(&plan.options);
     let (manager, stop_delay) = (ServiceManager::from_environment(), plan.options.stop_delay);
     let wait_for_cluster = |pause| {
         manager.ready("waiting to join a cluster, or for `flotilla init`");
@@ -121,8 +121,8 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
     };
     let (resp, resp_tls) = (listen.resp.map(display), listen.resp_tls.map(display));
     tracing::info!(node = id.0, quic = %listen.quic, http = %listen.http, resp, resp_tls, "started");
-    node.check_joins(joins, signals.teller());
-    node.watch_port(signals.teller());
+    node.check_joins(joins, signals.shutdown_sender());
+    node.watch_port(signals.shutdown_sender());
     let certificates = node.watch_certificates(files, move || credentials(&certs, id));
     manager.ready("running");
     let ended = loop {

@@ -20,7 +20,7 @@ pub(crate) struct Turns {
     view: View,
     totals: Vec<Totals>,
     /// The workers share this, because a group may move from one worker to another.
-    followed: Mutex<Followed>,
+    followed: Mutex<FollowedTerms>,
     seconds: Histogram,
     pub(crate) space_rejections: Arc<SpaceRejections>,
 }
@@ -46,9 +46,9 @@ struct Totals {
 /// A follower that times out gives up its leader within the same term, because it asks for pre-votes first. In a handover it goes straight to
 /// the next term. That difference tells the two kinds of election apart.
 #[derive(Default)]
-struct Followed(BTreeMap<GroupId, Term>);
+struct FollowedTerms(BTreeMap<GroupId, Term>);
 
-impl Followed {
+impl FollowedTerms {
     /// Returns `true` if `change` completes a handover to this node.
     fn is_handover(&mut self, group: GroupId, change: LeadershipChange) -> bool {
         if change.is_self {
@@ -67,7 +67,7 @@ impl Followed {
 }
 
 impl Totals {
-    fn count_handovers(&self, turn: &Turn, followed: &Mutex<Followed>) {
+    fn count_handovers(&self, turn: &Turn, followed: &Mutex<FollowedTerms>) {
         if turn.leadership.is_empty() && turn.gone.is_empty() {
             return;
         }
@@ -210,7 +210,7 @@ mod tests {
 
     /// Replays changes, each a term and a leader, on replica 1. Returns the number of handovers.
     fn handovers(changes: &[(u64, Option<u64>)]) -> usize {
-        let mut followed = Followed::default();
+        let mut followed = FollowedTerms::default();
         let changes = changes.iter().map(|(term, leader)| LeadershipChange {
             term: Term(*term),
             leader: leader.map(ReplicaId),

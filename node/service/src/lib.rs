@@ -157,9 +157,9 @@ pub trait Service: Send + Sync {
 }
 
 /// An answer sink that passes a single outcome to a waiting task.
-struct Once(Mutex<Option<oneshot::Sender<Outcome>>>);
+struct OneshotSink(Mutex<Option<oneshot::Sender<Outcome>>>);
 
-impl AnswerSink for Once {
+impl AnswerSink for OneshotSink {
     fn answer(&self, _number: u64, outcome: Outcome) {
         let waiter = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(waiter) = waiter {
@@ -172,7 +172,7 @@ impl AnswerSink for Once {
 /// Returns a ticket, and the receiver of the first outcome that the ticket or one of its clones gets.
 pub fn oneshot_ticket() -> (Ticket, oneshot::Receiver<Outcome>) {
     let (waiter, answer) = oneshot::channel();
-    let sink = Arc::new(Once(Mutex::new(Some(waiter))));
+    let sink = Arc::new(OneshotSink(Mutex::new(Some(waiter))));
     (Ticket { sink, number: 0 }, answer)
 }
 
@@ -184,7 +184,7 @@ pub async fn ask(service: &Arc<dyn Service>, request: Request) -> Option<Outcome
 }
 
 /// Returns a ticket that discards its answer.
-pub fn unheard() -> Ticket {
-    let sink = Arc::new(Once(Mutex::new(None)));
+pub fn discarding_ticket() -> Ticket {
+    let sink = Arc::new(OneshotSink(Mutex::new(None)));
     Ticket { sink, number: 0 }
 }

@@ -84,11 +84,11 @@ pub struct SlowLog {
     /// The duration from which a request counts as slow. Zero disables the slow log.
     limit: Duration,
     logs_keys: bool,
-    kept: Mutex<Kept>,
+    kept: Mutex<SlowEntries>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct SlowEntries {
     /// The retained entries, newest first.
     requests: VecDeque<Slow>,
     next: u64,
@@ -125,7 +125,7 @@ impl SlowLog {
         kept.next += 1;
         if kept.told.is_none_or(|(at, _)| at.elapsed() >= PAUSE) {
             let told = kept.told.replace((Instant::now(), slow.id + 1));
-            self.tell(&slow, slow.id - told.map_or(0, |(_, next)| next));
+            self.log_request(&slow, slow.id - told.map_or(0, |(_, next)| next));
         }
         kept.requests.truncate(KEPT - 1);
         kept.requests.push_front(slow);
@@ -141,7 +141,7 @@ impl SlowLog {
         self.kept().requests.drain(..).collect()
     }
 
-    fn tell(&self, slow: &Slow, not_logged: u64) {
+    fn log_request(&self, slow: &Slow, not_logged: u64) {
         tracing::warn!(
             target: LOG_TARGET, node = slow.node,
             took = %milliseconds(slow.micros),
@@ -157,7 +157,7 @@ impl SlowLog {
         );
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
+    fn kept(&self) -> MutexGuard<'_, SlowEntries> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_are_kept_and_ids_go_on_after_a_reset() {
+    fn the_newest_entries_are_kept_and_ids_continue_after_a_reset() {
         let log = SlowLog::new(Duration::from_millis(5), true);
         assert!(log.is_slow(Duration::from_millis(5)) && !log.is_slow(Duration::from_millis(4)));
         assert!(!SlowLog::default().is_slow(Duration::MAX));

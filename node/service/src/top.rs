@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_hot_is_found_with_its_rate_among_many_keys_that_are_not() {
+    fn a_hot_key_and_its_rate_are_found_among_many_cold_keys() {
         let (top, start) = (Top::default(), Instant::now());
         let second = |second| start + Duration::from_secs(second);
         for now in 0..12 {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_warm_at_two_nodes_is_hotter_than_what_is_hot_at_one() {
+    fn the_rates_of_a_key_are_summed_over_the_nodes() {
         let hottest = |keys: &[(&str, u64, f64)]| {
             let hot = |&(name, hash, reads): &(&str, u64, f64)| Hot {
                 name: name.to_owned(),

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_node_is_ready_and_says_that_it_is_drained() {
+    fn a_drained_node_is_ready_and_reports_the_drain() {
         let health = health(Ok(())).noting_drain(|| true);
         health.set_started();
         let report = health.report(Kind::Ready);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_check_says_why_and_leaves_liveness_alone() {
+    fn a_failed_check_gives_its_reason_and_does_not_affect_liveness() {
         let health = health(Err("3 of 17 groups have no leader".into()));
         health.set_started();
         let report = health.report(Kind::Ready);

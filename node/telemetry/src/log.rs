@@ -64,7 +64,9 @@ pub fn start() -> io::Result<()> {
     };
     let lines = LINES.get_or_init(Lines::default);
     let thread = std::thread::Builder::new().name("log".to_owned());
-    thread.spawn(move || lines.carry(Patient(out), tell)).map(drop)
+    thread
+        .spawn(move || lines.carry(BlockingWriter(out), tell))
+        .map(drop)
 }
 
 /// Stores the current `level` and the handle through which `set_level` changes it.
@@ -124,7 +126,7 @@ pub fn flush() -> bool {
 }
 
 /// Prints `text` to standard error after the buffered log lines. Prints nothing if standard error is blocked.
-pub fn say(text: &str) {
+pub fn print_after_log(text: &str) {
     if flush() {
         // A failure to write to standard error cannot be reported anywhere.
         let _ = writeln!(io::stderr(), "{text}");
@@ -133,7 +135,7 @@ pub fn say(text: &str) {
 
 /// Prints `message` if possible, and exits the process with the exit code of `reason`.
 pub fn exit(reason: ExitReason, message: String) -> ! {
-    say(&format!("flotilla: {message}"));
+    print_after_log(&format!("flotilla: {message}"));
     if reason == ExitReason::Corrupt {
         damage::mark(&message, None);
     }
@@ -169,9 +171,9 @@ impl Write for Writer {
 
 /// A writer that waits on `WouldBlock`, because another program may have made a shared terminal or pipe
 /// non-blocking.
-struct Patient<W>(W);
+struct BlockingWriter<W>(W);
 
-impl<W: Write + AsFd> Write for Patient<W> {
+impl<W: Write + AsFd> Write for BlockingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         loop {
             match self.0.write(bytes) {
@@ -242,7 +244,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn what_tracing_would_not_take_is_no_level() {
+    fn invalid_log_filters_are_rejected() {
         assert_eq!(
             checked_level(" warn, multiraft=debug").unwrap(),
             "warn,multiraft=debug"
@@ -253,17 +255,17 @@ mod tests {
     }
 
     #[test]
-    fn no_line_is_lost_where_the_way_out_refuses_to_wait() {
+    fn no_line_is_lost_on_a_non_blocking_output() {
         let (reader, out) = io::pipe().unwrap();
         rustix::fs::fcntl_setfl(&out, rustix::fs::OFlags::NONBLOCK).unwrap();
         let text = vec![b'x'; 1 << 20];
         let read = std::thread::spawn(move || io::read_to_string(reader).unwrap().len());
-        Patient(out).write_all(&text).unwrap();
+        BlockingWriter(out).write_all(&text).unwrap();
         assert_eq!(read.join().unwrap(), text.len());
     }
 
     #[test]
-    fn whoever_logs_does_not_wait_for_whoever_reads_and_what_was_dropped_is_told() {
+    fn logging_does_not_block_on_a_slow_reader_and_reports_dropped_lines() {
         let (reader, out) = io::pipe().unwrap();
         let lines = Arc::new(Lines::default());
         let (carried, telling) = (lines.clone(), lines.clone());

@@ -46,7 +46,7 @@ impl Need {
 }
 
 /// Logs the estimated memory use, as a warning if it exceeds the limit of the control group.
-pub fn tell(options: &NodeOptions) {
+pub fn log_estimate(options: &NodeOptions) {
     let (node, Need { running, starting }) = (options.node_id.0, Need::of(options));
     let (running_mib, starting_mib) = (running / MIB, starting / MIB);
     match own_limit().filter(|limit| *limit < running.max(starting)) {
@@ -80,17 +80,19 @@ pub fn peak(options: &NodeOptions) -> u64 {
 
 /// Returns the resident memory of this process in bytes, or 0 if it is unknown.
 pub fn resident() -> u64 {
-    told("/proc/self/status", "VmRSS:").unwrap_or_default()
+    read_field("/proc/self/status", "VmRSS:").unwrap_or_default()
 }
 
 /// Returns the lower of the control group's memory limit and the machine's memory in bytes, or 0 if both are
 /// unknown.
 pub fn allowed() -> u64 {
-    let limits = own_limit().into_iter().chain(told("/proc/meminfo", "MemTotal:"));
+    let limits = own_limit()
+        .into_iter()
+        .chain(read_field("/proc/meminfo", "MemTotal:"));
     limits.min().unwrap_or_default()
 }
 
-fn told(file: &str, field: &str) -> Option<u64> {
+fn read_field(file: &str, field: &str) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)

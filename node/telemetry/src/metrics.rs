@@ -427,7 +427,7 @@ pub struct Metrics {
     pub log_dropped: Counter,
     pub backups: backups::Backups,
     pub cluster: cluster::Cluster,
-    pub own: cluster::Own,
+    pub own: cluster::OwnMetrics,
     pub runs: runs::Runs,
     pub security: security::Security,
     pub transactions: transactions::Transactions,

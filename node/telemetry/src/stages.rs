@@ -30,12 +30,12 @@ const SAMPLED: u32 = 16;
 /// The timestamps of one worker's recent turns, batches and applied entries.
 #[derive(Default)]
 pub struct WriteTrace {
-    past: Mutex<Past>,
+    past: Mutex<RecentWrites>,
     answered: AtomicU32,
 }
 
 #[derive(Default)]
-struct Past {
+struct RecentWrites {
     /// The time at which the worker's latest turn began.
     turn: Option<Instant>,
     batches: VecDeque<Batch>,
@@ -149,12 +149,12 @@ impl WriteTrace {
         stages
     }
 
-    fn past(&self) -> MutexGuard<'_, Past> {
+    fn past(&self) -> MutexGuard<'_, RecentWrites> {
         self.past.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Past {
+impl RecentWrites {
     /// Returns the batch that holds the payload at `address`. Only batches since `came` are searched, because
     /// an earlier write may have had the same address. The error is the number of writes that went to the
     /// disk since `came`.
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_of_a_write_that_is_forgotten() {
+    fn an_evicted_write_has_no_stages() {
         let (trace, mine, other) = (WriteTrace::default(), Bytes::from(vec![1]), Bytes::from(vec![1]));
         let came = Instant::now();
         trace.handed(BatchId(0), &write(&mine));

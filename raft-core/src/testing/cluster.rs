@@ -173,13 +173,13 @@ impl Cluster {
                 ));
             }
         }
-        self.tell_refusal(id, "proposal", result.and_then(Result::err));
+        self.log_refusal(id, "proposal", result.and_then(Result::err));
     }
 
     /// Proposes a no-op entry with a timestamp.
     pub fn propose_stamp(&mut self, id: ReplicaId, stamp: Stamp) {
         let result = self.input(id, |replica, now| replica.propose_stamp(now, stamp));
-        self.tell_refusal(id, "stamp", result.and_then(Result::err));
+        self.log_refusal(id, "stamp", result.and_then(Result::err));
     }
 
     /// Proposes a membership change. Any replica that it adds is created on an empty disk.
@@ -190,7 +190,7 @@ impl Cluster {
             }
         }
         let result = self.input(id, |replica, now| replica.propose_change(now, changes));
-        self.tell_refusal(id, "change", result.and_then(Result::err));
+        self.log_refusal(id, "change", result.and_then(Result::err));
     }
 
     fn make_room_for(&mut self, member: ReplicaId) {
@@ -211,7 +211,7 @@ impl Cluster {
             replica.advance_clock(now);
             replica.append_proposals(std::iter::once(payload))
         });
-        self.tell_refusal(id, "change", result.and_then(Result::err));
+        self.log_refusal(id, "change", result.and_then(Result::err));
     }
 
     /// Requests a read at a replica.
@@ -223,7 +223,7 @@ impl Cluster {
         };
         self.checker.on_read(read, self.now, age);
         let result = self.input(id, |replica, now| replica.read_as(now, read, policy));
-        self.tell_refusal(id, "read", result.and_then(Result::err));
+        self.log_refusal(id, "read", result.and_then(Result::err));
     }
 
     /// Makes a replica wait longer before it campaigns.
@@ -245,7 +245,7 @@ impl Cluster {
     /// Asks replica `id` to transfer leadership to `target`.
     pub fn transfer(&mut self, id: ReplicaId, target: ReplicaId) {
         let result = self.input(id, |replica, now| replica.transfer_leadership(now, target));
-        self.tell_refusal(id, "transfer", result.and_then(Result::err));
+        self.log_refusal(id, "transfer", result.and_then(Result::err));
     }
 
     /// Advances the time to a replica's deadline, and ticks that replica.
@@ -461,7 +461,7 @@ impl Cluster {
         let snapshot = parcel.snapshot.clone().expect("it was read");
         let order = parcel.order.id;
         if self.cut.contains(&(from, to)) {
-            return self.tell_sender(from, to, order, SnapshotOutcome::Failed);
+            return self.notify_sender(from, to, order, SnapshotOutcome::Failed);
         }
         // This may be a duplicate of a snapshot that was delivered before. The sender then ignores the
         // result, because its request is already complete.
@@ -472,9 +472,9 @@ impl Cluster {
             Some(Ok(())) => {}
             Some(Err(Ignored::KnownSnapshot)) => {
                 let commit = self.replica(to).map_or(Index(0), |replica| replica.marks.commit);
-                self.tell_sender(from, to, order, SnapshotOutcome::Taken(commit));
+                self.notify_sender(from, to, order, SnapshotOutcome::Taken(commit));
             }
-            _ => self.tell_sender(from, to, order, SnapshotOutcome::Failed),
+            _ => self.notify_sender(from, to, order, SnapshotOutcome::Failed),
         }
     }
 
@@ -513,11 +513,11 @@ impl Cluster {
         if let Some(position) = self.parcels.iter().position(fits) {
             let parcel = self.parcels.remove(position);
             self.tell(format_args!("lost snapshot {from}->{to}"));
-            self.tell_sender(from, to, parcel.order.id, SnapshotOutcome::Failed);
+            self.notify_sender(from, to, parcel.order.id, SnapshotOutcome::Failed);
         }
     }
 
-    fn tell_sender(&mut self, from: ReplicaId, to: ReplicaId, order: OrderId, outcome: SnapshotOutcome) {
+    fn notify_sender(&mut self, from: ReplicaId, to: ReplicaId, order: OrderId, outcome: SnapshotOutcome) {
         self.input(from, |replica, now| {
             replica.on_snapshot_sent(now, to, order, outcome);
         });
@@ -529,7 +529,7 @@ impl Cluster {
             return;
         };
         if self.hosts[&arriving.from].starts == arriving.start {
-            self.tell_sender(arriving.from, id, arriving.order, outcome);
+            self.notify_sender(arriving.from, id, arriving.order, outcome);
         }
     }
 }
@@ -761,7 +761,7 @@ impl Cluster {
         self.links.entry(link).or_default().push_back(envelope);
     }
 
-    fn tell_refusal(&mut self, id: ReplicaId, what: &str, refused: Option<Refused>) {
+    fn log_refusal(&mut self, id: ReplicaId, what: &str, refused: Option<Refused>) {
         if let Some(refused) = refused {
             self.tell(format_args!("{id} refuses the {what}: {refused}"));
         }

@@ -101,7 +101,7 @@ pub(super) fn run_block(cluster: &mut Option<Cluster>, commands: &[String]) -> R
             *cluster = Some(found(&line)?);
         } else {
             let cluster = cluster.as_mut().ok_or("the first command is `cluster`")?;
-            run_told_or_not(cluster, line)?;
+            run_maybe_quietly(cluster, line)?;
         }
         let cluster = cluster.as_mut().expect("just founded");
         lines.extend(cluster.take_transcript());
@@ -148,7 +148,7 @@ fn settle_with_leader(cluster: &mut Cluster, leader: ReplicaId) {
 }
 
 /// Runs a command, and discards its transcript if it is prefixed with `quietly`.
-fn run_told_or_not(cluster: &mut Cluster, mut line: Line<'_>) -> Result<(), String> {
+fn run_maybe_quietly(cluster: &mut Cluster, mut line: Line<'_>) -> Result<(), String> {
     let quietly = line.words[0] == "quietly";
     if quietly {
         line.words.remove(0);

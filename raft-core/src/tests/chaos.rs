@@ -199,7 +199,7 @@ impl Chaos {
             Event::Deliver | Event::DeliverLate | Event::Lose | Event::Duplicate => self.message_event(event),
             Event::Propose | Event::Read | Event::Transfer | Event::Change => self.leader_event(event),
             Event::Partition => self.partition(),
-            Event::Usurp => self.usurp(),
+            Event::Usurp => self.force_new_leader(),
             Event::ReadSnapshot | Event::Arrive | Event::ArriveAgain | Event::LoseSnapshot => {
                 self.snapshot_event(event);
             }
@@ -383,7 +383,7 @@ impl Chaos {
 
     /// Isolates a leader, possibly during a transfer, restarts some of the other replicas, and makes one
     /// campaign. Then requests a lease read from the old leader, which must not be stale.
-    fn usurp(&mut self) {
+    fn force_new_leader(&mut self) {
         let Some(leader) = self.any_leader() else { return };
         let mut others = self.running();
         others.retain(|id| *id != leader);
@@ -510,7 +510,7 @@ fn draw_weights(rng: &mut Rng) -> Vec<(Event, u64)> {
         hurry_elections(&mut weights);
     }
     if rng.next().is_multiple_of(2) {
-        calm_down(&mut weights);
+        reduce_faults(&mut weights);
     }
     if rng.next().is_multiple_of(2) {
         hurry_snapshots(&mut weights);
@@ -536,7 +536,7 @@ fn hurry_elections(weights: &mut [(Event, u64)]) {
 
 /// Makes faults rarer. A membership change needs a few undisturbed rounds, so it cannot complete in a group
 /// that usually has no leader.
-fn calm_down(weights: &mut [(Event, u64)]) {
+fn reduce_faults(weights: &mut [(Event, u64)]) {
     for (event, weight) in weights {
         match event {
             Event::Crash | Event::Partition | Event::Pause | Event::Hold | Event::Advance => *weight /= 4,
@@ -659,7 +659,7 @@ fn number_of(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn nobody_stops_for_what_another_one_forgot() {
+fn no_replica_stops_because_a_peer_lost_data() {
     let seeds = number_of("FLOTILLA_CHAOS_SEEDS").unwrap_or(SEEDS) / 4;
     let run = |seed| {
         let lapses = std::panic::catch_unwind(|| run_forgetfully(seed));

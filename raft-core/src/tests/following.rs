@@ -41,7 +41,7 @@ fn pledger(terms: &[u64]) -> Replica {
     replica
 }
 
-fn tell_at(ms: u64, replica: &mut Replica, from: u64, term: u64, message: Message) -> Result<(), Ignored> {
+fn deliver_at(ms: u64, replica: &mut Replica, from: u64, term: u64, message: Message) -> Result<(), Ignored> {
     let envelope = Envelope {
         from: ReplicaId(from),
         to: ReplicaId(2),
@@ -51,7 +51,7 @@ fn tell_at(ms: u64, replica: &mut Replica, from: u64, term: u64, message: Messag
     replica.step(Instant(ms * 1_000_000), envelope)
 }
 
-pub(super) fn tell(replica: &mut Replica, from: u64, term: u64, message: Message) -> Result<(), Ignored> {
+pub(super) fn deliver(replica: &mut Replica, from: u64, term: u64, message: Message) -> Result<(), Ignored> {
     let envelope = Envelope {
         from: ReplicaId(from),
         to: ReplicaId(2),
@@ -71,17 +71,17 @@ pub(super) fn append(previous: EntryId, entries: Vec<Entry>, commit: u64) -> Mes
 }
 
 #[test]
-fn an_append_commits_at_most_what_it_matched() {
+fn an_append_commits_no_further_than_its_last_entry() {
     let mut replica = follower(&[1, 1, 1, 1]);
     let known = entries(&[1, 1])[1..].to_vec();
-    tell(&mut replica, 1, 2, append(EntryId::new(1, 1), known, 4)).unwrap();
+    deliver(&mut replica, 1, 2, append(EntryId::new(1, 1), known, 4)).unwrap();
     // The follower commits only index 2, because the append verified nothing later. The leader's log may have
     // other entries at indexes 3 and 4.
     assert_eq!(replica.status().commit, Index(2));
 }
 
 #[test]
-fn a_heartbeat_commits_at_most_what_its_leader_matched() {
+fn a_heartbeat_commits_no_further_than_the_entries_that_its_leader_matched() {
     let mut replica = follower(&[1, 1, 1, 1]);
     let heartbeat = || Message::Heartbeat {
         commit: Index(4),
@@ -89,20 +89,20 @@ fn a_heartbeat_commits_at_most_what_its_leader_matched() {
         round: Round(1),
         rest: false,
     };
-    tell(&mut replica, 1, 2, heartbeat()).unwrap();
+    deliver(&mut replica, 1, 2, heartbeat()).unwrap();
     assert_eq!(replica.status().commit, Index(0));
-    tell(&mut replica, 1, 2, append(EntryId::new(1, 3), Vec::new(), 0)).unwrap();
-    tell(&mut replica, 1, 2, heartbeat()).unwrap();
+    deliver(&mut replica, 1, 2, append(EntryId::new(1, 3), Vec::new(), 0)).unwrap();
+    deliver(&mut replica, 1, 2, heartbeat()).unwrap();
     assert_eq!(replica.status().commit, Index(3));
 }
 
 /// A heartbeat that was sent before the leader truncated its log may quiesce a follower that has since come
 /// to need a snapshot.
 #[test]
-fn a_snapshot_ends_the_rest() {
+fn a_snapshot_ends_quiescence() {
     let mut replica = follower(&[1, 1]);
     Arc::make_mut(&mut replica.options).rests = true;
-    tell(&mut replica, 1, 1, append(EntryId::new(1, 2), Vec::new(), 2)).unwrap();
+    deliver(&mut replica, 1, 1, append(EntryId::new(1, 2), Vec::new(), 2)).unwrap();
     assert_eq!(replica.ready().committed.len(), 2);
     replica.on_applied(Index(2));
     let heartbeat = Message::Heartbeat {
@@ -111,7 +111,7 @@ fn a_snapshot_ends_the_rest() {
         round: Round(1),
         rest: true,
     };
-    tell(&mut replica, 1, 1, heartbeat).unwrap();
+    deliver(&mut replica, 1, 1, heartbeat).unwrap();
     assert!(replica.is_resting());
     let snapshot = Snapshot {
         id: EntryId::new(1, 9),
@@ -125,7 +125,7 @@ fn a_snapshot_ends_the_rest() {
 #[test]
 fn a_match_is_acknowledged_only_once_the_term_is_durable() {
     let mut replica = follower(&[1, 1]);
-    tell(&mut replica, 1, 2, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
+    deliver(&mut replica, 1, 2, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
     let ready = replica.ready();
     let write = ready.write.unwrap();
     assert!(ready.messages.is_empty() && write.entries.is_empty());
@@ -133,47 +133,47 @@ fn a_match_is_acknowledged_only_once_the_term_is_durable() {
     assert_eq!(write.then_send[0].message, matched);
     // A duplicate that arrives while the write is in flight is acknowledged when it completes, without
     // another write.
-    tell(&mut replica, 1, 2, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
+    deliver(&mut replica, 1, 2, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
     assert!(replica.ready().is_empty());
     replica.on_durable(Instant(2), write.id);
     assert_eq!(replica.ready().messages[0].message, matched);
 }
 
 #[test]
-fn messages_for_others_and_replies_to_nobody_are_ignored() {
+fn misaddressed_messages_and_stale_replies_are_ignored() {
     let mut replica = follower(&[1, 1]);
     let granted = Message::VoteReply { granted: true };
     assert_eq!(
-        tell(&mut replica, 2, 1, Message::TimeoutNow),
+        deliver(&mut replica, 2, 1, Message::TimeoutNow),
         Err(Ignored::WrongReplica)
     );
     assert_eq!(
-        tell(&mut replica, 1, 1, granted.clone()),
+        deliver(&mut replica, 1, 1, granted.clone()),
         Err(Ignored::StaleReply)
     );
-    assert_eq!(tell(&mut replica, 1, 0, granted), Err(Ignored::StaleTerm));
+    assert_eq!(deliver(&mut replica, 1, 0, granted), Err(Ignored::StaleTerm));
     assert!(replica.ready().is_empty());
 }
 
 #[test]
 fn a_transfer_lifts_loyalty_for_the_next_term_only() {
     let mut replica = follower(&[1, 1]);
-    tell(&mut replica, 1, 1, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
+    deliver(&mut replica, 1, 1, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
     let vote = Message::Vote {
         last: EntryId::new(1, 2),
         transfer: true,
     };
     assert_eq!(
-        tell(&mut replica, 3, 3, vote.clone()),
+        deliver(&mut replica, 3, 3, vote.clone()),
         Err(Ignored::LeaderInContact)
     );
     assert_eq!(replica.status().hard_state.term, Term(1));
-    tell(&mut replica, 3, 2, vote).unwrap();
+    deliver(&mut replica, 3, 2, vote).unwrap();
     assert_eq!(replica.status().hard_state.vote, Some(ReplicaId(3)));
 }
 
 #[test]
-fn votes_that_overtake_the_completion_of_our_own_win_once_it_is_there() {
+fn early_votes_win_the_election_once_the_own_vote_is_durable() {
     let mut replica = follower(&[1, 1]);
     replica.campaign(Instant(1));
     let write = replica.ready().write.unwrap();
@@ -181,7 +181,7 @@ fn votes_that_overtake_the_completion_of_our_own_win_once_it_is_there() {
     // A host sends the vote requests as soon as the write is durable, so the responses may arrive before it
     // calls `on_durable`.
     for voter in [1, 3] {
-        tell(&mut replica, voter, 2, Message::VoteReply { granted: true }).unwrap();
+        deliver(&mut replica, voter, 2, Message::VoteReply { granted: true }).unwrap();
     }
     assert!(!replica.is_leader() && replica.ready().is_empty());
     replica.on_durable(Instant(2), write.id);
@@ -203,7 +203,7 @@ fn take_large(replica: &mut Replica, indexes: RangeInclusive<u64>, replicated: u
         commit: Index(last),
         replicated: Index(replicated),
     };
-    tell(replica, 1, 1, message).unwrap();
+    deliver(replica, 1, 1, message).unwrap();
     let write = replica.ready().write.unwrap();
     replica.on_durable(Instant(1), write.id);
     let _ = replica.ready();
@@ -248,13 +248,13 @@ fn leader_that_fetches() -> Replica {
     replica.campaign(Instant(1));
     let write = replica.ready().write.unwrap();
     replica.on_durable(Instant(1), write.id);
-    tell(&mut replica, 1, 2, Message::VoteReply { granted: true }).unwrap();
+    deliver(&mut replica, 1, 2, Message::VoteReply { granted: true }).unwrap();
     let _ = replica.ready();
     let rejected = AppendOutcome::Rejected {
         previous: Index(3),
         hint: EntryId::ZERO,
     };
-    tell(&mut replica, 1, 2, Message::AppendReply(rejected)).unwrap();
+    deliver(&mut replica, 1, 2, Message::AppendReply(rejected)).unwrap();
     assert_eq!(replica.ready().fetch[0].range, Index(1)..=Index(3));
     replica
 }
@@ -296,13 +296,13 @@ fn vote() -> Message {
 #[test]
 fn a_pledge_outlives_the_term_it_was_given_in() {
     let mut replica = pledger(&[1]);
-    tell_at(10, &mut replica, 1, 1, heartbeat()).unwrap();
+    deliver_at(10, &mut replica, 1, 1, heartbeat()).unwrap();
     let reply = replica.ready().messages.pop().expect("a heartbeat is answered");
     assert!(matches!(reply.message, Message::HeartbeatReply { pledge, .. } if !pledge.is_zero()));
     let refused = Message::VoteReply { granted: false };
-    let _ = tell_at(11, &mut replica, 3, 5, refused);
+    let _ = deliver_at(11, &mut replica, 3, 5, refused);
     assert_eq!(replica.status().hard_state.term, Term(5));
-    let early = tell_at(309, &mut replica, 3, 5, vote());
+    let early = deliver_at(309, &mut replica, 3, 5, vote());
     assert_eq!(early, Err(Ignored::LeaderInContact));
     replica.campaign(Instant(309_000_000));
     assert_eq!(
@@ -310,7 +310,7 @@ fn a_pledge_outlives_the_term_it_was_given_in() {
         Term(5),
         "it does not campaign either"
     );
-    assert_eq!(tell_at(310, &mut replica, 3, 5, vote()), Ok(()));
+    assert_eq!(deliver_at(310, &mut replica, 3, 5, vote()), Ok(()));
 }
 
 /// A follower votes in a leadership transfer despite its lease promise. This is safe because the leader gives
@@ -318,18 +318,18 @@ fn a_pledge_outlives_the_term_it_was_given_in() {
 #[test]
 fn a_campaign_that_a_leader_asked_for_is_not_held_up_by_a_pledge() {
     let mut replica = pledger(&[1]);
-    tell_at(10, &mut replica, 1, 1, heartbeat()).unwrap();
+    deliver_at(10, &mut replica, 1, 1, heartbeat()).unwrap();
     let asked = Message::Vote {
         last: EntryId::new(9, 9),
         transfer: true,
     };
-    assert_eq!(tell_at(11, &mut replica, 3, 2, asked), Ok(()));
+    assert_eq!(deliver_at(11, &mut replica, 3, 2, asked), Ok(()));
 }
 
 #[test]
 fn nothing_is_pledged_in_a_term_that_is_not_durable() {
     let mut replica = pledger(&[1]);
-    tell_at(10, &mut replica, 1, 2, heartbeat()).unwrap();
+    deliver_at(10, &mut replica, 1, 2, heartbeat()).unwrap();
     let reply = replica.ready().messages.pop().expect("a heartbeat is answered");
     assert!(matches!(reply.message, Message::HeartbeatReply { pledge, .. } if pledge.is_zero()));
 }
@@ -338,6 +338,6 @@ fn nothing_is_pledged_in_a_term_that_is_not_durable() {
 fn a_new_pledge_does_not_shorten_one_from_before_the_restart() {
     let mut replica = pledger(&[1]);
     replica.pledged_until = Instant(3_000_000_000); // a long promise from before a restart
-    tell_at(600, &mut replica, 1, 1, heartbeat()).unwrap();
+    deliver_at(600, &mut replica, 1, 1, heartbeat()).unwrap();
     assert_eq!(replica.pledged_until, Instant(3_000_000_000));
 }

@@ -1,7 +1,7 @@
 //! Tests replicas that receive messages that are only possible if a member has lost its state. They must
 //! report this, not rely on those messages, and keep running.
 
-use super::following::{append, follower, tell};
+use super::following::{append, deliver, follower};
 use crate::{
     AppendOutcome, Entry, EntryId, Ignored, Index, Instant, Membership, Message, NodeId, Payload, ReadId,
     ReadPolicy, Replica, ReplicaId, Restored, RoleKind, Round, Sign, Snapshot, Stamp, Term,
@@ -36,19 +36,19 @@ fn leader() -> Replica {
     replica.campaign(Instant(1));
     let write = replica.ready().write.unwrap();
     replica.on_durable(Instant(1), write.id);
-    tell(&mut replica, 1, 2, Message::VoteReply { granted: true }).unwrap();
+    deliver(&mut replica, 1, 2, Message::VoteReply { granted: true }).unwrap();
     assert!(replica.is_leader());
     let _ = replica.ready();
     replica
 }
 
 #[test]
-fn what_is_committed_stays_whatever_a_leader_sends() {
+fn a_leader_cannot_overwrite_committed_entries() {
     let mut replica = follower(&[1, 1, 1]);
-    tell(&mut replica, 1, 1, append(EntryId::new(1, 3), Vec::new(), 3)).unwrap();
+    deliver(&mut replica, 1, 1, append(EntryId::new(1, 3), Vec::new(), 3)).unwrap();
     let _ = replica.ready();
     // Replica 3 was elected with the vote of a replica that lost entries 2 and 3.
-    tell(
+    deliver(
         &mut replica,
         3,
         2,
@@ -59,8 +59,8 @@ fn what_is_committed_stays_whatever_a_leader_sends() {
     assert_eq!(signs(&mut replica), [(3, Sign::LacksCommitted)]);
     // The follower does not respond to the new leader, which lacks committed entries and must not count this
     // follower towards a quorum.
-    tell(&mut replica, 3, 2, heartbeat(0)).unwrap();
-    tell(
+    deliver(&mut replica, 3, 2, heartbeat(0)).unwrap();
+    deliver(
         &mut replica,
         3,
         2,
@@ -71,10 +71,10 @@ fn what_is_committed_stays_whatever_a_leader_sends() {
 }
 
 #[test]
-fn who_led_without_what_is_committed_is_not_helped_to_lead_so_again() {
+fn a_leader_that_lacked_committed_entries_gets_no_vote_until_it_is_repaired() {
     let mut replica = follower(&[1, 1, 1]);
-    tell(&mut replica, 1, 1, append(EntryId::new(1, 3), Vec::new(), 3)).unwrap();
-    tell(
+    deliver(&mut replica, 1, 1, append(EntryId::new(1, 3), Vec::new(), 3)).unwrap();
+    deliver(
         &mut replica,
         3,
         2,
@@ -83,14 +83,14 @@ fn who_led_without_what_is_committed_is_not_helped_to_lead_so_again() {
     .unwrap();
     let _ = replica.ready();
     replica.tick(Instant(1_000_000_000));
-    let asks = |replica: &mut Replica, last| tell(replica, 3, 9, Message::PreVote { last });
+    let asks = |replica: &mut Replica, last| deliver(replica, 3, 9, Message::PreVote { last });
     assert_eq!(asks(&mut replica, EntryId::new(2, 2)), Err(Ignored::VoteRefused));
     // A last entry from a later term shows that another leader has repaired the candidate's log.
     assert_eq!(asks(&mut replica, EntryId::new(4, 4)), Ok(()));
 }
 
 #[test]
-fn what_was_committed_and_truncated_stays_too() {
+fn a_conflict_with_truncated_entries_is_detected() {
     let restored = || Restored {
         truncated: EntryId::new(3, 9),
         membership: Membership::of_voters((1..=3).map(|id| (ReplicaId(id), NodeId(id)))),
@@ -112,7 +112,7 @@ fn what_was_committed_and_truncated_stays_too() {
         (EntryId::new(3, 8), vec![noop(3, 9), noop(4, 10)], false),
     ] {
         let mut replica = start();
-        tell(&mut replica, 3, 4, append(previous, sent, 0)).unwrap();
+        deliver(&mut replica, 3, 4, append(previous, sent, 0)).unwrap();
         let expected = [(3, Sign::LacksCommitted)];
         let expected = if is_other { &expected[..] } else { &[] };
         assert_eq!(signs(&mut replica), expected, "after {previous}");
@@ -120,12 +120,12 @@ fn what_was_committed_and_truncated_stays_too() {
 }
 
 #[test]
-fn two_leaders_of_one_term_are_both_told_of_the_next() {
+fn two_leaders_of_one_term_are_both_sent_the_next_term() {
     let mut replica = follower(&[1, 1]);
-    tell(&mut replica, 1, 1, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
+    deliver(&mut replica, 1, 1, append(EntryId::new(1, 2), Vec::new(), 0)).unwrap();
     let _ = replica.ready();
-    assert_eq!(tell(&mut replica, 3, 1, heartbeat(0)), Err(Ignored::StaleTerm));
-    assert_eq!(tell(&mut replica, 1, 1, heartbeat(0)), Err(Ignored::StaleTerm));
+    assert_eq!(deliver(&mut replica, 3, 1, heartbeat(0)), Err(Ignored::StaleTerm));
+    assert_eq!(deliver(&mut replica, 1, 1, heartbeat(0)), Err(Ignored::StaleTerm));
     let ready = replica.ready();
     let told: Vec<_> = ready
         .messages
@@ -137,7 +137,7 @@ fn two_leaders_of_one_term_are_both_told_of_the_next() {
 
     let mut replica = leader();
     assert_eq!(
-        tell(&mut replica, 3, 2, Message::TimeoutNow),
+        deliver(&mut replica, 3, 2, Message::TimeoutNow),
         Err(Ignored::StaleTerm)
     );
     assert_eq!(replica.status().role, RoleKind::Follower);
@@ -161,7 +161,7 @@ fn a_peer_that_holds_more_than_its_leader_is_not_counted() {
     ];
     for message in beyond {
         let mut replica = leader();
-        tell(&mut replica, 3, 2, message).unwrap();
+        deliver(&mut replica, 3, 2, message).unwrap();
         assert_eq!(signs(&mut replica), [(3, Sign::HoldsMore)]);
         assert_eq!(replica.status().peers[1].matched, Index(0));
     }
@@ -174,7 +174,7 @@ fn entries_that_no_log_could_hold_are_not_taken() {
     let late = vec![noop(7, 3)];
     for sent in [gap, fall, late] {
         let mut replica = follower(&[1, 1]);
-        tell(&mut replica, 1, 2, append(EntryId::new(1, 2), sent, 0)).unwrap();
+        deliver(&mut replica, 1, 2, append(EntryId::new(1, 2), sent, 0)).unwrap();
         assert_eq!(signs(&mut replica), [(1, Sign::Disorder)]);
         assert_eq!(replica.last(), EntryId::new(1, 2));
     }
@@ -189,16 +189,16 @@ fn entries_that_no_log_could_hold_are_not_taken() {
 
 /// A replica was elected, its disk was rolled back, and it campaigns in the same term again.
 #[test]
-fn who_leads_a_term_gets_no_second_vote_for_it() {
+fn the_leader_of_a_term_gets_no_second_vote_in_that_term() {
     let mut replica = follower(&[1]);
     let vote = Message::Vote {
         last: EntryId::new(1, 1),
         transfer: false,
     };
-    tell(&mut replica, 1, 2, vote.clone()).unwrap();
-    tell(&mut replica, 1, 2, vote.clone()).unwrap();
-    tell(&mut replica, 1, 2, heartbeat(0)).unwrap(); // replica 1 leads, but its entries have not arrived
-    assert_eq!(tell(&mut replica, 1, 2, vote), Err(Ignored::VoteRefused));
+    deliver(&mut replica, 1, 2, vote.clone()).unwrap();
+    deliver(&mut replica, 1, 2, vote.clone()).unwrap();
+    deliver(&mut replica, 1, 2, heartbeat(0)).unwrap(); // replica 1 leads, but its entries have not arrived
+    assert_eq!(deliver(&mut replica, 1, 2, vote), Err(Ignored::VoteRefused));
 }
 
 #[test]

@@ -160,7 +160,7 @@ fn the_log_answers_as_a_plain_list_does() {
 }
 
 #[test]
-fn what_leaves_memory_is_freed_though_it_came_together() {
+fn evicted_entries_are_freed_even_if_they_were_appended_together() {
     const COUNT: usize = 1000;
     let payloads: Vec<Bytes> = (0..COUNT).map(|_| Bytes::from(vec![b'x'; 100])).collect();
     let mut log = Log::new(EntryId::ZERO);
@@ -178,7 +178,7 @@ fn what_leaves_memory_is_freed_though_it_came_together() {
 }
 
 #[test]
-fn what_entries_cost_is_known_nearly_where_they_are_not_in_memory() {
+fn the_size_of_evicted_entries_is_estimated_within_bounds() {
     for seed in 0..100 {
         let mut rng = Rng::new(seed);
         let mut log = Log::new(EntryId::ZERO);

@@ -99,7 +99,7 @@ fn three_replicas_elect_commit_read_and_restart() {
 }
 
 #[test]
-fn a_sole_voter_needs_nobody() {
+fn a_sole_voter_elects_itself_and_commits_alone() {
     let mut hosts = hosts(1);
     hosts[0].replica.tick(Instant(1_000_000_000));
     // Complete the writes by hand, because `turn` reports them at time 0 and hides the state before the vote

@@ -232,24 +232,24 @@ mod tests {
     use crate::disk::guard::Guard;
     use crate::limits::BLOCK_BYTES;
 
-    type Deed = Box<dyn FnOnce() + Send>;
+    type Callback = Box<dyn FnOnce() + Send>;
 
     /// A disk that runs a callback during its next call, to simulate a concurrent thread.
     #[derive(Default)]
-    struct Slow {
+    struct HookedDisk {
         disk: SimDisk,
-        meanwhile: Mutex<Option<Deed>>,
+        meanwhile: Mutex<Option<Callback>>,
         /// The number of calls to `write_out`.
         written_out: AtomicU64,
     }
 
-    impl std::fmt::Debug for Slow {
+    impl std::fmt::Debug for HookedDisk {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
             self.disk.fmt(f)
         }
     }
 
-    impl Slow {
+    impl HookedDisk {
         fn take_time(&self) -> &SimDisk {
             let meanwhile = self.meanwhile.lock().unwrap().take();
             if let Some(deed) = meanwhile {
@@ -259,7 +259,7 @@ mod tests {
         }
     }
 
-    impl Disk for Slow {
+    impl Disk for HookedDisk {
         fn bytes(&self) -> io::Result<u64> {
             self.disk.bytes()
         }
@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn no_sync_finds_more_than_a_window_of_pages() {
         COMMITS.set(true);
-        let disk = Arc::new(Slow::default());
+        let disk = Arc::new(HookedDisk::default());
         let file = StateFile::new(Guard::new().over(Arc::clone(&disk) as _), 0);
         let part = Backend(file);
         part.set_len(4 * WINDOW_BYTES).unwrap();
@@ -305,8 +305,8 @@ mod tests {
     /// redb may write from a thread that only reads, even while another thread syncs. Such a write must not
     /// be lost.
     #[test]
-    fn what_is_written_while_another_thread_syncs_is_there() {
-        let disk = Arc::new(Slow::default());
+    fn a_write_during_the_sync_of_another_thread_is_not_lost() {
+        let disk = Arc::new(HookedDisk::default());
         let file = StateFile::new(Guard::new().over(Arc::clone(&disk) as _), 0);
         let part = Backend(Arc::clone(&file));
         part.set_len(16 * BLOCK_BYTES).unwrap();

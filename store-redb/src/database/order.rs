@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_ascends_within_the_range_passes() {
+    fn only_ascending_keys_within_the_range_pass() {
         let mut order = Order::within(b"b", Some(b"e"));
         assert!(order.pass(b"a").is_err(), "in front of the range");
         assert_eq!(order.pass(b"b"), Ok(()));

@@ -12,18 +12,18 @@ use std::sync::{Arc, Mutex, Weak};
 pub(crate) type ReadHold = Arc<()>;
 
 /// A read transaction that is registered in [`ReadHolds`], so that the sweep does not free its pages.
-pub(crate) struct Reading {
+pub(crate) struct HeldRead {
     pub(crate) transaction: ReadTransaction,
     hold: ReadHold,
 }
 
-impl Reading {
+impl HeldRead {
     pub(crate) fn hold(&self) -> ReadHold {
         Arc::clone(&self.hold)
     }
 }
 
-impl Deref for Reading {
+impl Deref for HeldRead {
     type Target = ReadTransaction;
 
     fn deref(&self) -> &ReadTransaction {
@@ -37,11 +37,11 @@ impl Deref for Reading {
 pub(crate) struct ReadHolds(Mutex<(ReadHold, Vec<Weak<()>>)>);
 
 impl ReadHolds {
-    pub(crate) fn begin_read(&self, database: &Database) -> Result<Reading, StorageFailure> {
+    pub(crate) fn begin_read(&self, database: &Database) -> Result<HeldRead, StorageFailure> {
         // Take the `ReadHold` before the transaction begins. If a commit happens in between, the transaction
         // then counts as older than it is, and never as newer.
         let hold = Arc::clone(&lock(&self.0).0);
-        Ok(Reading {
+        Ok(HeldRead {
             transaction: database.begin_read()?,
             hold,
         })

@@ -20,19 +20,19 @@ use std::{fmt, io};
 const ALIGNMENT: usize = BLOCK_BYTES as usize;
 
 /// A second descriptor of an open file, for direct I/O.
-pub(crate) struct Direct {
+pub(crate) struct DirectFile {
     file: OwnedFd,
     /// Whether the file system has rejected a direct write. No further direct writes are attempted after
     /// that.
     refused: AtomicBool,
-    spare: Mutex<Vec<Aligned>>,
+    spare: Mutex<Vec<AlignedBuffer>>,
 }
 
-impl Direct {
+impl DirectFile {
     /// Reopens `file` for direct I/O. Returns `None` if the file system does not support it, or if the file
     /// cannot be reopened.
-    pub(crate) fn beside(file: &File) -> Option<Direct> {
-        Some(Direct {
+    pub(crate) fn beside(file: &File) -> Option<DirectFile> {
+        Some(DirectFile {
             file: system::open_direct(file)?,
             refused: AtomicBool::new(false),
             spare: Mutex::default(),
@@ -59,7 +59,7 @@ impl Direct {
     /// possible, in which case the caller must read through the cache.
     pub(crate) fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<bool> {
         let before = (offset % BLOCK_BYTES) as usize;
-        let mut buffer = Aligned::default();
+        let mut buffer = AlignedBuffer::default();
         let blocks = buffer.take((before + out.len()).next_multiple_of(ALIGNMENT));
         match pread(&self.file, &mut *blocks, offset - before as u64) {
             Ok(read) if read >= before + out.len() => {
@@ -88,12 +88,12 @@ impl Direct {
         }
     }
 
-    fn spare(&self) -> MutexGuard<'_, Vec<Aligned>> {
+    fn spare(&self) -> MutexGuard<'_, Vec<AlignedBuffer>> {
         self.spare.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl fmt::Debug for Direct {
+impl fmt::Debug for DirectFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Direct")
             .field("refused", &self.refused)
@@ -107,11 +107,11 @@ fn is_aligned(offset: u64, data: &[u8]) -> bool {
 
 /// A buffer whose content starts at a multiple of `ALIGNMENT` in memory, as direct I/O requires.
 #[derive(Default)]
-struct Aligned {
+struct AlignedBuffer {
     bytes: Vec<u8>,
 }
 
-impl Aligned {
+impl AlignedBuffer {
     fn take(&mut self, length: usize) -> &mut [u8] {
         if self.bytes.len() < length + ALIGNMENT {
             self.bytes = vec![0; length + ALIGNMENT];
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_buffer_is_aligned_however_often_it_is_filled() {
-        let mut buffer = Aligned::default();
+        let mut buffer = AlignedBuffer::default();
         for blocks in [1, 3, 2, 17] {
             let data: Vec<u8> = (0..blocks * ALIGNMENT).map(|at| at as u8 ^ 0x5a).collect();
             let filled = buffer.fill(&data);
@@ -181,7 +181,7 @@ mod tests {
     /// Checks that `read_stored` bypasses the cache, using the kernel's count of the bytes that this thread
     /// read from a device.
     #[test]
-    fn what_is_stored_is_read_from_the_device_although_it_is_cached() {
+    fn read_stored_bypasses_the_page_cache() {
         let fetched = || -> u64 {
             let counts = std::fs::read_to_string("/proc/thread-self/io").expect("Linux");
             let line = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
@@ -205,9 +205,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_whole_blocks_or_too_large_is_left_to_others() {
+    fn unaligned_and_oversized_writes_are_not_written_directly() {
         let file = tempfile::tempfile().expect("a file");
-        let Some(direct) = Direct::beside(&file) else {
+        let Some(direct) = DirectFile::beside(&file) else {
             return; // the file system has no direct writes, so there is nothing to test
         };
         let too_large = vec![0; DIRECT_BYTES_MAX + ALIGNMENT];

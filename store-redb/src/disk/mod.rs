@@ -14,7 +14,7 @@ pub(crate) mod guard;
 pub(crate) mod overlay;
 pub(crate) mod system;
 
-use direct::Direct;
+use direct::DirectFile;
 use rustix::fs::fstatvfs;
 use rustix::io::Errno;
 use std::fs::File;
@@ -192,7 +192,7 @@ pub struct FileDisk {
     dsync: AtomicBool,
     /// The descriptor for direct I/O, opened at first use. Holds `None` if the file system does not support
     /// direct I/O.
-    direct: OnceLock<Option<Direct>>,
+    direct: OnceLock<Option<DirectFile>>,
     /// A descriptor without read-ahead, opened at first use. Merges need read-ahead, so they use `file`
     /// instead.
     scattered: OnceLock<Option<File>>,
@@ -244,8 +244,10 @@ impl FileDisk {
         log.map_or(0, |log| log.len().saturating_sub(log.blocks() * STAT_BLOCK_BYTES))
     }
 
-    fn direct(&self) -> Option<&Direct> {
-        self.direct.get_or_init(|| Direct::beside(&self.file)).as_ref()
+    fn direct(&self) -> Option<&DirectFile> {
+        self.direct
+            .get_or_init(|| DirectFile::beside(&self.file))
+            .as_ref()
     }
 
     fn scattered(&self) -> &File {

@@ -199,7 +199,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_shows_what_a_written_disk_would_and_leaves_the_one_below(
+        fn an_overlay_shows_its_writes_and_leaves_the_disk_unchanged(
             before in prop::collection::vec(any::<u8>(), 1..30_000),
             steps in prop::collection::vec(any_step(), 0..12),
         ) {

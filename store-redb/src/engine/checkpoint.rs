@@ -23,7 +23,7 @@ use crate::log::index::LogIndex;
 use crate::log::index::plan::CheckpointPlan;
 use crate::runs::NewExtent;
 use crate::state::checkpoints::{CutState, Cuts};
-use crate::state::memtable::{Frozen, Size, WorkerMemtables};
+use crate::state::memtable::{FrozenMemtable, Size, WorkerMemtables};
 use multiraft::{Completion, CutId, EntryId, GroupId, GroupRow, Index};
 use redb::WriteTransaction;
 use std::collections::BTreeMap;
@@ -210,7 +210,7 @@ impl Engine {
         }
     }
 
-    pub(crate) fn frozen(&self) -> Vec<Arc<Frozen>> {
+    pub(crate) fn frozen(&self) -> Vec<Arc<FrozenMemtable>> {
         (0..self.options.workers)
             .filter_map(|worker| self.memory(worker).frozen.clone())
             .collect()
@@ -218,7 +218,7 @@ impl Engine {
 
     /// Writes the frozen memtables as extents. Returns `None` if there is not enough disk space, or if a
     /// shutdown interrupted the flush.
-    fn flush_if_it_fits(&self, frozen: &[Arc<Frozen>]) -> Option<Vec<NewExtent>> {
+    fn flush_if_it_fits(&self, frozen: &[Arc<FrozenMemtable>]) -> Option<Vec<NewExtent>> {
         let mut size = Size::default();
         frozen.iter().for_each(|frozen| size += frozen.table.size);
         if !self.may_flush(size) {
@@ -325,7 +325,7 @@ impl Engine {
                 let (cuts, waited) = waited.unwrap_or_else(PoisonError::into_inner);
                 drop(cuts);
                 if waited.timed_out() {
-                    self.hurry_checkpoint();
+                    self.start_early_checkpoint();
                 }
             }
         }
@@ -409,7 +409,7 @@ fn warn_of_unkept(group: GroupId) {
 
 /// Returns the new key-to-slot mappings that the `frozen` memtables hold, for each group whose key ranges
 /// changed.
-fn moved(frozen: &[Arc<Frozen>]) -> BTreeMap<GroupId, Arc<Places>> {
+fn moved(frozen: &[Arc<FrozenMemtable>]) -> BTreeMap<GroupId, Arc<Places>> {
     let moved = frozen.iter().flat_map(|frozen| &frozen.table.moved);
     moved
         .map(|(group, places)| (*group, Arc::clone(places)))
@@ -457,7 +457,7 @@ impl LogIndex {
     ///
     /// The descriptor lists the members, and only a new group row stores the new descriptor. The final
     /// checkpoint must then be skipped, so that the next start applies the change again.
-    fn changed_members(&self, frozen: &[Arc<Frozen>]) -> bool {
+    fn changed_members(&self, frozen: &[Arc<FrozenMemtable>]) -> bool {
         let mut progress = frozen.iter().flat_map(|frozen| &frozen.table.groups);
         progress.any(|(group, progress)| {
             let applied = progress.applied.unwrap_or_default().index;
@@ -469,7 +469,7 @@ impl LogIndex {
     }
 
     /// Advances each group's applied index to the one in the frozen memtables.
-    fn take_applied(&mut self, frozen: &[Arc<Frozen>]) {
+    fn take_applied(&mut self, frozen: &[Arc<FrozenMemtable>]) {
         for (group, progress) in frozen.iter().flat_map(|frozen| &frozen.table.groups) {
             // The log index lacks the group if a tombstone removed it before its worker was notified.
             let Some(log) = self.groups.get_mut(group) else {

@@ -358,7 +358,7 @@ impl Engine {
 
     /// Starts an early checkpoint if that helps deletes to free disk space. Called once a second while no
     /// checkpoint is running.
-    pub(crate) fn hurry_checkpoint(&self) {
+    pub(crate) fn start_early_checkpoint(&self) {
         // The rows of a replaced or removed replica are deleted only after a checkpoint.
         if self.available() < self.needed_beside_snapshot()
             && !lock(&self.log.index).lifecycle.dying.is_empty()

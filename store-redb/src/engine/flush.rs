@@ -5,7 +5,7 @@ use super::Engine;
 use super::transaction::WriteError;
 use crate::format::slot::Slot;
 use crate::runs::{NewExtent, RunWriter, Value, Version, hash_of};
-use crate::state::memtable::Frozen;
+use crate::state::memtable::FrozenMemtable;
 use crate::state::stagings::StagedRows;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ type Row<'a> = (Slot, &'a [u8], Option<&'a [u8]>);
 
 impl Engine {
     /// Writes the frozen memtables of all workers.
-    pub(crate) fn flush(&self, frozen: &[Arc<Frozen>]) -> Result<Vec<NewExtent>, WriteError> {
+    pub(crate) fn flush(&self, frozen: &[Arc<FrozenMemtable>]) -> Result<Vec<NewExtent>, WriteError> {
         let mut slots = Vec::from_iter(frozen.iter().flat_map(|frozen| &frozen.table.slots));
         slots.sort_by_key(|(slot, _)| **slot);
         let rows = slots.into_iter().flat_map(|(slot, pairs)| {

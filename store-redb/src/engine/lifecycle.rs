@@ -14,7 +14,7 @@ impl Engine {
         self.check_settled(batch);
         let births = batch.births.iter().map(|birth| {
             Event::Born(BirthEvent {
-                places: self.place_newborn(worker, birth),
+                places: self.place_new_replica(worker, birth),
                 birth: birth.clone(),
             })
         });
@@ -52,7 +52,7 @@ impl Engine {
 
     /// Returns the storage location for a new replica's keys. The child of a split already has one, from
     /// `WorkerState::split`. Any other replica gets a new slot.
-    fn place_newborn(&self, worker: usize, birth: &Birth) -> Arc<Places> {
+    fn place_new_replica(&self, worker: usize, birth: &Birth) -> Arc<Places> {
         let mut memory = self.memory(worker);
         if birth.split.is_some() {
             return Arc::clone(memory.places(birth.group));

@@ -12,7 +12,7 @@ use super::transaction::{Publication, WriteError};
 use crate::database::tables::StorageFailure;
 use crate::limits::{DELETED_BYTES_MAX, IDLE_AFTER, SPACE_INTERVAL};
 use crate::locks::lock;
-use crate::runs::{Access, Choice, Cursor, Direction, Eagerness, KeyRange, Version, delete_objects};
+use crate::runs::{Access, Choice, Cursor, Direction, GarbageThreshold, KeyRange, Version, delete_objects};
 use crate::state::merge_work::MergeWork;
 use bytes::Bytes;
 use multiraft::Space;
@@ -73,10 +73,10 @@ impl Engine {
         }
         let (version, geometry) = (Arc::clone(&self.runs.view()?.version), self.geometry());
         let eagerness = match (self.disk_space(), is_idle) {
-            (Space::Ample, false) => Eagerness::Busy,
-            (Space::Ample, true) => Eagerness::Idle,
-            (Space::Short, _) => Eagerness::Short,
-            (Space::Low | Space::Gone, _) => Eagerness::Desperate,
+            (Space::Ample, false) => GarbageThreshold::Busy,
+            (Space::Ample, true) => GarbageThreshold::Idle,
+            (Space::Short, _) => GarbageThreshold::Short,
+            (Space::Low | Space::Gone, _) => GarbageThreshold::Desperate,
         };
         if let Some(key) = version.next_split(geometry) {
             self.writer()
@@ -96,7 +96,7 @@ impl Engine {
         } else {
             let choices = version.next_merges(geometry, eagerness, self.merges_per_batch(geometry));
             if choices.is_empty() {
-                return Ok(eagerness >= Eagerness::Short && self.space.freed() > 0 && self.sweep()?);
+                return Ok(eagerness >= GarbageThreshold::Short && self.space.freed() > 0 && self.sweep()?);
             }
             self.merge(version, choices)?;
         }

@@ -60,14 +60,14 @@ impl Engine {
             .scrub_ended
             .store(now.map_or(0, |now| now.as_secs()), Ordering::Relaxed);
         self.counters.scrub_passes.fetch_add(1, Ordering::Relaxed);
-        self.tell_scrub(Scrubbed::Pass {
+        self.report_scrub(Scrubbed::Pass {
             bytes: scrub.bytes,
             took: began.elapsed(),
         });
         (scrub.stage, scrub.bytes, scrub.began) = (Stage::Headers, 0, None);
     }
 
-    fn tell_scrub(&self, scrubbed: Scrubbed) {
+    fn report_scrub(&self, scrubbed: Scrubbed) {
         if let Some(tap) = &self.options.on_scrub {
             tap(scrubbed);
         }
@@ -109,7 +109,7 @@ impl Engine {
             _ => return Err(Damage("both headers of the log are unreadable".into())),
         }
         self.counters.scrub_errors.fetch_add(1, Ordering::Relaxed);
-        self.tell_scrub(Scrubbed::Repaired);
+        self.report_scrub(Scrubbed::Repaired);
         Ok(())
     }
 
@@ -140,7 +140,7 @@ impl Engine {
                 commit: &commit,
                 changes: head.changes,
             };
-            reader.go_on(which(&commit), tables, budget, row)
+            reader.verify_tables(which(&commit), tables, budget, row)
         };
         match read() {
             // A newer commit may have overwritten the pages that were being read, so this is not damage.

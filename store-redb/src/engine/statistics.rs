@@ -1,7 +1,7 @@
 //! Figures about the sorted runs, for metrics.
 
 use super::Engine;
-use crate::runs::Eagerness;
+use crate::runs::GarbageThreshold;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl Engine {
         let version = self.runs.view().ok().map(|view| view.version.clone());
         let due = version
             .iter()
-            .flat_map(|version| version.due_merges(self.geometry(), Eagerness::Busy));
+            .flat_map(|version| version.due_merges(self.geometry(), GarbageThreshold::Busy));
         RunStats {
             stored_bytes: read(&self.runs.ledger.object_bytes),
             garbage_bytes: version

@@ -8,7 +8,7 @@
 
 use super::Engine;
 use crate::database::file::COMMITS;
-use crate::database::reading::Reading;
+use crate::database::reading::HeldRead;
 use crate::database::tables::{OBJECTS, PAGES, StorageFailure, put_identity};
 use crate::format::codec::Malformed;
 use crate::format::header::IdentityRow;
@@ -68,7 +68,7 @@ impl Engine {
     }
 
     /// Begins a read transaction on the state file.
-    pub(crate) fn begin_read(&self) -> Result<Reading, StorageFailure> {
+    pub(crate) fn begin_read(&self) -> Result<HeldRead, StorageFailure> {
         let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
         self.read_holds
             .begin_read(database.as_ref().ok_or(redb::Error::DatabaseClosed)?)

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_what_nobody_took() {
+    fn subtraction_keeps_the_uncovered_spans_of_a_slot() {
         let piece = |span, slot| Piece { span, slot };
         let left = Piece::subtract(
             &[piece(Span::whole(), ONE)],

@@ -24,7 +24,7 @@ use crate::options::Options;
 use crate::recovery::convert::is_one_disk;
 use crate::recovery::files::{self, Access, Files};
 use crate::recovery::one_disk::split;
-use crate::recovery::pair::{open_redb, whose};
+use crate::recovery::pair::{identity_of, open_redb};
 use crate::recovery::replay::Recovery;
 use crate::runs::{Access as Reading, Cursor, Depth, Direction, KeyRange, Value};
 use multiraft::{GroupId, HardState, Payload, RestoredGroup};
@@ -167,7 +167,7 @@ impl Offline {
             cache_bytes: CACHE_BYTES,
             ..Options::new(1).with_ring(RING_BYTES_MIN)
         };
-        let identity = medium.views().and_then(|views| whose(&views, &options));
+        let identity = medium.views().and_then(|views| identity_of(&views, &options));
         let recovered =
             match identity.and_then(|identity| Recovery::find(&medium.views()?, identity, &options)) {
                 Err(OpenError::Corrupt(what)) => return Err(OpenError::Corrupt(medium.explain(what))),

@@ -46,7 +46,7 @@ pub(crate) fn is_one_disk(disks: &Disks) -> Result<bool, OpenError> {
 
 /// Runs recovery on an in-memory overlay of a disk that holds both state and log. If recovery rejects the
 /// store, the disk is unchanged and the previous version can still open it.
-pub(crate) fn rehearse(
+pub(crate) fn recover_on_overlay(
     disk: &Arc<dyn Disk>,
     identity: Identity,
     options: &Options,
@@ -59,7 +59,7 @@ pub(crate) fn convert(disks: &Disks, identity: Identity, options: &Options) -> R
     if !is_one_disk(disks)? {
         return Ok(());
     }
-    let ring_bytes = rehearse(&disks.state, identity, options)?
+    let ring_bytes = recover_on_overlay(&disks.state, identity, options)?
         .next_sizes(options)
         .ring_bytes;
     if log_length(&*disks.log)? == 0 {

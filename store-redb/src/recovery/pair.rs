@@ -169,7 +169,7 @@ fn create(
     let random = (options.entropy)().map_err(|source| io_error("read random bytes", source))?;
     let (file_uuid, salt) = random.split_first_chunk().expect("24 random bytes hold a uuid");
     let salt = u64::from_le_bytes(salt.try_into().expect("the remaining 8 random bytes hold a salt"));
-    let remembered = newborn(identity, *file_uuid, salt);
+    let remembered = new_identity_row(identity, *file_uuid, salt);
     let log = LogFile::create(log, Header::first(&remembered, options), None)?;
     Ok((State::create(state, remembered, options)?, log))
 }
@@ -194,11 +194,11 @@ fn create_again(
     }
     let emptied = state.set_len(0).and_then(|()| state.sync());
     emptied.map_err(|source| io_error("truncate the partly created state file", source))?;
-    let remembered = newborn(identity, header.file_uuid, header.salt);
+    let remembered = new_identity_row(identity, header.file_uuid, header.salt);
     Ok((State::create(state, remembered, options)?, log))
 }
 
-fn newborn(identity: Identity, file_uuid: [u8; 16], salt: u64) -> IdentityRow {
+fn new_identity_row(identity: Identity, file_uuid: [u8; 16], salt: u64) -> IdentityRow {
     IdentityRow {
         identity,
         file_uuid,
@@ -289,7 +289,7 @@ pub(crate) fn identity_row(database: &Database) -> Result<Vec<u8>, StorageFailur
 
 /// Returns the cluster and the node that the files belong to. The disks must be in-memory overlays, because
 /// redb writes to a file when it opens it.
-pub(crate) fn whose(views: &Disks, options: &Options) -> Result<Identity, OpenError> {
+pub(crate) fn identity_of(views: &Disks, options: &Options) -> Result<Identity, OpenError> {
     match (read_header(&*views.log, 0)?, length_of(&*views.state)?) {
         (None, 0) => Err(corrupt(
             "both files are empty, so no node has ever started on them",

@@ -185,7 +185,7 @@ fn open_memories(
         .for_each(|memory| memory.version = Some(Arc::clone(&view.version)));
     for (group, found) in groups {
         let places = Arc::clone(&found.log.places);
-        memories[worker_of(elder(groups, *group), workers)]
+        memories[worker_of(oldest_ancestor(groups, *group), workers)]
             .places
             .insert(*group, places);
     }
@@ -194,7 +194,7 @@ fn open_memories(
 
 /// Returns the oldest ancestor, through splits, that must be replayed before `group`. Returns `group` itself
 /// if there is none.
-fn elder(groups: &BTreeMap<GroupId, FoundGroup>, group: GroupId) -> GroupId {
+fn oldest_ancestor(groups: &BTreeMap<GroupId, FoundGroup>, group: GroupId) -> GroupId {
     let mut elder = group;
     while let Some(split) = groups.get(&elder).and_then(|found| found.log.parent) {
         elder = split.parent;
@@ -277,7 +277,7 @@ impl<'a> Scan<'a> {
         each_row(&transaction.open_table(TOMBSTONES)?, |key, row| {
             let lowest = ReplicaId(Reader::new(unseal(key, row)?).varint()?);
             let group = GroupId(u64::from_be_bytes(*key));
-            self.bury(Tombstone { group, lowest });
+            self.apply_tombstone(Tombstone { group, lowest });
             Ok(())
         })?;
         self.lifecycle.unwritten.clear();
@@ -433,7 +433,7 @@ impl<'a> Scan<'a> {
             match op {
                 Op::Event(Event::Born(born)) => self.replay_birth(&born, id)?,
                 Op::Event(Event::Installed(installed)) => self.replay_install(&installed, id)?,
-                Op::Event(Event::Removed(tombstone)) => self.bury(tombstone),
+                Op::Event(Event::Removed(tombstone)) => self.apply_tombstone(tombstone),
                 Op::Write(write) => self.replay_write(&write, at, id)?,
             }
         }
@@ -499,9 +499,9 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    fn bury(&mut self, tombstone: Tombstone) {
+    fn apply_tombstone(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
-        let is_news = self.lifecycle.bury(tombstone);
+        let is_news = self.lifecycle.apply_tombstone(tombstone);
         let is_below = |found: &FoundGroup| found.log.replica < lowest;
         if is_news && self.groups.get(&group).is_some_and(is_below) {
             let found = self.groups.remove(&group).expect("just seen");

@@ -29,12 +29,12 @@ const BLOCKS_SKIPPED: u32 = 7;
 pub(crate) enum Value<'a> {
     Tombstone,
     Inline(&'a [u8]),
-    Large(Large<'a>),
+    Large(LargeValue<'a>),
 }
 
 /// A value that continues in an object of its own, so that merges do not copy it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Large<'a> {
+pub(crate) struct LargeValue<'a> {
     pub(crate) id: u64,
     /// The length of the object that holds the rest of the value.
     pub(crate) bytes: u64,
@@ -247,7 +247,7 @@ impl Block {
         match row.kind {
             TOMBSTONE => Value::Tombstone,
             INLINE => Value::Inline(bytes),
-            _ => Value::Large(Large {
+            _ => Value::Large(LargeValue {
                 id: bytes.get_u64_le(),
                 bytes: bytes.get_u64_le(),
                 checksum: bytes.get_u32_le(),
@@ -289,7 +289,7 @@ mod tests {
     fn rows_survive_with_and_without_compression_and_only_at_their_place() {
         let (repeated, varied) = (vec![7; 3000], (0..=255).collect::<Vec<u8>>());
         for (value, shrinks) in [(&repeated, true), (&varied, false)] {
-            let large = Large {
+            let large = LargeValue {
                 id: 9,
                 bytes: 1 << 20,
                 checksum: 5,

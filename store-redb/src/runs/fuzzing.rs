@@ -1,7 +1,7 @@
 //! Exposes the decoders of runs to fuzzers. Each function adds the correct checksum to its input, so that a
 //! fuzzer gets past the checksum test.
 
-use super::block::{Block, BlockBuilder, Large, Value, append_checksum};
+use super::block::{Block, BlockBuilder, LargeValue, Value, append_checksum};
 use super::extent::{Extent, Object};
 use super::filter::{Filter, hash_of};
 use super::index::Summary;
@@ -33,7 +33,7 @@ pub fn runs_seeds() -> Vec<Vec<u8>> {
         builder.push(b"ab", Value::Inline(value));
         builder.push(
             b"b",
-            Value::Large(Large {
+            Value::Large(LargeValue {
                 id: 1,
                 bytes: 32,
                 checksum: 7,

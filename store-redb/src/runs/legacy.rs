@@ -8,7 +8,7 @@ use super::Runs;
 use super::access::{Access, Depth, ReadError};
 use super::range::{Direction, KeyRange};
 use crate::database::order::Order;
-use crate::database::reading::{ReadHold, Reading};
+use crate::database::reading::{HeldRead, ReadHold};
 use crate::database::tables::{CHUNKS, DATA, Head, StorageFailure, unseal};
 use crate::format::codec::{Malformed, Reader};
 use crate::locks::lock;
@@ -49,7 +49,7 @@ pub(super) fn stored<'a>(key: &[u8], row: &'a [u8]) -> Result<LegacyValue<'a>, M
 
 impl Legacy {
     /// Opens the tables. Returns `None` if no row is left.
-    pub(crate) fn open(transaction: &Reading) -> Result<Option<Arc<Legacy>>, StorageFailure> {
+    pub(crate) fn open(transaction: &HeldRead) -> Result<Option<Arc<Legacy>>, StorageFailure> {
         let data = transaction.open_table(DATA)?;
         let Some((key, row)) = data.first()? else {
             return Ok(None);

@@ -13,7 +13,7 @@ use super::version::{Part, Partition, Run, Version};
 use super::{Runs, View};
 use crate::database::file::StateFile;
 use crate::database::order::each_row;
-use crate::database::reading::Reading;
+use crate::database::reading::HeldRead;
 use crate::database::tables::{OBJECTS, PARTITIONS, StorageFailure, seal, unseal};
 use crate::format::codec::{Malformed, Reader, put_bytes, put_varint};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ impl Runs {
     /// format.
     pub(crate) fn load(
         file: &Arc<StateFile>,
-        transaction: Reading,
+        transaction: HeldRead,
         has_tables: bool,
         cache_bytes: usize,
     ) -> Result<Runs, StorageFailure> {
@@ -68,7 +68,7 @@ impl Runs {
         Ok(runs)
     }
 
-    fn load_objects(&self, transaction: &Reading) -> Result<Extents, StorageFailure> {
+    fn load_objects(&self, transaction: &HeldRead) -> Result<Extents, StorageFailure> {
         let (mut values, mut pending) = (BTreeMap::new(), Vec::new());
         each_row(&transaction.open_table(OBJECTS)?, |key, row| {
             let id = u64::from_be_bytes(*key);

@@ -62,13 +62,13 @@ pub(crate) use geometry::Geometry;
 pub(crate) use legacy::Legacy;
 pub(crate) use manifest::write_partitions;
 pub(crate) use objects::delete_objects;
-pub(crate) use policy::{Choice, Eagerness};
+pub(crate) use policy::{Choice, GarbageThreshold};
 pub(crate) use range::{Direction, KeyRange, key_after};
 pub(crate) use version::Version;
 pub(crate) use writer::{Batch, NewExtent, RunWriter};
 
 use crate::database::file::StateFile;
-use crate::database::reading::Reading;
+use crate::database::reading::HeldRead;
 use crate::database::tables::{PAGES, StorageFailure};
 use block::Block;
 use bytes::Bytes;
@@ -85,11 +85,11 @@ pub(crate) struct View {
     pub(crate) version: Arc<Version>,
     /// The table `pages`, or `None` until the first commit in format 3 has created it.
     pages: Option<ReadOnlyTable<&'static [u8; 8], &'static [u8]>>,
-    pub(crate) transaction: Reading,
+    pub(crate) transaction: HeldRead,
 }
 
 impl View {
-    pub(crate) fn new(transaction: Reading, version: Arc<Version>) -> Result<View, StorageFailure> {
+    pub(crate) fn new(transaction: HeldRead, version: Arc<Version>) -> Result<View, StorageFailure> {
         let pages = match transaction.open_table(PAGES) {
             Err(TableError::TableDoesNotExist(_)) => None,
             opened => Some(opened?),

@@ -4,7 +4,7 @@
 //! only its own objects. A read of a single block first tries to bypass redb (see `by_address.rs`).
 
 use super::access::{Access, ReadError};
-use super::block::{Block, Large, checksum};
+use super::block::{Block, LargeValue, checksum};
 use super::cache::Cache;
 use super::extent::{Extent, Object, PAGE_NUMBER_BITS};
 use super::index::Summary;
@@ -159,7 +159,7 @@ impl Runs {
     pub(super) fn large_value(
         &self,
         extent: &Extent,
-        large: Large<'_>,
+        large: LargeValue<'_>,
         access: Access,
     ) -> Result<Bytes, ReadError> {
         if let Some(value) = self.large_values.get((large.id, 0)) {

@@ -21,7 +21,7 @@ const URGENT_RUNS: usize = 8;
 
 /// The amount of garbage that is worth a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Eagerness {
+pub(crate) enum GarbageThreshold {
     /// Clients are writing, so a partition is merged only if a third of it is garbage.
     Busy,
     /// The store is idle, so a partition is merged if a seventh of it is garbage.
@@ -114,7 +114,11 @@ impl Version {
 
     /// Returns the merge that is due in each partition, if any, with the thousandths of the partition that
     /// are garbage.
-    pub(crate) fn due_merges(&self, geometry: Geometry, eagerness: Eagerness) -> Vec<Option<(Choice, u64)>> {
+    pub(crate) fn due_merges(
+        &self,
+        geometry: Geometry,
+        eagerness: GarbageThreshold,
+    ) -> Vec<Option<(Choice, u64)>> {
         let due = self
             .partitions
             .iter()
@@ -122,10 +126,10 @@ impl Version {
             .map(|(partition, garbage)| {
                 let bytes = partition.bytes().max(1);
                 let has_garbage = match eagerness {
-                    Eagerness::Busy => garbage > bytes / 3,
-                    Eagerness::Idle => garbage > bytes / 7,
-                    Eagerness::Short => garbage > bytes / 1000,
-                    Eagerness::Desperate => garbage > 0,
+                    GarbageThreshold::Busy => garbage > bytes / 3,
+                    GarbageThreshold::Idle => garbage > bytes / 7,
+                    GarbageThreshold::Short => garbage > bytes / 1000,
+                    GarbageThreshold::Desperate => garbage > 0,
                 };
                 let parts: usize = partition.runs.iter().map(|run| run.parts.len()).sum();
                 let is_fragmented = parts as u64 > 64 + 8 * bytes / geometry.extent_bytes;
@@ -144,15 +148,20 @@ impl Version {
 
     /// Returns up to `count` merges of different partitions, the most urgent first. A conversion of format 2
     /// is always returned alone.
-    pub(crate) fn next_merges(&self, geometry: Geometry, eagerness: Eagerness, count: usize) -> Vec<Choice> {
+    pub(crate) fn next_merges(
+        &self,
+        geometry: Geometry,
+        eagerness: GarbageThreshold,
+        count: usize,
+    ) -> Vec<Choice> {
         let mut due: Vec<_> = self
             .due_merges(geometry, eagerness)
             .into_iter()
             .flatten()
             .collect();
         due.sort_by_key(|(choice, garbage)| match eagerness {
-            Eagerness::Short | Eagerness::Desperate => (*garbage, 0),
-            Eagerness::Busy | Eagerness::Idle => (choice.partition.runs.len() as u64, *garbage),
+            GarbageThreshold::Short | GarbageThreshold::Desperate => (*garbage, 0),
+            GarbageThreshold::Busy | GarbageThreshold::Idle => (choice.partition.runs.len() as u64, *garbage),
         });
         let best: Vec<Choice> = due
             .into_iter()
@@ -190,8 +199,8 @@ impl Version {
 
     /// Returns the boundary between two adjacent partitions that are small enough to be joined. A partition
     /// that waits for a merge is not joined, because a merge in steps would then start again.
-    pub(crate) fn next_join(&self, geometry: Geometry, eagerness: Eagerness) -> Option<Bytes> {
-        let due = self.due_merges(geometry, eagerness.max(Eagerness::Idle));
+    pub(crate) fn next_join(&self, geometry: Geometry, eagerness: GarbageThreshold) -> Option<Bytes> {
+        let due = self.due_merges(geometry, eagerness.max(GarbageThreshold::Idle));
         let joinable = (1..self.partitions.len()).find(|&right| {
             let pair = &self.partitions[right - 1..=right];
             let is_converted = self

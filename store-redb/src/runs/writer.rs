@@ -4,7 +4,7 @@
 //! transaction.
 
 use super::Runs;
-use super::block::{BlockBuilder, Large, Value, checksum};
+use super::block::{BlockBuilder, LargeValue, Value, checksum};
 use super::extent::{Extent, Object};
 use super::filter::{Filter, hash_of};
 use super::geometry::Geometry;
@@ -235,7 +235,7 @@ impl<'r> RunWriter<'r> {
         let object = self.new_object(id, rest);
         self.batch.push(&object, object.encode(), rest.to_vec());
         self.hold(Arc::new(object));
-        Value::Large(Large {
+        Value::Large(LargeValue {
             id,
             bytes: rest.len() as u64,
             checksum: checksum(id, 0, rest),

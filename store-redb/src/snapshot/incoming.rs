@@ -118,7 +118,7 @@ impl Staging {
 #[cfg(any(test, feature = "testing"))]
 impl Staging {
     /// Marks the snapshot as durable, even if it is not.
-    pub(crate) fn believe(&self) {
+    pub(crate) fn assume_durable(&self) {
         if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
             stage.pieces = 0;
         }

@@ -1,6 +1,6 @@
 //! Holds the rows that pins have captured, and tracks the live pins so that the store can abort them.
 
-use super::memtable::{Frozen, Key, Pairs, WorkerMemtables};
+use super::memtable::{FrozenMemtable, Key, Pairs, WorkerMemtables};
 use crate::format::span::{Piece, Span};
 use crate::locks::lock;
 use crate::runs::Version;
@@ -18,7 +18,7 @@ pub(crate) type Write<'a> = (&'a Key, &'a Option<Bytes>);
 pub(crate) struct PinnedRows {
     pub(crate) version: Arc<Version>,
     /// The frozen memtable, which is shared instead of copied because it does not change.
-    frozen: Option<Arc<Frozen>>,
+    frozen: Option<Arc<FrozenMemtable>>,
     /// A copy of the span's writes in the active memtable, in key order. The values are shared.
     active: Vec<(Key, Option<Bytes>)>,
     /// The parts of the span that the group owned, in key order.

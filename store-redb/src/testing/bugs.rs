@@ -333,10 +333,10 @@ impl Sabotage {
             }
         }
         drop(frozen);
-        self.meddle(store, installed);
+        self.inject_bug(store, installed);
     }
 
-    fn meddle(&self, store: &Store, installed: &[GroupId]) {
+    fn inject_bug(&self, store: &Store, installed: &[GroupId]) {
         let engine = &store.engine;
         match self.bug {
             Some(Bug::LeavesEntriesBehind) => leave_entries_behind(store),
@@ -451,7 +451,7 @@ struct BrokenDisk {
 impl BrokenDisk {
     /// Rewrites the checksums in the header of the record at `offset`, so that they match whatever payload is
     /// on disk.
-    fn bless(&self, offset: u64, header: &mut [u8]) -> io::Result<()> {
+    fn rewrite_checksums(&self, offset: u64, header: &mut [u8]) -> io::Result<()> {
         let Some(salt) = self.salt() else {
             return Ok(());
         };
@@ -508,7 +508,7 @@ impl Disk for BrokenDisk {
         self.disk.read_at(offset, out)?;
         let is_header = offset >= LOG_RING_AT && out.len() == HEADER_BYTES;
         match self.bug {
-            Bug::SkipsPayloadChecksum if is_header => self.bless(offset, out),
+            Bug::SkipsPayloadChecksum if is_header => self.rewrite_checksums(offset, out),
             _ => Ok(()),
         }
     }

@@ -98,7 +98,7 @@ pub struct Moment<'a> {
     pub operation: Operation,
     /// The number of earlier calls that changed or synced the disk.
     pub number: u64,
-    inner: &'a Simulated,
+    inner: &'a SimDiskState,
     change: Option<&'a Change>,
 }
 
@@ -120,7 +120,7 @@ impl Moment<'_> {
 type Watch = Box<dyn FnMut(&Moment<'_>) + Send>;
 
 #[derive(Default)]
-struct Simulated {
+struct SimDiskState {
     /// The contents that reads return.
     current: Contents,
     /// The contents that are certain to survive a crash.
@@ -141,7 +141,7 @@ struct Simulated {
 /// A simulated disk.
 #[derive(Default)]
 pub struct SimDisk {
-    inner: Mutex<Simulated>,
+    inner: Mutex<SimDiskState>,
     is_hanging: Mutex<bool>,
     goes_on: Condvar,
 }
@@ -246,12 +246,12 @@ impl SimDisk {
     /// unsynced ones remain unsynced.
     pub fn kill(&self) -> SimDisk {
         let inner = self.lock();
-        SimDisk::from(Simulated {
+        SimDisk::from(SimDiskState {
             current: inner.current.clone(),
             durable: inner.durable.clone(),
             pending: inner.pending.clone(),
             is_poisoned: inner.is_poisoned,
-            ..Simulated::default()
+            ..SimDiskState::default()
         })
     }
 
@@ -262,7 +262,7 @@ impl SimDisk {
     /// Panics in a debug build if `bit` is greater than 7.
     pub fn flip_bit(&self, offset: u64, bit: u8) {
         let mut inner = self.lock();
-        let Simulated { current, durable, .. } = &mut *inner;
+        let SimDiskState { current, durable, .. } = &mut *inner;
         for contents in [current, durable] {
             let mut byte = [0];
             contents.read(offset, &mut byte);
@@ -278,7 +278,7 @@ impl SimDisk {
         used.map(|(page, _)| page * PAGE as u64).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Simulated> {
+    fn lock(&self) -> MutexGuard<'_, SimDiskState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -296,8 +296,8 @@ impl SimDisk {
     }
 }
 
-impl From<Simulated> for SimDisk {
-    fn from(inner: Simulated) -> SimDisk {
+impl From<SimDiskState> for SimDisk {
+    fn from(inner: SimDiskState) -> SimDisk {
         SimDisk {
             inner: Mutex::new(inner),
             ..SimDisk::default()
@@ -377,7 +377,7 @@ impl Disk for SimDisk {
         let mut inner = self.lock();
         let fault = inner.begin(Operation::Sync, None);
         if matches!(fault, None | Some(Fault::SyncFailed)) {
-            let Simulated { durable, pending, .. } = &mut *inner;
+            let SimDiskState { durable, pending, .. } = &mut *inner;
             let settled =
                 pending.extract_if(.., |change| change.start().is_none_or(|at| range.contains(&at)));
             match fault {
@@ -399,7 +399,7 @@ impl Disk for SimDisk {
     }
 }
 
-impl Simulated {
+impl SimDiskState {
     /// Counts a call and reports it to the watcher. Returns the fault with which the call must fail, if any.
     fn begin(&mut self, operation: Operation, change: Option<&Change>) -> Option<Fault> {
         let number = self.operations;
@@ -464,7 +464,7 @@ pub struct Losses {
 
 /// The pattern that decides which unsynced changes survive a crash.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum CrashPattern {
     /// Each change is independently lost, torn or kept.
     Mixed,
     None,
@@ -477,22 +477,22 @@ enum Fate {
     AllBut(usize),
 }
 
-impl Fate {
-    fn by_chance(pending: usize, random: &mut Random) -> Fate {
+impl CrashPattern {
+    fn by_chance(pending: usize, random: &mut Random) -> CrashPattern {
         if pending == 0 {
-            return Fate::None;
+            return CrashPattern::None;
         }
         let one = random.index(pending);
         // Half of the time, single out the last unsynced change. It belongs to the disk call in progress,
         // whose outcome matters most often.
         let one = if random.one_in(2) { pending - 1 } else { one };
         match random.below(8) {
-            0..3 => Fate::Mixed,
-            3 => Fate::None,
-            4 => Fate::All,
-            5 => Fate::Until(one),
-            6 => Fate::Only(one),
-            _ => Fate::AllBut(one),
+            0..3 => CrashPattern::Mixed,
+            3 => CrashPattern::None,
+            4 => CrashPattern::All,
+            5 => CrashPattern::Until(one),
+            6 => CrashPattern::Only(one),
+            _ => CrashPattern::AllBut(one),
         }
     }
 
@@ -502,13 +502,13 @@ impl Fate {
             false => otherwise,
         };
         match self {
-            Fate::Mixed => [Survival::Lost, Survival::Torn, Survival::Kept][random.index(3)],
-            Fate::Only(one) if number == one => maybe_torn(random, Survival::Kept),
-            Fate::AllBut(one) if number == one => maybe_torn(random, Survival::Lost),
-            Fate::Until(one) if number == one => Survival::Torn,
-            Fate::Until(one) if number > one => Survival::Lost,
-            Fate::None | Fate::Only(_) => Survival::Lost,
-            Fate::All | Fate::AllBut(_) | Fate::Until(_) => Survival::Kept,
+            CrashPattern::Mixed => [Survival::Lost, Survival::Torn, Survival::Kept][random.index(3)],
+            CrashPattern::Only(one) if number == one => maybe_torn(random, Survival::Kept),
+            CrashPattern::AllBut(one) if number == one => maybe_torn(random, Survival::Lost),
+            CrashPattern::Until(one) if number == one => Survival::Torn,
+            CrashPattern::Until(one) if number > one => Survival::Lost,
+            CrashPattern::None | CrashPattern::Only(_) => Survival::Lost,
+            CrashPattern::All | CrashPattern::AllBut(_) | CrashPattern::Until(_) => Survival::Kept,
         }
     }
 }
@@ -524,7 +524,7 @@ impl Remains {
     /// Simulates a power cut. Returns the disk that a restart finds, and the outcome for the unsynced
     /// changes.
     pub fn crash(&self, random: &mut Random) -> (SimDisk, Losses) {
-        let fate = Fate::by_chance(self.pending.len(), random);
+        let fate = CrashPattern::by_chance(self.pending.len(), random);
         let mut contents = self.durable.clone();
         let mut losses = Losses::default();
         for (number, change) in self.pending.iter().enumerate() {
@@ -536,10 +536,10 @@ impl Remains {
             }
             losses.is_reordered |= survival != Survival::Lost && losses.lost > 0;
         }
-        let disk = SimDisk::from(Simulated {
+        let disk = SimDisk::from(SimDiskState {
             current: contents.clone(),
             durable: contents,
-            ..Simulated::default()
+            ..SimDiskState::default()
         });
         (disk, losses)
     }
@@ -551,11 +551,11 @@ impl Remains {
         if random.one_in(2) {
             remains.pending.pop();
         }
-        SimDisk::from(Simulated {
+        SimDisk::from(SimDiskState {
             current: remains.everything(),
             durable: remains.durable,
             pending: remains.pending,
-            ..Simulated::default()
+            ..SimDiskState::default()
         })
     }
 

@@ -9,7 +9,7 @@ use super::history::{
 use super::model::Batch;
 use super::random::Random;
 use super::tasks::{assert_no_leaked_pages, stored_rows};
-use super::world::{Doing, Running, WORKERS, World};
+use super::world::{GroupActivity, RunningGroup, WORKERS, World};
 use crate::locks::lock;
 use crate::state::assignment::worker_of;
 use crate::{Rows, Staging};
@@ -69,7 +69,7 @@ impl fmt::Display for Lived {
 
 /// An incoming snapshot that is being staged.
 #[derive(Debug)]
-pub(super) struct Arriving {
+pub(super) struct IncomingSnapshot {
     group: GroupId,
     replica: ReplicaId,
     staging: Staging,
@@ -120,7 +120,7 @@ impl World {
             (key, Bytes::from(vec![random.below(256) as u8; length]))
         });
         let contents: Contents = rows.collect();
-        self.arriving.push(Arriving {
+        self.arriving.push(IncomingSnapshot {
             group,
             replica: self.running[&group].replica,
             staging,
@@ -138,7 +138,7 @@ impl World {
         let own = (0..script).map(|number| GroupId(2 + worker as u64 + WORKERS as u64 * number));
         for group in own.collect::<Vec<_>>() {
             if self.is_free(group, next) && !next.tombstones.contains_key(&group) {
-                born.push(self.bear(worker, group, replica(group), membership(group, 0)));
+                born.push(self.create_replica(worker, group, replica(group), membership(group, 0)));
             }
         }
         let buried = next.tombstones.iter().map(|(group, lowest)| (*group, *lowest));
@@ -146,13 +146,13 @@ impl World {
             let is_mine = worker_of(group, WORKERS) == worker && self.is_free(group, next);
             if is_mine && self.has_place() && self.is_fated(3) {
                 let replica = ReplicaId(lowest.0 + self.model.random.below(2));
-                born.push(self.bear_some(worker, group, replica));
+                born.push(self.create_random_replica(worker, group, replica));
                 self.lived.rebirths += 1;
             }
         }
         if self.has_place() && self.is_fated(2) {
             let group = self.new_group(Some(worker));
-            born.push(self.bear_some(worker, group, replica(group)));
+            born.push(self.create_random_replica(worker, group, replica(group)));
         }
         born.into_iter()
             .map(Said::Born)
@@ -181,17 +181,23 @@ impl World {
 
     /// Creates a replica, randomly with or without a membership. Without one, it only votes until a split or
     /// a snapshot initializes it.
-    fn bear_some(&mut self, worker: usize, group: GroupId, replica: ReplicaId) -> Newborn {
+    fn create_random_replica(&mut self, worker: usize, group: GroupId, replica: ReplicaId) -> Newborn {
         let members = match self.model.random.one_in(2) {
             true => membership(group, 0),
             false => Membership::default(),
         };
-        self.bear(worker, group, replica, members)
+        self.create_replica(worker, group, replica, members)
     }
 
-    fn bear(&mut self, worker: usize, group: GroupId, replica: ReplicaId, members: Membership) -> Newborn {
+    fn create_replica(
+        &mut self,
+        worker: usize,
+        group: GroupId,
+        replica: ReplicaId,
+        members: Membership,
+    ) -> Newborn {
         let origin = Origin::new(EntryId::ZERO, members, Contents::new());
-        let running = Running::new(worker, replica, Arc::clone(&origin), self.pace());
+        let running = RunningGroup::new(worker, replica, Arc::clone(&origin), self.pace());
         self.running.insert(group, running);
         Newborn {
             group,
@@ -233,7 +239,7 @@ impl World {
         };
         *last = split.entry(last.id);
         exists.then(|| {
-            let said = Said::Born(self.bear(worker, child, replica(child), Membership::default()));
+            let said = Said::Born(self.create_replica(worker, child, replica(child), Membership::default()));
             said.apply(0, next);
             said
         })
@@ -262,7 +268,7 @@ impl World {
             },
         };
         let newborn = log.child(parent, at, split, Some(hard_state));
-        let running = Running::new(worker, split.replica, Arc::clone(&newborn.origin), self.pace());
+        let running = RunningGroup::new(worker, split.replica, Arc::clone(&newborn.origin), self.pace());
         self.running.insert(split.child, running);
         self.unborn[worker].push(newborn);
     }
@@ -278,7 +284,8 @@ impl World {
         let (mut said, mut stagings) = (Batch::new(), Vec::new());
         for arriving in std::mem::take(&mut self.arriving) {
             let running = self.running.get(&arriving.group);
-            let is_current = |running: &&Running| running.replica == arriving.replica && running.is_usual();
+            let is_current =
+                |running: &&RunningGroup| running.replica == arriving.replica && running.is_usual();
             let Some(running) = running.filter(is_current) else {
                 // The replica is gone, replaced or busy with an install or a removal, so drop its snapshot,
                 // which abandons it.
@@ -297,7 +304,7 @@ impl World {
             said_so.apply(0, next);
             said.push(said_so);
             if self.sabotage.takes_unstaged() {
-                arriving.staging.believe();
+                arriving.staging.assume_durable();
             }
             stagings.push(arriving.staging.hand_over());
         }
@@ -306,7 +313,7 @@ impl World {
 
     /// Chooses the position and the metadata of a snapshot. It is usually ahead of the group's commit index,
     /// and sometimes stale.
-    fn arrival(&mut self, arriving: &Arriving, log: &Log) -> Arrival {
+    fn arrival(&mut self, arriving: &IncomingSnapshot, log: &Log) -> Arrival {
         let group = arriving.group;
         let running = self.running.get_mut(&group).expect("seen by the caller");
         let known = log.commit.max(running.learned).max(running.applied.index.0);
@@ -322,7 +329,7 @@ impl World {
             membership(group, random.below(3)),
             arriving.contents.clone(),
         );
-        running.doing = Doing::Installing(Arc::clone(&origin), !is_stale);
+        running.doing = GroupActivity::Installing(Arc::clone(&origin), !is_stale);
         let hard_state = HardState {
             term: Term(term),
             vote: random.one_in(2).then_some(log.replica),
@@ -338,8 +345,8 @@ impl World {
     /// expected to.
     pub(super) fn installed(&mut self, worker: usize, group: GroupId, is_installed: bool) {
         let running = self.running.get_mut(&group).expect("it waits for this");
-        let doing = std::mem::replace(&mut running.doing, Doing::Usual);
-        let Doing::Installing(origin, is_progress) = doing else {
+        let doing = std::mem::replace(&mut running.doing, GroupActivity::Usual);
+        let GroupActivity::Installing(origin, is_progress) = doing else {
             panic!("{group} is installed out of the blue");
         };
         assert_eq!(is_installed, is_progress, "[lives] {group}'s install");
@@ -366,7 +373,7 @@ impl World {
     }
 
     /// Randomly selects replicas to remove, and returns their tombstones for the worker's next batch.
-    pub(super) fn burials(&mut self, worker: usize, said: &[Said], next: &Groups) -> Batch {
+    pub(super) fn random_tombstones(&mut self, worker: usize, said: &[Said], next: &Groups) -> Batch {
         let mine = self
             .running
             .iter()
@@ -381,7 +388,7 @@ impl World {
                 continue;
             }
             let lowest = ReplicaId(replica.0 + 1 + self.model.random.below(2));
-            self.running.get_mut(&group).expect("seen above").doing = Doing::Leaving;
+            self.running.get_mut(&group).expect("seen above").doing = GroupActivity::Leaving;
             self.arriving.retain(|arriving| arriving.group != group);
             buried.push(Said::Buried(Tombstone { group, lowest }));
             self.lived.burials += 1;
@@ -390,7 +397,7 @@ impl World {
     }
 
     /// Discards the state of the groups whose tombstones are in the `durable` batches.
-    pub(super) fn forget_buried(&mut self, durable: &[(usize, BatchId)]) {
+    pub(super) fn forget_removed(&mut self, durable: &[(usize, BatchId)]) {
         for (worker, batch, group) in std::mem::take(&mut self.leaving) {
             if durable.contains(&(worker, batch)) {
                 self.states[worker].forget(group);

@@ -328,9 +328,9 @@ impl Said {
     /// Panics if the operation refers to a replica that does not exist, or has fewer than `taken` entries.
     pub fn apply(&self, taken: usize, groups: &mut Groups) {
         match self {
-            Said::Born(newborn) => groups.bear(newborn),
+            Said::Born(newborn) => groups.create_replica(newborn),
             Said::Installed(arrival) => groups.install(arrival),
-            Said::Buried(tombstone) => groups.bury(*tombstone),
+            Said::Buried(tombstone) => groups.apply_tombstone(*tombstone),
             Said::Wrote {
                 group,
                 replica,
@@ -376,7 +376,7 @@ impl Groups {
             .is_some_and(|lowest| replica < *lowest)
     }
 
-    fn bear(&mut self, newborn: &Newborn) {
+    fn create_replica(&mut self, newborn: &Newborn) {
         let Newborn { group, replica, .. } = *newborn;
         if self.is_forbidden(group, replica) {
             return;
@@ -432,7 +432,7 @@ impl Groups {
         });
     }
 
-    fn bury(&mut self, tombstone: Tombstone) {
+    fn apply_tombstone(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
         let known = self.tombstones.entry(group).or_insert(lowest);
         *known = lowest.max(*known);
@@ -492,7 +492,7 @@ impl Groups {
                 log.replica > split.replica || (log.replica == split.replica && log.is_initialised())
             };
             if !self.logs.get(&split.child).is_some_and(is_known) {
-                self.bear(&parent.child(found.group, *at, split, None));
+                self.create_replica(&parent.child(found.group, *at, split, None));
             }
         }
     }

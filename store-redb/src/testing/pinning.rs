@@ -12,7 +12,7 @@ const PINS_MAX: usize = 3;
 
 /// Simulates the readers of pins for a scripted node.
 #[derive(Debug)]
-pub(super) struct Pinning {
+pub(super) struct PinReaders {
     random: Random,
     /// Whether this run of the node takes pins. Half of the runs do not, because a pin delays deletions and
     /// could hide a bug in them.
@@ -61,9 +61,9 @@ impl Bounds {
     }
 }
 
-impl Pinning {
-    pub(super) fn new(mut random: Random) -> Pinning {
-        Pinning {
+impl PinReaders {
+    pub(super) fn new(mut random: Random) -> PinReaders {
+        PinReaders {
             is_enabled: random.one_in(2),
             random,
             held: Vec::new(),

@@ -4,7 +4,7 @@
 //! merges run, and counts what a run has covered.
 
 use super::history::Contents;
-use super::pinning::Pinning;
+use super::pinning::PinReaders;
 use super::random::Random;
 use super::world::{Phase, World};
 use crate::database::tables::PAGES;
@@ -198,15 +198,15 @@ pub(crate) struct Background {
     tidy_one_in: u64,
     /// The largest number of merges in one step of the merge thread.
     pub(super) merge_threads: usize,
-    sending: Option<Sending>,
-    pub(super) pinning: Pinning,
+    sending: Option<OutgoingSnapshot>,
+    pub(super) pinning: PinReaders,
     /// The number of snapshots that stayed open across a merge. See [`RunCounts::pinned`].
     pub(crate) pinned: u64,
 }
 
 /// A snapshot that is being read.
 #[derive(Debug)]
-struct Sending {
+struct OutgoingSnapshot {
     snapshot: Snapshot,
     expected: Arc<Contents>,
     read: Contents,
@@ -217,7 +217,7 @@ struct Sending {
 impl Background {
     pub(crate) fn new(mut random: Random) -> Background {
         Background {
-            pinning: Pinning::new(Random::new(!random.0)),
+            pinning: PinReaders::new(Random::new(!random.0)),
             tidy_one_in: [1, 2, 6][random.index(3)],
             merge_threads: [1, 4][random.index(2)],
             random,
@@ -258,7 +258,7 @@ impl Background {
             return;
         }
         let (group, log) = logs[self.random.index(logs.len())];
-        self.sending = world.store.snapshot(group).ok().map(|snapshot| Sending {
+        self.sending = world.store.snapshot(group).ok().map(|snapshot| OutgoingSnapshot {
             expected: log.contents(snapshot.applied().index.0),
             snapshot,
             read: Contents::new(),
@@ -284,7 +284,7 @@ impl Background {
     }
 }
 
-impl Sending {
+impl OutgoingSnapshot {
     /// Reads the next rows. Returns `false` at the end.
     fn read(&mut self, bytes_max: usize) -> bool {
         let rows = super::world::run(|| self.snapshot.next_rows(bytes_max));

@@ -4,7 +4,7 @@
 //! runs one step at a time, without threads, on any disk. It compares the store's contents with the model.
 
 use super::bugs::{Bug, Sabotage};
-use super::fates::{Arriving, Lived};
+use super::fates::{IncomingSnapshot, Lived};
 use super::history::{
     Contents, Effect, Found, Groups, Log, Newborn, Origin, Said, command, descriptor, membership, replica,
 };
@@ -324,7 +324,7 @@ pub struct Setting {
 
 /// A worker's in-memory state of one group.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct RunningGroup {
     pub(super) worker: usize,
     pub(super) replica: ReplicaId,
     /// The state with which the group's log begins.
@@ -332,7 +332,7 @@ pub(super) struct Running {
     pub(super) applied: EntryId,
     /// The highest index that the worker knows to be committed. The durable commit index may be lower.
     pub(super) learned: u64,
-    pub(super) doing: Doing,
+    pub(super) doing: GroupActivity,
     /// Whether the group has changed since its last checkpoint row.
     pub(super) is_changed: bool,
     /// Whether the group has installed a snapshot since its last checkpoint row.
@@ -343,7 +343,7 @@ pub(super) struct Running {
 
 /// The current activity of a group.
 #[derive(Debug)]
-pub(super) enum Doing {
+pub(super) enum GroupActivity {
     /// The group writes and applies entries.
     Usual,
     /// The group waits for a snapshot install to complete. The fields are the snapshot's state, and whether
@@ -353,15 +353,20 @@ pub(super) enum Doing {
     Leaving,
 }
 
-impl Running {
-    pub(super) fn new(worker: usize, replica: ReplicaId, origin: Arc<Origin>, writes_one_in: u64) -> Running {
-        Running {
+impl RunningGroup {
+    pub(super) fn new(
+        worker: usize,
+        replica: ReplicaId,
+        origin: Arc<Origin>,
+        writes_one_in: u64,
+    ) -> RunningGroup {
+        RunningGroup {
             worker,
             replica,
             applied: origin.base,
             learned: origin.base.index.0,
             origin,
-            doing: Doing::Usual,
+            doing: GroupActivity::Usual,
             is_changed: true,
             is_new: false,
             writes_one_in,
@@ -369,7 +374,7 @@ impl Running {
     }
 
     pub(super) fn is_usual(&self) -> bool {
-        matches!(self.doing, Doing::Usual)
+        matches!(self.doing, GroupActivity::Usual)
     }
 }
 
@@ -385,10 +390,10 @@ pub struct World {
     /// The expected contents of the store.
     pub model: Model,
     found: Vec<RestoredGroup>,
-    pub(super) running: BTreeMap<GroupId, Running>,
+    pub(super) running: BTreeMap<GroupId, RunningGroup>,
     /// For each worker, the children of splits that its next batch must create.
     pub(super) unborn: Vec<Vec<Newborn>>,
-    pub(super) arriving: Vec<Arriving>,
+    pub(super) arriving: Vec<IncomingSnapshot>,
     /// The tombstones in flight, each with its worker, batch and group.
     pub(super) leaving: Vec<(usize, BatchId, GroupId)>,
     batches: Vec<u64>,
@@ -508,7 +513,7 @@ impl World {
             let log = Arc::clone(&self.model.acknowledged.logs[&restored.group]);
             let worker = homes[&restored.group];
             let (replica, origin) = (log.replica, Arc::clone(&log.origin));
-            let mut running = Running::new(worker, replica, origin, self.pace());
+            let mut running = RunningGroup::new(worker, replica, origin, self.pace());
             let applied = restored.restored.applied.0;
             running.applied = log.id(applied).expect("what was applied is in the log");
             running.learned = log.commit;
@@ -687,7 +692,7 @@ impl World {
         said.extend(births);
         said.extend(installs);
         said.extend(writes);
-        let burials = self.burials(worker, &said, &next);
+        let burials = self.random_tombstones(worker, &said, &next);
         said.extend(burials);
         // Skip an empty batch. It would be acknowledged without a record, so the model could not locate it in
         // the log.
@@ -855,7 +860,7 @@ impl World {
                 }
             }
         }
-        self.forget_buried(&durable);
+        self.forget_removed(&durable);
         self.apply_committed();
         for (worker, completion) in others {
             match completion {
@@ -939,7 +944,7 @@ impl World {
         let Some(log) = self.log_of(group).cloned() else {
             return;
         };
-        let Running {
+        let RunningGroup {
             worker,
             applied,
             learned,

@@ -91,7 +91,7 @@ fn is_amended(disk: &Arc<SimDisk>) -> bool {
 }
 
 #[test]
-fn a_start_finds_what_was_added_to_a_stopped_node() {
+fn a_start_finds_the_amendment_of_a_stopped_node() {
     for is_clean in [false, true] {
         let disk = stopped(is_clean);
         let before = Offline::open_on(Arc::clone(&disk) as _).unwrap();
@@ -135,7 +135,7 @@ fn a_crash_while_a_record_is_added_leaves_all_of_it_or_nothing() {
 }
 
 #[test]
-fn what_does_not_fit_into_one_record_is_refused_and_changes_no_group() {
+fn an_amendment_larger_than_one_record_is_rejected_and_changes_no_group() {
     let disk = stopped(false);
     let mut long = batch();
     let entry = long.writes[0].entries.iter().next().unwrap().clone();

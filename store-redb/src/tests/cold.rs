@@ -1,13 +1,13 @@
 //! Tests which log entries a checkpoint copies to the `cold` table, and that the copies are intact.
 
-use super::lone::{GROUP, Lone};
+use super::lone::{GROUP, SingleGroupStore};
 use super::world::{IDENTITY, command, options};
 use crate::{SimDisk, Store};
 use std::sync::Arc;
 
 #[test]
 fn entries_that_arrive_during_a_flush_are_not_copied() {
-    let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+    let mut lone = SingleGroupStore::open(Arc::new(SimDisk::new())).unwrap();
     for round in 0..4 {
         lone.store.want_checkpoint();
         lone.freeze();
@@ -20,7 +20,7 @@ fn entries_that_arrive_during_a_flush_are_not_copied() {
 #[test]
 fn entries_on_both_sides_of_the_ring_end_are_copied_intact() {
     let disk = Arc::new(SimDisk::new());
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     let mut entries = Vec::new();
     while lone.store.stats().log_bytes < 3 * options(1).ring_bytes {
         for _ in 0..3 {

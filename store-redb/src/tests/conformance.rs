@@ -15,12 +15,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-struct Real {
+struct FileHarness {
     directory: tempfile::TempDir,
     open: Option<(Store, WorkerState, Arc<Sink>)>,
 }
 
-impl StorageHarness for Real {
+impl StorageHarness for FileHarness {
     type Storage = WorkerStorage;
 
     fn open(&mut self) -> (WorkerStorage, Vec<RestoredGroup>) {
@@ -76,7 +76,7 @@ impl StorageHarness for Real {
 
 #[test]
 fn the_store_passes_the_storage_suite() {
-    storage_suite(|| Real {
+    storage_suite(|| FileHarness {
         directory: tempfile::tempdir().unwrap(),
         open: None,
     });
@@ -203,7 +203,7 @@ impl Rows for HastyRows {
 }
 
 #[test]
-fn a_checkpoint_that_holds_nothing_of_what_was_applied_is_noticed() {
+fn a_checkpoint_that_lacks_the_applied_entries_is_detected() {
     let group = GroupId(7);
     for is_marked in [false, true] {
         let mut node = Node::open(&Arc::new(SimDisk::new()));

@@ -241,7 +241,7 @@ fn the_log_may_lie_elsewhere() {
 }
 
 #[test]
-fn a_start_gives_the_log_the_size_that_is_asked_for_if_what_it_holds_fits() {
+fn a_start_resizes_the_log_if_its_records_fit() {
     let (directory, mut node) = founded();
     let (small, large) = (sizes().ring_bytes, 4 * sizes().ring_bytes);
     let mut keys = 0;
@@ -347,7 +347,7 @@ fn holding(mut node: Node, rows: u64) -> Node {
 }
 
 #[test]
-fn a_stop_in_a_hurry_begins_no_long_checkpoint() {
+fn a_fast_stop_begins_no_long_checkpoint() {
     for (rows, expected, written) in [(10, Closed::Plain, 10), (BRIEF_ROWS + 1, Closed::WithLog, 0)] {
         let (directory, node) = founded();
         assert_eq!(holding(node, rows).into_store().close_soon(), expected);
@@ -372,7 +372,7 @@ fn a_snapshot_that_is_read_while_the_store_stops_is_aborted() {
 }
 
 #[test]
-fn a_stop_in_a_hurry_gives_a_checkpoint_up_at_any_call() {
+fn a_fast_stop_aborts_a_checkpoint_at_any_call() {
     for call in 0.. {
         let disk = Arc::new(SimDisk::new());
         let mut node = Node::open(&disk);

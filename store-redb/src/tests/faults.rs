@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 const SEED: u64 = 3;
 
 /// The disk and the recorded history of one run of a node.
-struct Lived {
+struct RecordedRun {
     disk: Arc<SimDisk>,
     progress: Arc<Progress>,
     /// The model right after the store was opened, or `None` if opening failed.
@@ -31,11 +31,11 @@ struct Lived {
     calls: Arc<Mutex<Vec<(Phase, Operation)>>>,
 }
 
-impl Lived {
+impl RecordedRun {
     /// Runs a fixed script that covers creation, wrap-arounds of the ring, file growth, checkpoints, merges,
     /// sweeps, a conversion and a clean shutdown.
-    fn play(disk: SimDisk) -> Lived {
-        let mut lived = Lived {
+    fn play(disk: SimDisk) -> RecordedRun {
+        let mut lived = RecordedRun {
             disk: Arc::new(disk),
             progress: Arc::default(),
             opened: None,
@@ -135,7 +135,7 @@ impl Lived {
 
 #[test]
 fn every_failed_call_ends_the_process_and_loses_nothing() {
-    let calm = Lived::play(SimDisk::new());
+    let calm = RecordedRun::play(SimDisk::new());
     assert_eq!(calm.code, None);
     let kinds = calm.calls.lock().unwrap().clone();
     let is_punch = |call: u64| match &kinds[..=call as usize] {
@@ -159,7 +159,7 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
         for fault in &Fault::WITHOUT_POWER_CUT[ways] {
             let disk = SimDisk::new();
             disk.fail(call, *fault);
-            let lived = Lived::play(disk);
+            let lived = RecordedRun::play(disk);
             if *fault == Fault::Full && is_punch(call) {
                 // A failed punch is harmless: the page keeps its blocks until the next sweep, and the node
                 // keeps running.
@@ -179,7 +179,7 @@ fn every_failed_call_ends_the_process_and_loses_nothing() {
 
 #[test]
 fn every_failed_read_ends_the_process_and_loses_nothing() {
-    let calm = Lived::play(SimDisk::new());
+    let calm = RecordedRun::play(SimDisk::new());
     let (reads, records) = (calm.disk.reads(), calm.progress.records());
     for read in (0..reads).step_by(if is_thorough() {
         3
@@ -188,7 +188,7 @@ fn every_failed_read_ends_the_process_and_loses_nothing() {
     }) {
         let disk = SimDisk::new();
         disk.fail_read(read);
-        let lived = Lived::play(disk);
+        let lived = RecordedRun::play(disk);
         assert_eq!(
             lived.code,
             Some(ExitReason::WriteFailed.code()),

@@ -42,7 +42,7 @@ fn a_cleanly_stopped_node_is_a_plain_redb_file() {
 }
 
 #[test]
-fn a_node_that_died_goes_on_after_stock_redb_looked_at_its_state() {
+fn a_killed_node_recovers_after_stock_redb_has_opened_its_state() {
     let (_directory, path) = scratch();
     let mut world = world_at(&path, Model::new(3));
     (0..30).for_each(|_| world.step());
@@ -237,7 +237,7 @@ fn a_file_that_is_no_store_is_damage_not_a_failing_disk() {
 }
 
 /// Returns a node that writes so little that no checkpoint is triggered.
-fn frugal(disk: &Arc<SimDisk>) -> World {
+fn low_write_node(disk: &Arc<SimDisk>) -> World {
     let script = Script {
         value_bytes: 20,
         large_one_in: 1000,
@@ -254,7 +254,7 @@ fn frugal(disk: &Arc<SimDisk>) -> World {
 /// bytes.
 fn logged() -> (Arc<SimDisk>, Model, u64) {
     let disk = Arc::new(SimDisk::new());
-    let mut world = frugal(&disk);
+    let mut world = low_write_node(&disk);
     let mut used = 0;
     while used < 40_000 {
         world.step();
@@ -332,7 +332,7 @@ fn last_record(disk: &SimDisk) -> u64 {
 fn a_last_record_that_a_checkpoint_reflects_is_not_torn() {
     for reflects in [true, false] {
         let disk = Arc::new(SimDisk::new());
-        let mut world = frugal(&disk);
+        let mut world = low_write_node(&disk);
         while world.store().stats().log_bytes < 40_000 {
             world.step();
             world.settle();

@@ -50,7 +50,7 @@ type Tally = BTreeMap<(String, Event), u64>;
 
 /// All data that can be read from a node: its logs, and its rows by lookup and by scan.
 #[derive(Clone, Debug, PartialEq)]
-struct Everything {
+struct NodeContents {
     logs: Vec<String>,
     gets: BTreeMap<GroupId, Contents>,
     scans: BTreeMap<GroupId, Contents>,
@@ -79,10 +79,10 @@ fn node() -> Arc<SimDisk> {
     killed
 }
 
-fn read_everything(disk: &SimDisk, known: Option<&Everything>) -> Result<Everything, Event> {
+fn read_everything(disk: &SimDisk, known: Option<&NodeContents>) -> Result<NodeContents, Event> {
     let read = || {
         let opened = Store::open_on(Arc::new(disk.kill()), IDENTITY, options(WORKERS))?;
-        let mut everything = Everything {
+        let mut everything = NodeContents {
             logs: opened.groups.iter().map(|found| format!("{found:?}")).collect(),
             gets: BTreeMap::new(),
             scans: BTreeMap::new(),
@@ -119,7 +119,7 @@ fn read_everything(disk: &SimDisk, known: Option<&Everything>) -> Result<Everyth
     }
 }
 
-fn fate_of_flip(disk: &SimDisk, offset: u64, expected: &Everything) -> Event {
+fn fate_of_flip(disk: &SimDisk, offset: u64, expected: &NodeContents) -> Event {
     let bit = (offset % 8) as u8;
     disk.flip_bit(offset, bit);
     let found = read_everything(disk, Some(expected));
@@ -144,7 +144,7 @@ fn is_part(found: &BTreeMap<GroupId, Contents>, expected: &BTreeMap<GroupId, Con
         .all(|(group, contents)| contents.iter().all(|(key, value)| is_right(group, key, value)))
 }
 
-fn known(disk: &SimDisk) -> Everything {
+fn known(disk: &SimDisk) -> NodeContents {
     let once = read_everything(disk, None).expect("the file is sound");
     let expected = read_everything(disk, Some(&once)).expect("the file is sound");
     assert_eq!(expected.gets, expected.scans);
@@ -155,7 +155,7 @@ fn known(disk: &SimDisk) -> Everything {
     expected
 }
 
-fn tally(disk: &SimDisk, expected: &Everything, flips: impl IntoIterator<Item = (String, u64)>) -> Tally {
+fn tally(disk: &SimDisk, expected: &NodeContents, flips: impl IntoIterator<Item = (String, u64)>) -> Tally {
     let mut tally = Tally::new();
     for (what, offset) in flips {
         *tally
@@ -362,7 +362,7 @@ fn a_flip_in_a_row_is_noticed_or_hits_an_old_copy() {
 /// A damaged branch page must be detected or harmless. It can send a scan back to earlier pages, which would
 /// loop forever without a check.
 #[test]
-fn a_flip_in_a_branch_ends_in_a_verdict() {
+fn a_flip_in_a_branch_page_ends_in_a_defined_outcome() {
     let disk = node();
     let expected = known(&disk);
     // Most pages of the file are free, so use the scrubber to find the branch pages in use. Opening the store

@@ -64,7 +64,7 @@ fn one_of_everything() -> Arc<SimDisk> {
     ];
     // These entries stay uncommitted, so they move to the cold table.
     node.write_payloads(PARENT, 2, &kinds, 3);
-    node.bury(REMOVED, 101);
+    node.write_tombstone(REMOVED, 101);
     node.commit();
     (0..3).for_each(|_| node.checkpoint());
     node.tidy();
@@ -73,7 +73,7 @@ fn one_of_everything() -> Arc<SimDisk> {
     node.write(CHILD, 5, &[put("n", "5")], 0);
     let staging = node.stage(&[("new", "state"), ("other", "row")]);
     node.install(INSTALLED, staging, EntryId::new(7, 9));
-    node.bury(REMOVED_LATE, 81);
+    node.write_tombstone(REMOVED_LATE, 81);
     node.found(NEWBORN, replica(NEWBORN));
     node.commit();
     node.write(NEWBORN, 4, &[put("k", "6"), put("open", "7")], 1);
@@ -357,7 +357,7 @@ fn a_conversion_may_be_cut_short_at_any_call() {
 }
 
 #[test]
-fn what_this_version_writes_reads_like_its_fixture() {
+fn files_of_this_version_have_the_contents_of_the_fixture() {
     assert_eq!(content(&unpack(&pack(&one_of_everything()))), expected());
 }
 

@@ -118,16 +118,16 @@ fn last_index(groups: &[RestoredGroup]) -> u64 {
 }
 
 /// A running store on a simulated disk.
-struct Simulated {
+struct SimulatedStore {
     disk: Arc<SimDisk>,
     store: Store,
     events: Arc<Events>,
     worker: Worker,
 }
 
-impl Simulated {
+impl SimulatedStore {
     /// Starts a store, and writes its first batch.
-    fn start(options: Options) -> Simulated {
+    fn start(options: Options) -> SimulatedStore {
         let disk = Arc::new(SimDisk::new());
         let store = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options)
             .unwrap()
@@ -144,7 +144,7 @@ impl Simulated {
         };
         worker.write(1);
         // One record triggers no background work, so the disk's calls can be counted from here.
-        Simulated {
+        SimulatedStore {
             disk,
             store,
             events,
@@ -199,7 +199,7 @@ fn assert_kept(disk: &SimDisk, acknowledged: u64) {
 #[test]
 fn a_failed_write_or_sync_halts_the_store() {
     for call in [0, 1, 3, 8, 13, 21, 34, 55, 89, 144] {
-        let node = Simulated::start(options(1));
+        let node = SimulatedStore::start(options(1));
         let fault = [Fault::Refused, Fault::Short][call as usize % 2];
         node.disk.fail(node.disk.operations() + call, fault);
         node.write_until_halted(FatalKind::Disk);
@@ -209,7 +209,7 @@ fn a_failed_write_or_sync_halts_the_store() {
 #[test]
 fn a_failed_read_halts_the_store() {
     for read in [0, 5, 20] {
-        let node = Simulated::start(options(1));
+        let node = SimulatedStore::start(options(1));
         node.disk.fail_read(node.disk.reads() + read);
         node.write_until_halted(FatalKind::Disk);
     }
@@ -218,12 +218,12 @@ fn a_failed_read_halts_the_store() {
 #[test]
 fn a_failure_during_the_clean_stop_is_reported() {
     for call in [0, 2, 5, 9] {
-        let Simulated {
+        let SimulatedStore {
             disk,
             store,
             events,
             worker,
-        } = Simulated::start(options(1));
+        } = SimulatedStore::start(options(1));
         disk.fail(disk.operations() + call, Fault::Refused);
         in_time(|| store.shut_down());
         assert!(wait_until(TIMEOUT, || !events.kinds().is_empty()));
@@ -236,12 +236,12 @@ fn a_failure_during_the_clean_stop_is_reported() {
 fn a_call_that_hangs_does_not_block_the_close() {
     for batches in [0, MANY] {
         let hang_time = Duration::from_millis(50);
-        let Simulated {
+        let SimulatedStore {
             disk,
             store,
             events,
             mut worker,
-        } = Simulated::start(Options {
+        } = SimulatedStore::start(Options {
             hang_time,
             ..options(1)
         });

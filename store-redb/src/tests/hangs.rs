@@ -17,9 +17,9 @@ fn end(reason: ExitReason, message: String) -> ! {
     std::panic::resume_unwind(Box::new("the process ended"))
 }
 
-struct Nobody;
+struct DiscardingSink;
 
-impl CompletionSink for Nobody {
+impl CompletionSink for DiscardingSink {
     fn complete(&self, _: Completion) {}
 }
 
@@ -34,7 +34,7 @@ fn a_write_of_the_log_that_does_not_return_ends_the_process() {
     let store = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options)
         .unwrap()
         .store;
-    store.start(vec![Arc::new(Nobody)]);
+    store.start(vec![Arc::new(DiscardingSink)]);
     disk.hang();
     store.storage(0).submit(LogBatch {
         births: vec![birth(GroupId(2))],
@@ -57,7 +57,7 @@ fn a_write_of_the_log_that_does_not_return_ends_the_process() {
 fn the_log_reports_a_wait_from_a_submit_until_the_last_record_is_durable() {
     let opened = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options(1));
     let store = opened.unwrap().store;
-    store.connect(vec![Arc::new(Nobody)]);
+    store.connect(vec![Arc::new(DiscardingSink)]);
     assert_eq!(store.log_wait(), None);
     let mut storage = store.storage(0);
     for group in [GroupId(5), GroupId(6)] {

@@ -1,7 +1,7 @@
 //! Tests replica creations, splits, snapshot installs, removals and the deletion of unused slots. Each
 //! lifecycle rule in `DESIGN.md` has a test here that fails without it.
 
-use super::node::{Node, Seen, append, birth_of, kill, put, replica, rows, split};
+use super::node::{GroupContents, Node, append, birth_of, kill, put, replica, rows, split};
 use super::world::{IDENTITY, Sink, options, run};
 use crate::engine::committer::CommitStep;
 use crate::limits::{SNAPSHOTS_MAX, STAGED_BYTES_MAX};
@@ -141,7 +141,7 @@ fn a_snapshot_at_or_below_commit_installs_nothing() {
 /// An install becomes durable while a checkpoint is running. The rows frozen before the install belong to a
 /// replaced slot and log, and must not reappear.
 #[test]
-fn what_was_frozen_before_an_install_does_not_come_back() {
+fn rows_frozen_before_an_install_do_not_reappear() {
     let disk = new_disk();
     let mut node = founded(&disk);
     node.write(PARENT, 1, &[put("b", "4")], 0);
@@ -164,7 +164,7 @@ fn what_was_frozen_before_an_install_does_not_come_back() {
 }
 
 #[test]
-fn what_waits_to_be_staged_is_bounded() {
+fn the_queue_of_rows_to_stage_is_bounded() {
     let node = founded(&new_disk());
     let mut staging = node.store.stage().unwrap();
     let piece = || vec![(Bytes::from_static(b"k"), Bytes::from(vec![1; 1 << 20]))];
@@ -214,9 +214,9 @@ fn an_abandoned_staging_is_deleted_at_once_and_after_a_restart() {
 fn a_tombstone_forbids_lower_replicas_for_good() {
     let disk = new_disk();
     let mut node = founded(&disk);
-    node.bury(PARENT, 25);
+    node.write_tombstone(PARENT, 25);
     node.commit();
-    node.bury(PARENT, 22); // A tombstone with a lower replica ID than the existing one has no effect.
+    node.write_tombstone(PARENT, 22); // A tombstone with a lower replica ID than the existing one has no effect.
     node.commit();
     let mut disk = kill(node, &disk);
     for round in 0..4 {
@@ -252,7 +252,7 @@ fn a_removed_group_leaves_neither_log_nor_data() {
     node.write(PARENT, 1, &[put("b", "4")], 1);
     node.commit();
     (0..3).for_each(|_| node.checkpoint()); // These checkpoints move the log to the cold table.
-    node.bury(PARENT, 21);
+    node.write_tombstone(PARENT, 21);
     node.commit();
     let disk = kill(node, &disk);
     let mut node = Node::open(&disk);
@@ -271,7 +271,7 @@ fn a_checkpoint_does_not_bring_a_removed_group_back() {
     node.write(PARENT, 1, &[put("b", "4")], 0);
     node.commit();
     node.freeze();
-    node.bury(PARENT, 21);
+    node.write_tombstone(PARENT, 21);
     node.commit();
     assert!(node.store.checkpoint_once());
     node.checkpoint();
@@ -301,7 +301,7 @@ fn assert_split(node: &Node) {
 }
 
 #[test]
-fn a_birth_carries_its_parent_past_the_split() {
+fn the_creation_of_a_child_commits_its_parent_past_the_split() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.commit();
@@ -332,7 +332,7 @@ fn a_checkpoint_never_holds_half_a_split() {
 }
 
 #[test]
-fn a_birth_is_history_once_the_child_has_a_row() {
+fn a_creation_record_is_obsolete_once_the_child_has_a_row() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.freeze();
@@ -408,11 +408,11 @@ fn checkpoints_before_the_replay_of_a_split_lose_nothing() {
 }
 
 #[test]
-fn a_removed_child_is_not_born_again_by_a_replay() {
+fn a_replay_does_not_recreate_a_removed_child() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.commit();
-    node.bury(CHILD, 41);
+    node.write_tombstone(CHILD, 41);
     node.commit();
     let disk = kill(node, &disk);
     let mut node = Node::open(&disk);
@@ -451,7 +451,7 @@ fn a_parent_is_neither_installed_nor_removed_before_its_child_has_a_row() {
 fn a_checkpoint_under_way_settles_nothing() {
     let inner = new_disk();
     drop(split_in_memory(&inner));
-    let disk = Arc::new(Meddled::new(&inner));
+    let disk = Arc::new(HookedDisk::new(&inner));
     let mut node = Node::open_on(Arc::clone(&disk) as _).unwrap();
     node.apply(PARENT, 5);
     node.submit();
@@ -459,7 +459,7 @@ fn a_checkpoint_under_way_settles_nothing() {
     let (engine, storage) = (Arc::clone(node.store.engine()), node.store.storage(0));
     let seen = Arc::new(Mutex::new(None));
     let sees = Arc::clone(&seen);
-    disk.meddle(move || {
+    disk.set_hook(move || {
         let committed = engine.commit_once() == CommitStep::One;
         *sees.lock().unwrap() = Some((committed, storage.is_settled(PARENT)));
     });
@@ -470,7 +470,7 @@ fn a_checkpoint_under_way_settles_nothing() {
 
 /// A checkpoint must succeed if the worker freezes in the same turn in which it submits a replica's creation.
 #[test]
-fn a_cut_in_the_turn_of_a_birth_waits_for_nobody() {
+fn a_checkpoint_succeeds_in_the_turn_that_creates_a_replica() {
     let disk = new_disk();
     let mut node = Node::open(&disk);
     node.found(PARENT, replica(PARENT));
@@ -484,11 +484,11 @@ fn a_cut_in_the_turn_of_a_birth_waits_for_nobody() {
 
 /// A vote that the child's replica cast before this node applied the split must survive the split.
 #[test]
-fn a_vote_from_before_the_birth_is_kept() {
+fn a_vote_from_before_the_creation_is_kept() {
     for (checkpoints, freezes) in [(0, false), (1, false), (2, true), (0, true)] {
         let disk = new_disk();
         let mut node = founded(&disk);
-        node.bear(Birth {
+        node.create_replica(Birth {
             membership: Membership::default(),
             ..birth_of(CHILD, replica(CHILD))
         });
@@ -525,7 +525,7 @@ fn a_vote_that_is_late_does_not_take_a_child_back_before_its_first_term() {
     for checkpoints in [0, 1, 2] {
         let disk = new_disk();
         let mut node = founded(&disk);
-        node.bear(Birth {
+        node.create_replica(Birth {
             membership: Membership::default(),
             ..birth_of(CHILD, replica(CHILD))
         });
@@ -558,15 +558,15 @@ fn a_removal_during_a_checkpoint_leaves_no_cold_entries() {
     node.commit();
     node.checkpoint();
     drop(node);
-    let disk = Arc::new(Meddled::new(&inner));
+    let disk = Arc::new(HookedDisk::new(&inner));
     let mut node = Node::open_on(Arc::clone(&disk) as _).unwrap();
     node.checkpoint();
     node.freeze();
-    node.bury(PARENT, 21);
+    node.write_tombstone(PARENT, 21);
     node.submit();
     let engine = Arc::clone(node.store.engine());
-    disk.meddle(move || assert_eq!(engine.commit_once(), CommitStep::One));
-    assert!(node.store.checkpoint_once() && disk.has_meddled());
+    disk.set_hook(move || assert_eq!(engine.commit_once(), CommitStep::One));
+    assert!(node.store.checkpoint_once() && disk.has_run_hook());
     assert!(node.store.stats().spilled > 0, "the checkpoint copies entries");
     node.checkpoint();
     let node = Node::open(&kill(node, &inner));
@@ -575,35 +575,35 @@ fn a_removal_during_a_checkpoint_leaves_no_cold_entries() {
 }
 
 /// A disk wrapper that runs a callback in the middle of a write to the state file.
-struct Meddled {
+struct HookedDisk {
     disk: Arc<SimDisk>,
     deed: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
-impl Meddled {
-    fn new(disk: &Arc<SimDisk>) -> Meddled {
-        Meddled {
+impl HookedDisk {
+    fn new(disk: &Arc<SimDisk>) -> HookedDisk {
+        HookedDisk {
             disk: Arc::clone(disk),
             deed: Mutex::new(None),
         }
     }
 
-    fn meddle(&self, deed: impl FnOnce() + Send + 'static) {
+    fn set_hook(&self, deed: impl FnOnce() + Send + 'static) {
         *self.deed.lock().unwrap() = Some(Box::new(deed));
     }
 
-    fn has_meddled(&self) -> bool {
+    fn has_run_hook(&self) -> bool {
         self.deed.lock().unwrap().is_none()
     }
 }
 
-impl std::fmt::Debug for Meddled {
+impl std::fmt::Debug for HookedDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Meddled")
     }
 }
 
-impl Disk for Meddled {
+impl Disk for HookedDisk {
     fn bytes(&self) -> std::io::Result<u64> {
         self.disk.bytes()
     }
@@ -639,7 +639,7 @@ impl Disk for Meddled {
 
 fn replace_parent(node: &mut Node, removes: bool) {
     if removes {
-        node.bury(PARENT, 21);
+        node.write_tombstone(PARENT, 21);
     } else {
         let staging = node.stage(&[("a", "9")]);
         node.install(PARENT, staging, EntryId::new(7, 9));
@@ -694,12 +694,12 @@ fn a_stop_right_after_a_split_keeps_the_log() {
 // Tests of shared and unused slots.
 
 #[test]
-fn a_shared_slot_keeps_what_is_mapped() {
+fn a_shared_slot_keeps_only_the_mapped_rows() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.commit();
     node.checkpoint();
-    node.bury(PARENT, 21);
+    node.write_tombstone(PARENT, 21);
     node.commit();
     node.checkpoint();
     node.tidy();
@@ -712,7 +712,7 @@ fn a_shared_slot_keeps_what_is_mapped() {
 /// The list of key ranges to delete is not stored. A restart must rebuild it by comparing the stored rows
 /// with the ranges that groups own.
 #[test]
-fn deletion_goes_on_after_a_restart_at_any_step() {
+fn deletion_continues_after_a_restart_at_any_step() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     node.commit();
@@ -729,7 +729,7 @@ fn deletion_goes_on_after_a_restart_at_any_step() {
         }
     }
     node.checkpoint();
-    node.bury(PARENT, 21);
+    node.write_tombstone(PARENT, 21);
     node.commit();
     node.checkpoint();
     assert!(rows_in_redb(&node) > count);
@@ -759,7 +759,7 @@ fn deletion_goes_on_after_a_restart_at_any_step() {
 // Tests of outgoing snapshots.
 
 #[test]
-fn a_snapshot_is_one_moment_whatever_happens_meanwhile() {
+fn a_snapshot_is_unaffected_by_later_writes_and_checkpoints() {
     let disk = new_disk();
     let mut node = split_in_memory(&disk);
     assert_eq!(node.store.snapshot(CHILD).unwrap_err(), NoSnapshot::NotYet);
@@ -835,11 +835,11 @@ fn step(node: &mut Node, number: usize) -> bool {
             if !node.storage.is_settled(PARENT) {
                 node.checkpoint();
             }
-            node.bury(PARENT, 21);
+            node.write_tombstone(PARENT, 21);
         }
         9 => node.found(PARENT, ReplicaId(21)),
         10 => node.write(PARENT, 9, &[put("c", "8")], 0),
-        11 => node.bury(CHILD, 50),
+        11 => node.write_tombstone(CHILD, 50),
         _ => return false,
     }
     node.commit();
@@ -852,7 +852,7 @@ fn step(node: &mut Node, number: usize) -> bool {
 }
 
 /// Runs the script from step `from`, and records in `log` the contents of all groups before each step.
-fn live(disk: &Arc<SimDisk>, from: usize, log: &mut Vec<Seen>) {
+fn live(disk: &Arc<SimDisk>, from: usize, log: &mut Vec<GroupContents>) {
     let Ok(mut node) = Node::try_open(disk) else {
         return;
     };
@@ -908,9 +908,9 @@ fn a_power_cut_anywhere_in_a_long_life_loses_and_resurrects_nothing() {
 }
 
 #[test]
-fn another_birth_of_a_living_replica_is_refused() {
+fn a_second_creation_of_an_existing_replica_is_rejected() {
     let mut node = founded(&new_disk());
-    node.bear(birth_of(PARENT, replica(PARENT)));
+    node.create_replica(birth_of(PARENT, replica(PARENT)));
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| node.commit()));
     assert!(outcome.is_err());
 }

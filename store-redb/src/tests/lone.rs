@@ -14,9 +14,9 @@ pub(super) const GROUP: GroupId = GroupId(4);
 
 /// A completion sink that counts durable batches.
 #[derive(Default)]
-struct Acknowledged(AtomicU64);
+struct DurableCounter(AtomicU64);
 
-impl CompletionSink for Acknowledged {
+impl CompletionSink for DurableCounter {
     fn complete(&self, completion: Completion) {
         let is_batch = matches!(completion, Completion::Durable { .. });
         self.0.fetch_add(u64::from(is_batch), Ordering::Relaxed);
@@ -24,24 +24,24 @@ impl CompletionSink for Acknowledged {
 }
 
 /// A store with one worker and one group, which a test drives without threads.
-pub(super) struct Lone {
+pub(super) struct SingleGroupStore {
     pub(super) store: Store,
     pub(super) storage: WorkerStorage,
     pub(super) state: WorkerState,
-    sink: Arc<Acknowledged>,
+    sink: Arc<DurableCounter>,
     batches: u64,
     /// The index of the last entry submitted.
     pub(super) last: u64,
     applied: u64,
 }
 
-impl Lone {
+impl SingleGroupStore {
     /// Opens the store, and applies the entries that were committed before.
-    pub(super) fn open(disk: Arc<dyn Disk>) -> Result<Lone, OpenError> {
+    pub(super) fn open(disk: Arc<dyn Disk>) -> Result<SingleGroupStore, OpenError> {
         let opened = Store::open_on(disk, IDENTITY, options(1))?;
-        let sink = Arc::new(Acknowledged::default());
+        let sink = Arc::new(DurableCounter::default());
         opened.store.connect(vec![Arc::clone(&sink) as _]);
-        let mut lone = Lone {
+        let mut lone = SingleGroupStore {
             storage: opened.store.storage(0),
             state: opened.store.state(0),
             store: opened.store,

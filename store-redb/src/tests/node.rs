@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The keys and values of all groups, as reads return them.
-pub(super) type Seen = BTreeMap<GroupId, BTreeMap<Vec<u8>, Bytes>>;
+pub(super) type GroupContents = BTreeMap<GroupId, BTreeMap<Vec<u8>, Bytes>>;
 
 /// The test worker's state of one group.
 #[derive(Clone, Debug)]
@@ -192,12 +192,12 @@ impl Node {
                 base: CHILD_BASE,
                 ..birth_of(child, replica(child))
             };
-            self.bear(birth);
+            self.create_replica(birth);
         }
     }
 
     /// Adds the creation of a replica to the next batch.
-    pub(super) fn bear(&mut self, birth: Birth) {
+    pub(super) fn create_replica(&mut self, birth: Birth) {
         let group = Group {
             replica: birth.replica,
             applied: birth.base,
@@ -211,7 +211,7 @@ impl Node {
     }
 
     pub(super) fn found(&mut self, group: GroupId, replica: ReplicaId) {
-        self.bear(birth_of(group, replica));
+        self.create_replica(birth_of(group, replica));
     }
 
     /// Adds commands for the group's log to the next batch. The commit index is set `behind` entries before
@@ -283,7 +283,7 @@ impl Node {
     }
 
     /// Adds a tombstone to the next batch, which removes the group's replica.
-    pub(super) fn bury(&mut self, group: GroupId, lowest: u64) {
+    pub(super) fn write_tombstone(&mut self, group: GroupId, lowest: u64) {
         self.groups.remove(&group);
         self.next.tombstones.push(Tombstone {
             group,
@@ -382,7 +382,7 @@ impl Node {
         std::iter::from_fn(|| self.store.tidy_once().then_some(())).count()
     }
 
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn seen(&self) -> GroupContents {
         let groups = self.groups.keys();
         groups
             .map(|group| (*group, contents(&self.state, *group)))

@@ -1,7 +1,7 @@
 //! Tests offline inspection of stores that were killed, shut down cleanly or damaged, and checks that it does
 //! not modify the files.
 
-use super::lone::Lone;
+use super::lone::SingleGroupStore;
 use super::world::{Model, World};
 use crate::limits::{LOG_AT, LOG_RING_AT, MARKER_AT};
 use crate::testing::downgrade;
@@ -76,7 +76,7 @@ fn a_sound_file_is_sound_and_stays_as_it_is() {
 #[test]
 fn the_statistics_count_the_rows_exactly_where_none_is_hidden() {
     let disk = Arc::new(SimDisk::new());
-    let mut lone = Lone::open(Arc::clone(&disk) as _).unwrap();
+    let mut lone = SingleGroupStore::open(Arc::clone(&disk) as _).unwrap();
     (0..30).for_each(|key| lone.write(key, 100));
     lone.checkpoint();
     let counts = || {

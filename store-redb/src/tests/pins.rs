@@ -129,7 +129,11 @@ fn a_pin_outlasts_every_change_to_its_group_and_frees_its_data_when_dropped() {
             let staging = node.stage(&[("a", "installed")]);
             node.install(GROUP, staging, EntryId::new(2, 100));
         },
-        |node| [GROUP, CHILD].into_iter().for_each(|group| node.bury(group, 100)),
+        |node| {
+            [GROUP, CHILD]
+                .into_iter()
+                .for_each(|group| node.write_tombstone(group, 100))
+        },
     ];
     for (number, change) in changes.into_iter().enumerate() {
         change(&mut node);

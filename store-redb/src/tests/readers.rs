@@ -224,7 +224,7 @@ impl Drop for End<'_> {
 }
 
 #[test]
-fn who_reads_beside_checkpoints_finds_what_was_written() {
+fn reads_during_checkpoints_return_the_written_values() {
     let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
     match number("FLOTILLA_READERS_SEED") {
         Some(seed) => play(seed),

@@ -241,7 +241,7 @@ fn first(node: &Node, count: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn who_removes_from_the_front_does_not_walk_over_all_that_was_removed() {
+fn removing_keys_from_the_front_does_not_rescan_all_removed_keys() {
     const KEYS: usize = 3000;
     for is_in_redb in [false, true] {
         let mut node = Node::open();
@@ -265,7 +265,7 @@ fn who_removes_from_the_front_does_not_walk_over_all_that_was_removed() {
 }
 
 #[test]
-fn what_comes_and_goes_among_removed_keys_does_not_make_scans_walk_over_them_again() {
+fn writes_among_removed_keys_do_not_make_scans_visit_them_again() {
     const KEYS: usize = 3000;
     let mut node = Node::open();
     let key = |number: usize| format!("{:05}", number % KEYS).into_bytes();

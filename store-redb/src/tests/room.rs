@@ -1,7 +1,7 @@
 //! Tests backpressure. Writes within the capacity that `room` reports must fit even if no checkpoint runs,
 //! and the reserve must remain for hard states and replica creations.
 
-use super::lone::{GROUP, Lone};
+use super::lone::{GROUP, SingleGroupStore};
 use super::world::{IDENTITY, Random, command, options};
 use crate::limits::THROTTLE_PAUSE_MAX;
 use crate::{SimDisk, Store};
@@ -10,7 +10,7 @@ use multiraft::{EntryId, GroupId, RaftStorage};
 use std::sync::Arc;
 use std::time::Duration;
 
-impl Lone {
+impl SingleGroupStore {
     /// Simulates a worker's turn that accepts entries of up to `most` bytes while there is capacity. Returns
     /// the number accepted.
     fn fill_turn(&mut self, random: &mut Random, most: u64) -> usize {
@@ -46,10 +46,10 @@ impl Lone {
 }
 
 #[test]
-fn what_room_promises_is_written_and_the_reserve_takes_hard_states() {
+fn writes_within_the_reported_room_fit_and_hard_states_use_the_reserve() {
     for seed in 0..60 {
         let mut random = Random(seed);
-        let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+        let mut lone = SingleGroupStore::open(Arc::new(SimDisk::new())).unwrap();
         let most = [100, 3_000, 20_000][seed as usize % 3];
         for round in 0..4 {
             lone.fill(&mut random, most);
@@ -67,7 +67,7 @@ fn what_room_promises_is_written_and_the_reserve_takes_hard_states() {
 
 #[test]
 fn a_full_memtable_leaves_no_room_until_it_is_checkpointed() {
-    let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+    let mut lone = SingleGroupStore::open(Arc::new(SimDisk::new())).unwrap();
     lone.commit_all("the birth");
     let before = lone.storage.room().memory_bytes;
     assert_eq!(before, 48 << 10, "three times the limit");
@@ -83,7 +83,7 @@ fn a_full_memtable_leaves_no_room_until_it_is_checkpointed() {
 
 #[test]
 fn writes_are_slowed_down_gradually_before_they_are_refused() {
-    let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+    let mut lone = SingleGroupStore::open(Arc::new(SimDisk::new())).unwrap();
     lone.commit_all("the birth");
     let mut pauses = Vec::new();
     while lone.storage.room().memory_bytes > 0 {
@@ -107,7 +107,7 @@ fn writes_are_slowed_down_gradually_before_they_are_refused() {
 #[test]
 fn a_ring_that_stays_full_after_a_checkpoint_wants_another_one() {
     let mut random = Random(7);
-    let mut lone = Lone::open(Arc::new(SimDisk::new())).unwrap();
+    let mut lone = SingleGroupStore::open(Arc::new(SimDisk::new())).unwrap();
     lone.fill(&mut random, 3_000);
     lone.commit_all("what was taken");
     // The ring's tail stays one checkpoint behind, so this first checkpoint releases no space.
@@ -118,7 +118,7 @@ fn a_ring_that_stays_full_after_a_checkpoint_wants_another_one() {
 }
 
 #[test]
-fn workers_share_what_there_is() {
+fn workers_get_equal_shares_of_log_and_memory() {
     let room = |workers| {
         let opened = Store::open_on(Arc::new(SimDisk::new()), IDENTITY, options(workers)).unwrap();
         opened.store.storage(0).room()

@@ -186,7 +186,7 @@ fn a_flipped_bit_in_every_kind_of_page_and_record_is_found_within_a_pass() {
 
 /// Uses redb's integrity check as an independent oracle: the scrubber must find all damage that it finds.
 #[test]
-fn what_redb_finds_offline_the_scrubber_finds_online() {
+fn the_scrubber_finds_all_damage_that_redb_finds_offline() {
     let (disk, world) = node();
     let engine = world.store().engine();
     let stride = if is_thorough() { 331 } else { 2_477 };
@@ -300,7 +300,7 @@ fn a_sound_file_under_load_gives_no_false_alarm() {
 
 /// A disk wrapper that blocks the scrubber's thread once, just before it reads a given range.
 #[derive(Debug)]
-struct Gated {
+struct GatedDisk {
     disk: SimDisk,
     gate: Mutex<Option<Gate>>,
 }
@@ -314,7 +314,7 @@ struct Gate {
 
 const SCRUBBER: &str = "scrubber";
 
-impl Disk for Gated {
+impl Disk for GatedDisk {
     fn bytes(&self) -> io::Result<u64> {
         self.disk.bytes()
     }
@@ -352,9 +352,9 @@ impl Disk for Gated {
 /// The scrubber is paused after it has learned the expected checksum of a page or a record. The ring wraps
 /// around and redb reuses its pages several times before the read, which must not be reported as damage.
 #[test]
-fn what_is_overwritten_before_it_is_read_is_no_damage() {
+fn data_overwritten_during_a_scrub_is_not_reported_as_damage() {
     for place in [BLOCK_BYTES..LOG_AT, LOG_RING_AT..u64::MAX] {
-        let disk = Arc::new(Gated {
+        let disk = Arc::new(GatedDisk {
             disk: SimDisk::new(),
             gate: Mutex::default(),
         });

@@ -3,7 +3,7 @@
 //! The store must reject growth while all accepted writes still fit, and deletes must always free space. No
 //! write may find the disk full, unless another program takes the space just after the store has checked it.
 
-use super::lone::{GROUP, Lone};
+use super::lone::{GROUP, SingleGroupStore};
 use super::world::{IDENTITY, Random, options, run};
 use crate::testing::command;
 use crate::{Closed, Disk, DiskSpace, ExitReason, OpenError, Options, SimDisk, Staging, Store};
@@ -20,7 +20,7 @@ const MIB: u64 = 1 << 20;
 
 /// A simulated disk of limited capacity. Holes in the file take no space.
 #[derive(Debug)]
-struct Small {
+struct SmallDisk {
     inner: SimDisk,
     capacity: AtomicU64,
     pages: Mutex<BTreeSet<u64>>,
@@ -30,9 +30,9 @@ struct Small {
     can_punch: AtomicBool,
 }
 
-impl Small {
-    fn new(capacity: u64) -> Arc<Small> {
-        Arc::new(Small {
+impl SmallDisk {
+    fn new(capacity: u64) -> Arc<SmallDisk> {
+        Arc::new(SmallDisk {
             inner: SimDisk::new(),
             capacity: AtomicU64::new(capacity),
             pages: Mutex::default(),
@@ -81,7 +81,7 @@ impl Small {
     }
 }
 
-impl Disk for Small {
+impl Disk for SmallDisk {
     fn bytes(&self) -> io::Result<u64> {
         self.inner.bytes()
     }
@@ -124,11 +124,11 @@ impl Disk for Small {
     }
 }
 
-fn space_of(lone: &Lone) -> Space {
+fn space_of(lone: &SingleGroupStore) -> Space {
     lone.storage.room().space
 }
 
-fn takes_deletes(lone: &Lone) -> bool {
+fn takes_deletes(lone: &SingleGroupStore) -> bool {
     let room = lone.storage.room();
     room.space != Space::Gone && room.memory_bytes > 0
 }
@@ -139,7 +139,7 @@ fn noise(random: &mut Random, length: u64) -> Bytes {
 }
 
 /// Runs a checkpoint if one is due, and all steps of the merge thread.
-fn work(lone: &mut Lone) {
+fn work(lone: &mut SingleGroupStore) {
     lone.try_checkpoint();
     let steps = (0..10_000).take_while(|_| lone.store.tidy_once()).count();
     assert!(
@@ -150,7 +150,7 @@ fn work(lone: &mut Lone) {
 }
 
 /// Writes values of up to `most` bytes to random keys until growth is refused. Returns the keys.
-fn fill_disk(lone: &mut Lone, random: &mut Random, most: u64) -> BTreeSet<u64> {
+fn fill_disk(lone: &mut SingleGroupStore, random: &mut Random, most: u64) -> BTreeSet<u64> {
     let mut keys = BTreeSet::new();
     while space_of(lone) == Space::Ample {
         let (key, length) = (random.below(100_000), 1 + random.below(most));
@@ -166,8 +166,8 @@ fn fill_disk(lone: &mut Lone, random: &mut Random, most: u64) -> BTreeSet<u64> {
 #[test]
 fn a_disk_can_be_filled_and_emptied_again_and_again() {
     for (seed, most) in [(0, 700), (1, 3_000), (2, 20_000)] {
-        let disk = Small::new(4 * MIB);
-        let mut lone = Lone::open(disk.clone()).unwrap();
+        let disk = SmallDisk::new(4 * MIB);
+        let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
         let mut random = Random(seed);
         for round in 0..2 {
             let keys = fill_disk(&mut lone, &mut random, most);
@@ -200,9 +200,9 @@ fn a_disk_can_be_filled_and_emptied_again_and_again() {
 
 #[test]
 fn a_file_system_without_holes_can_be_filled_and_emptied() {
-    let disk = Small::new(4 * MIB);
+    let disk = SmallDisk::new(4 * MIB);
     disk.can_punch.store(false, Ordering::Relaxed);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     for key in fill_disk(&mut lone, &mut Random(0), 3_000) {
         assert!(takes_deletes(&lone), "{:?}", lone.store.stats());
         lone.write(key, 0);
@@ -265,8 +265,8 @@ fn deletes_are_accepted_below_the_reserve_once_merges_have_nothing_to_free() {
 /// Entries in the ring need no disk space once they are applied and truncated.
 #[test]
 fn overwrites_of_one_key_never_run_out_of_space() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let disk = SmallDisk::new(8 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     disk.resize(disk.used() + lone.store.engine().needed() + 96 * PAGE);
     for _ in 0..400 {
         lone.write(1, 3_000);
@@ -278,8 +278,8 @@ fn overwrites_of_one_key_never_run_out_of_space() {
 
 #[test]
 fn entries_that_do_not_fit_into_the_cold_table_stay_in_the_ring() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let disk = SmallDisk::new(8 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     for key in 0..12 {
         // The entry is never applied, so it is never truncated.
         lone.submit(None, None, vec![command(1, lone.last + 1, key, 8_000)]);
@@ -306,8 +306,8 @@ fn entries_that_do_not_fit_into_the_cold_table_stay_in_the_ring() {
 
 #[test]
 fn long_keys_take_no_more_than_the_bound() {
-    let disk = Small::new(6 * MIB);
-    let (mut lone, mut random) = (Lone::open(disk.clone()).unwrap(), Random(3));
+    let disk = SmallDisk::new(6 * MIB);
+    let (mut lone, mut random) = (SingleGroupStore::open(disk.clone()).unwrap(), Random(3));
     while space_of(&lone) == Space::Ample {
         let key = [&[7; 4_000][..], &noise(&mut random, 8)].concat();
         let length = random.below(30_000);
@@ -320,8 +320,8 @@ fn long_keys_take_no_more_than_the_bound() {
 
 #[test]
 fn a_checkpoint_that_may_not_fit_waits_and_nothing_is_lost() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let disk = SmallDisk::new(8 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     (0..60).for_each(|key| lone.write(key, 3_000));
     disk.resize(disk.used() + PAGE); // Another program takes the remaining space.
     lone.store.look_at_space();
@@ -332,11 +332,11 @@ fn a_checkpoint_that_may_not_fit_waits_and_nothing_is_lost() {
     assert_eq!(disk.refused(), 0, "nothing was tried in vain");
     let lone = {
         drop(lone);
-        Lone::open(disk.clone()).unwrap()
+        SingleGroupStore::open(disk.clone()).unwrap()
     };
     assert_eq!(space_of(&lone), Space::Gone, "as before");
     assert!((0..60).all(|key| lone.state.get(GROUP, &u64::to_be_bytes(key)).is_some()));
-    let Lone {
+    let SingleGroupStore {
         store,
         storage,
         state,
@@ -345,16 +345,16 @@ fn a_checkpoint_that_may_not_fit_waits_and_nothing_is_lost() {
     drop((storage, state));
     assert_eq!(store.close(), Closed::WithLog, "a clean stop keeps the log");
     disk.resize(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     assert_eq!(space_of(&lone), Space::Ample);
     lone.checkpoint();
     assert!((0..60).all(|key| lone.state.get(GROUP, &u64::to_be_bytes(key)).is_some()));
 }
 
 #[test]
-fn a_disk_that_fills_up_behind_our_back_ends_the_process_and_the_next_one_only_reads() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+fn a_disk_filled_by_others_ends_the_process_and_the_next_start_only_reads() {
+    let disk = SmallDisk::new(8 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     (0..60).for_each(|key| lone.write(key, 3_000));
     lone.store.want_checkpoint();
     disk.resize(disk.used());
@@ -364,7 +364,7 @@ fn a_disk_that_fills_up_behind_our_back_ends_the_process_and_the_next_one_only_r
     assert!(disk.refused() > 0);
     disk.stolen.store(0, Ordering::Relaxed);
     drop(lone);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     assert_eq!(space_of(&lone), Space::Gone);
     assert!((0..60).all(|key| lone.state.get(GROUP, &u64::to_be_bytes(key)).is_some()));
     disk.resize(8 * MIB);
@@ -375,7 +375,7 @@ fn a_disk_that_fills_up_behind_our_back_ends_the_process_and_the_next_one_only_r
 
 #[test]
 fn a_new_node_is_refused_when_its_ring_does_not_fit() {
-    let disk = Small::new(MIB);
+    let disk = SmallDisk::new(MIB);
     let refused = Store::open_on(disk.clone(), IDENTITY, options(1)).unwrap_err();
     assert!(
         matches!(refused, OpenError::NoSpace { free: MIB, .. }),
@@ -386,8 +386,8 @@ fn a_new_node_is_refused_when_its_ring_does_not_fit() {
 
 #[test]
 fn the_log_has_its_space_from_the_start() {
-    let disk = Small::new(4 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let disk = SmallDisk::new(4 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     disk.resize(disk.used() + PAGE);
     lone.store.look_at_space();
     for term in 1..200 {
@@ -406,9 +406,9 @@ fn the_log_has_its_space_from_the_start() {
 }
 
 /// Returns a node whose disk space is at the level `Short`, with its disk and the keys that it has written.
-fn short() -> (Arc<Small>, Lone, BTreeSet<u64>) {
-    let disk = Small::new(4 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+fn short() -> (Arc<SmallDisk>, SingleGroupStore, BTreeSet<u64>) {
+    let disk = SmallDisk::new(4 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     let keys = fill_disk(&mut lone, &mut Random(1), 1_500);
     lone.checkpoint();
     lone.store.look_at_space();
@@ -435,11 +435,11 @@ fn a_short_disk_takes_no_snapshot_and_wants_small_checkpoints() {
 #[test]
 fn deletes_on_a_short_disk_are_flushed_at_once() {
     let (disk, mut lone, keys) = short();
-    let hurried = |lone: &mut Lone| {
+    let hurried = |lone: &mut SingleGroupStore| {
         lone.store.look_at_space();
         disk.resize(disk.used() + lone.store.engine().needed() - 1);
         lone.store.look_at_space();
-        lone.store.engine().hurry_checkpoint();
+        lone.store.engine().start_early_checkpoint();
         lone.try_checkpoint()
     };
     let rounds = (0..9).take_while(|_| hurried(&mut lone)).count();
@@ -450,11 +450,11 @@ fn deletes_on_a_short_disk_are_flushed_at_once() {
 }
 
 #[test]
-fn an_ample_disk_is_not_hurried_and_a_look_reads_nothing() {
-    let disk = Small::new(64 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+fn an_ample_disk_gets_no_early_checkpoint_and_a_space_check_reads_nothing() {
+    let disk = SmallDisk::new(64 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     (0..5).for_each(|key| lone.write(key, 100));
-    lone.store.engine().hurry_checkpoint();
+    lone.store.engine().start_early_checkpoint();
     assert!(!lone.try_checkpoint());
     let reads = disk.inner.reads();
     disk.resize(disk.used());
@@ -464,8 +464,8 @@ fn an_ample_disk_is_not_hurried_and_a_look_reads_nothing() {
 
 #[test]
 fn a_checkpoint_that_does_not_fit_ends_the_snapshots_that_are_read() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+    let disk = SmallDisk::new(8 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     (0..60).for_each(|key| lone.write(key, 3_000));
     (0..2).for_each(|_| lone.checkpoint());
     let mut snapshot = lone.store.snapshot(GROUP).unwrap();
@@ -479,9 +479,9 @@ fn a_checkpoint_that_does_not_fit_ends_the_snapshots_that_are_read() {
 }
 
 #[test]
-fn what_is_in_memory_counts_before_the_next_look() {
-    let disk = Small::new(8 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
+fn unflushed_writes_count_against_the_space_before_the_next_check() {
+    let disk = SmallDisk::new(8 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
     disk.resize(disk.used() + lone.store.engine().needed() + 16 * PAGE);
     lone.store.look_at_space();
     assert_eq!(space_of(&lone), Space::Ample);
@@ -495,8 +495,8 @@ fn what_is_in_memory_counts_before_the_next_look() {
 
 #[test]
 fn a_snapshot_that_does_not_fit_is_rejected_and_its_space_returned() {
-    let disk = Small::new(4 * MIB);
-    let (mut lone, mut random) = (Lone::open(disk.clone()).unwrap(), Random(1));
+    let disk = SmallDisk::new(4 * MIB);
+    let (mut lone, mut random) = (SingleGroupStore::open(disk.clone()).unwrap(), Random(1));
     let (before, mut staging) = (disk.used(), lone.store.stage().unwrap());
     for key in (0..400_u64).take_while(|_| space_of(&lone) == Space::Ample) {
         staging
@@ -523,7 +523,7 @@ fn a_snapshot_that_does_not_fit_is_rejected_and_its_space_returned() {
 fn a_short_disk_takes_a_snapshot_that_is_smaller_than_the_state_it_replaces() {
     let (disk, mut lone, _) = short();
     let mut random = Random(2);
-    let mut stage = |lone: &Lone, group, rows: u64| {
+    let mut stage = |lone: &SingleGroupStore, group, rows: u64| {
         let mut staging = Staging::begin(Arc::clone(lone.store.engine()), Some(group)).unwrap();
         let rows = (0..rows).map(|key| (key.to_be_bytes().to_vec().into(), noise(&mut random, 1000)));
         staging.offer(rows.collect()).unwrap();
@@ -542,8 +542,8 @@ fn a_short_disk_takes_a_snapshot_that_is_smaller_than_the_state_it_replaces() {
 
 #[test]
 fn a_snapshot_that_is_larger_than_the_state_it_replaces_may_not_use_the_reserve() {
-    let disk = Small::new(4 * MIB);
-    let (mut lone, mut random) = (Lone::open(disk.clone()).unwrap(), Random(2));
+    let disk = SmallDisk::new(4 * MIB);
+    let (mut lone, mut random) = (SingleGroupStore::open(disk.clone()).unwrap(), Random(2));
     lone.write(0, 1);
     lone.state.put(GROUP, b"key", noise(&mut random, 10_000));
     lone.checkpoint();
@@ -560,7 +560,10 @@ fn a_snapshot_that_is_larger_than_the_state_it_replaces_may_not_use_the_reserve(
 
 #[test]
 fn snapshots_that_arrive_together_add_no_runs() {
-    let (lone, mut random) = (Lone::open(Small::new(64 * MIB)).unwrap(), Random(1));
+    let (lone, mut random) = (
+        SingleGroupStore::open(SmallDisk::new(64 * MIB)).unwrap(),
+        Random(1),
+    );
     let mut stagings = [(); 2].map(|()| lone.store.stage().unwrap());
     for key in 0..20_u64 {
         for staging in &mut stagings {
@@ -575,7 +578,7 @@ fn snapshots_that_arrive_together_add_no_runs() {
 
 #[test]
 fn values_that_shrink_to_nothing_are_not_merged_for_ever() {
-    let mut lone = Lone::open(Small::new(64 * MIB)).unwrap();
+    let mut lone = SingleGroupStore::open(SmallDisk::new(64 * MIB)).unwrap();
     for key in 0..200 {
         lone.write(key, 2_000);
         work(&mut lone);
@@ -583,14 +586,14 @@ fn values_that_shrink_to_nothing_are_not_merged_for_ever() {
 }
 
 #[test]
-fn changes_of_space_are_told_once_each() {
+fn each_change_of_space_is_reported_once() {
     let told = Arc::new(Mutex::new(Vec::new()));
     let tap = Arc::clone(&told);
     let options = Options {
         on_space: Some(Arc::new(move |space| tap.lock().unwrap().push(space))),
         ..options(1)
     };
-    let disk = Small::new(8 * MIB);
+    let disk = SmallDisk::new(8 * MIB);
     let opened = Store::open_on(disk.clone(), IDENTITY, options).unwrap();
     for capacity in [8 * MIB, disk.used() + PAGE, disk.used() + PAGE, 8 * MIB, 8 * MIB] {
         disk.resize(capacity);
@@ -601,9 +604,9 @@ fn changes_of_space_are_told_once_each() {
 
 #[test]
 fn a_short_disk_aborts_only_the_pins_that_hold_replaced_data() {
-    let disk = Small::new(64 * MIB);
-    let mut lone = Lone::open(disk.clone()).unwrap();
-    let overwrite = |lone: &mut Lone, length| {
+    let disk = SmallDisk::new(64 * MIB);
+    let mut lone = SingleGroupStore::open(disk.clone()).unwrap();
+    let overwrite = |lone: &mut SingleGroupStore, length| {
         (0..20).for_each(|key| lone.write(key, length));
         lone.checkpoint();
         work(lone);
@@ -626,10 +629,13 @@ fn a_short_disk_aborts_only_the_pins_that_hold_replaced_data() {
 
 #[test]
 fn threads_and_spare_disk_space_limit_a_batch_of_merges() {
-    let disk = Small::new(1000 * MIB);
-    let (mut lone, mut random) = (Lone::open(Arc::clone(&disk) as _).unwrap(), Random::new(1));
+    let disk = SmallDisk::new(1000 * MIB);
+    let (mut lone, mut random) = (
+        SingleGroupStore::open(Arc::clone(&disk) as _).unwrap(),
+        Random::new(1),
+    );
     let engine = Arc::clone(lone.store.engine());
-    let mut overwrite = |lone: &mut Lone| {
+    let mut overwrite = |lone: &mut SingleGroupStore| {
         for key in (0..300_u64).map(u64::to_be_bytes) {
             lone.state.put(GROUP, &key, noise(&mut random, 500));
         }

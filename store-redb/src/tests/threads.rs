@@ -128,7 +128,7 @@ pub(super) fn batch(group: GroupId, number: u64, entries: u64) -> LogBatch {
 }
 
 #[test]
-fn a_full_ring_waits_for_checkpoints_and_goes_on() {
+fn a_full_ring_waits_for_checkpoints_and_continues() {
     let options = || options(WORKERS);
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node");

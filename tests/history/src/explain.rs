@@ -179,9 +179,9 @@ fn bar(one: &Operation, from: u64, to: u64) -> String {
 }
 
 /// A time in nanoseconds, displayed as seconds with microsecond precision.
-struct At(u64);
+struct DisplayTime(u64);
 
-impl fmt::Display for At {
+impl fmt::Display for DisplayTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -196,9 +196,14 @@ impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "client {} {} ", self.client, self.ask)?;
         match self.outcome {
-            Outcome::Answered(at, answer) => write!(f, "-> {answer} ({} s to {} s)", At(self.called), At(at)),
-            Outcome::Refused => write!(f, "-> refused ({} s)", At(self.called)),
-            Outcome::Unknown => write!(f, "-> unknown ({} s)", At(self.called)),
+            Outcome::Answered(at, answer) => write!(
+                f,
+                "-> {answer} ({} s to {} s)",
+                DisplayTime(self.called),
+                DisplayTime(at)
+            ),
+            Outcome::Refused => write!(f, "-> refused ({} s)", DisplayTime(self.called)),
+            Outcome::Unknown => write!(f, "-> unknown ({} s)", DisplayTime(self.called)),
         }
     }
 }

@@ -42,7 +42,7 @@ fn finding(operations: &[Operation]) -> Finding {
 
 /// Changes the answer, time or outcome of one random operation. The new one is usually wrong, but may happen
 /// to be valid.
-fn spoil(rng: &mut Rng, operations: &mut [Operation]) {
+fn mutate(rng: &mut Rng, operations: &mut [Operation]) {
     let (at, other) = (rng.index(operations.len()), rng.index(operations.len()));
     let one = operations[at];
     let Outcome::Answered(end, answer) = one.outcome else {
@@ -104,7 +104,7 @@ fn agree_with_the_definition(name: &str, shape: Shape, count: u64) -> (u64, u64)
         let mut rng = Rng::new(seed).fork(name);
         let mut operations = drawn(&mut rng, &shape);
         let spoiled = rng.below(5);
-        (0..spoiled).for_each(|_| spoil(&mut rng, &mut operations));
+        (0..spoiled).for_each(|_| mutate(&mut rng, &mut operations));
         let expected = brute::has_order(&operations);
         assert!(
             expected || spoiled > 0,
@@ -129,7 +129,7 @@ fn agree_with_the_definition(name: &str, shape: Shape, count: u64) -> (u64, u64)
 }
 
 #[test]
-fn any_operations_are_judged_as_the_definition_says() {
+fn the_checker_agrees_with_the_definition_for_all_operations() {
     let (ordered, impossible) = agree_with_the_definition("all", SMALL, 10_000);
     let long = Shape {
         clients: 2,
@@ -146,7 +146,7 @@ fn any_operations_are_judged_as_the_definition_says() {
 }
 
 #[test]
-fn registers_are_judged_by_zones_as_the_definition_says() {
+fn the_zone_checker_agrees_with_the_definition_for_registers() {
     let shape = Shape {
         only_registers: true,
         ..SMALL
@@ -160,7 +160,7 @@ fn registers_are_judged_by_zones_as_the_definition_says() {
 }
 
 #[test]
-fn pipelines_are_judged_as_the_definition_says() {
+fn the_checker_agrees_with_the_definition_for_pipelines() {
     let shape = Shape {
         clients: 2,
         operations: 3,
@@ -182,7 +182,7 @@ fn pipelines_are_judged_as_the_definition_says() {
 }
 
 #[test]
-fn what_a_client_asked_first_takes_effect_first() {
+fn the_requests_of_one_client_take_effect_in_order() {
     let (first, second) = (put(1, 1, 10), put(2, 2, 10));
     assert_eq!(finding(&[first, second, get(2, 20, 30)]), Finding::Ordered);
     assert_eq!(finding(&[first, second, get(1, 20, 30)]), Finding::Impossible);
@@ -212,7 +212,7 @@ fn zones_and_search_agree_on_longer_registers() {
         };
         let mut rng = Rng::new(seed).fork("longer");
         let mut operations = drawn(&mut rng, &shape);
-        (0..rng.below(4)).for_each(|_| spoil(&mut rng, &mut operations));
+        (0..rng.below(4)).for_each(|_| mutate(&mut rng, &mut operations));
         let by_zones = zones::order(&operations).expect("registers");
         assert_eq!(
             search::order(&operations, Limits::default()),
@@ -390,7 +390,7 @@ fn many_unknown_increments_do_not_explode() {
 }
 
 #[test]
-fn what_was_acknowledged_must_be_there_at_the_end() {
+fn an_acknowledged_write_that_is_missing_at_the_end_is_a_loss() {
     let kept = [put(1, 10, 20), put(2, 30, 40), get(2, 100, 110)];
     assert_eq!(losses(&kept, 100), []);
     let concurrent = [put(1, 10, 35), put(2, 30, 40), get(1, 100, 110)];
@@ -406,7 +406,7 @@ fn what_was_acknowledged_must_be_there_at_the_end() {
 }
 
 #[test]
-fn counts_lie_between_what_was_acknowledged_and_what_was_asked_for() {
+fn a_counter_lies_between_its_acknowledged_and_requested_increments() {
     let add = |called: u64, outcome| operation(1, called, Ask::Add(1), outcome);
     let known = |n: i64| {
         add(

@@ -91,7 +91,7 @@ pub(super) fn order(operations: &[Operation]) -> Option<Finding> {
         return Some(Finding::Impossible);
     }
     absence.first_end = None; // The key's initial absence precedes all operations.
-    Some(Left::new(absence, zones, pipelined).take_all())
+    Some(UnplacedValues::new(absence, zones, pipelined).take_all())
 }
 
 /// Returns the pairs of value numbers that are ordered because one client sent their operations in that order
@@ -124,7 +124,7 @@ fn pipelined(operations: &[Operation], values: &BTreeMap<i64, Zone>) -> Option<B
 }
 
 /// The values that have no place in the order yet.
-struct Left {
+struct UnplacedValues {
     zones: Vec<Zone>,
     by_end: BTreeSet<(Option<u64>, usize)>,
     by_start: BTreeSet<(Option<u64>, usize)>,
@@ -136,11 +136,11 @@ struct Left {
     version: u64,
 }
 
-impl Left {
-    fn new(absence: Zone, values: Vec<Zone>, pairs: BTreeSet<(usize, usize)>) -> Left {
+impl UnplacedValues {
+    fn new(absence: Zone, values: Vec<Zone>, pairs: BTreeSet<(usize, usize)>) -> UnplacedValues {
         let zones: Vec<Zone> = std::iter::once(absence).chain(values).collect();
         let numbered = || zones.iter().enumerate();
-        Left {
+        UnplacedValues {
             by_end: numbered()
                 .map(|(number, zone)| (zone.first_end, number))
                 .collect(),

@@ -3,7 +3,7 @@
 
 use super::bugs::Bug;
 use super::clock::MS;
-use super::options::{Every, Options};
+use super::options::{Options, Recurrence};
 use super::trouble::Phase;
 use super::world::World;
 use multiraft::{GroupId, MemberChange, Membership, NodeId, ReplicaId};
@@ -44,7 +44,7 @@ impl Options {
     pub(super) fn provoke_stuck(&mut self, bug: Option<Bug>) {
         let every = |millis| {
             let (gap, length) = (millis * MS, millis * MS);
-            Some(Every { gap, length })
+            Some(Recurrence { gap, length })
         };
         match bug {
             Some(Bug::FreezeWakesNobody) => (self.groups, self.merges) = (self.groups.max(4), every(60)),
@@ -97,7 +97,7 @@ impl World {
         let group = self.plan.rng().pick(&self.members.groups());
         let homes = self.homes(group);
         let node = self.plan.rng().pick(&homes);
-        let mut others: BTreeSet<NodeId> = self.living().into_iter().collect();
+        let mut others: BTreeSet<NodeId> = self.remaining_nodes().into_iter().collect();
         others.remove(&node);
         if homes.len() > others.len() || !self.is_quorum(&others) || !self.node(node).is_up() {
             return false;
@@ -128,7 +128,7 @@ impl World {
             return;
         }
         let Some(leader) = self.leader(group) else { return };
-        let mut fresh = self.living();
+        let mut fresh = self.remaining_nodes();
         fresh.retain(|node| !known.contains(node));
         let changes = next_changes(&self.members.latest(group).1, absent, &fresh);
         self.request_change(leader, group, changes);

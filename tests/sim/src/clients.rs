@@ -20,16 +20,16 @@ const DOUBLINGS_MAX: u32 = 3;
 
 /// The queue into which workers put their answers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Answered(Arc<Mutex<Vec<(u64, Outcome)>>>);
+pub(super) struct AnswerQueue(Arc<Mutex<Vec<(u64, Outcome)>>>);
 
-impl Answered {
+impl AnswerQueue {
     /// Returns the answers since the last call.
     pub(super) fn take(&self) -> Vec<(u64, Outcome)> {
         std::mem::take(&mut *self.0.lock().expect("one thread runs the world"))
     }
 }
 
-impl AnswerSink for Answered {
+impl AnswerSink for AnswerQueue {
     fn answer(&self, number: u64, outcome: Outcome) {
         self.0
             .lock()

@@ -40,7 +40,7 @@ impl Time {
     }
 
     /// Returns the time on a clock that runs `times` times as fast.
-    pub(super) fn hastened(&self, times: u32) -> std::time::Instant {
+    pub(super) fn sped_up(&self, times: u32) -> std::time::Instant {
         *BEGINNING + (self.instant() - *BEGINNING) * times
     }
 }

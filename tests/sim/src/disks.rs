@@ -5,7 +5,7 @@ use super::bugs::Bug;
 use super::clock::{MS, Nanos, US};
 use super::disk::{Ledger, Medium, Model, NodeFile, Work};
 use super::options::{DiskKind, Options};
-use super::schedule::{Happening, Place};
+use super::schedule::{Place, WorldEvent};
 use super::world::World;
 use flotilla_history::rng::Rng;
 use multiraft::{Completion, Control, Event, GroupWrite, Membership, NodeId, Payload, ReplicaId};
@@ -22,15 +22,15 @@ impl World {
         let news = ledger.lock().take_news();
         for batch in &news.batches {
             for birth in &batch.births {
-                self.checkers.on_born(place.node, birth);
+                self.checkers.on_created(place.node, birth);
                 if birth.split.is_some() {
-                    self.members.on_born(birth.group, birth.membership.clone());
+                    self.members.on_created(birth.group, birth.membership.clone());
                 }
             }
             for (write, after) in batch.writes.iter().zip(&batch.after) {
                 self.checkers.on_written(place.node, write, *after);
                 if self.bug == Some(Bug::NodeBuriesEarly) {
-                    self.bury_early(place, write);
+                    self.remove_early(place, write);
                 }
             }
             for install in &batch.installs {
@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Destroys a replica that has just appended a membership that excludes it (`Bug::NodeBuriesEarly`).
-    fn bury_early(&mut self, place: Place, write: &GroupWrite) {
+    fn remove_early(&mut self, place: Place, write: &GroupWrite) {
         let replica = write.replica;
         let mut memberships = write.entries.iter().filter_map(|entry| match &entry.payload {
             Payload::Membership(membership) => Some(membership),
@@ -73,7 +73,7 @@ impl World {
     pub(super) fn set_to_work(&mut self, place: Place) {
         for work in self.node(place.node).medium.begin(place.worker) {
             let at = self.now + self.length(place.node, work);
-            self.schedule.push(at, Happening::Worked(place, work));
+            self.schedule.push(at, WorldEvent::Worked(place, work));
         }
         self.hand_out(place.node);
     }
@@ -108,7 +108,7 @@ impl World {
 
     /// Completes a disk operation whose time has elapsed.
     pub(super) fn worked(&mut self, place: Place, work: Work) {
-        let again = |place| Happening::Worked(place, work);
+        let again = |place| WorldEvent::Worked(place, work);
         if self.is_absent(place, again) || self.hangs(place, again) {
             return;
         }
@@ -121,7 +121,7 @@ impl World {
         let before = (work == Work::Tidy).then(|| self.node(place.node).medium.run_stats());
         if !self.node(place.node).medium.end(place.worker, work) {
             let at = self.now + self.length(place.node, work);
-            return self.schedule.push(at, Happening::Worked(place, work));
+            return self.schedule.push(at, WorldEvent::Worked(place, work));
         }
         match work {
             Work::Sync => self.totals.syncs += 1,
@@ -148,7 +148,7 @@ impl World {
 
     /// Delivers the disk's completions to the workers.
     fn hand_out(&mut self, node: NodeId) {
-        while let Some((worker, completion)) = self.node(node).medium.tell() {
+        while let Some((worker, completion)) = self.node(node).medium.next_completion() {
             self.complete(node, worker, completion);
         }
     }

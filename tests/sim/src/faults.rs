@@ -1,7 +1,7 @@
 //! The fault plan, which decides what breaks next, where and for how long. The world carries the faults out.
 
 use super::clock::{MS, Nanos};
-use super::options::{Every, Options};
+use super::options::{Options, Recurrence};
 use flotilla_history::rng::Rng;
 use multiraft::NodeId;
 
@@ -74,7 +74,7 @@ impl Plan {
         }
     }
 
-    fn every(&self, fault: Fault) -> Option<Every> {
+    fn every(&self, fault: Fault) -> Option<Recurrence> {
         match fault {
             Fault::Crash => self.options.crashes,
             Fault::Partition => self.options.partitions,

@@ -4,7 +4,7 @@
 use super::bandwidth::SlowLink;
 use super::bugs::Bug;
 use super::clock::{MS, Nanos};
-use super::options::{Every, Options, draw_raft};
+use super::options::{Options, Recurrence, draw_raft};
 use flotilla_history::rng::Rng;
 use std::fmt;
 
@@ -12,33 +12,33 @@ use std::fmt;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hazards {
     /// The lane of entries from one node to another is full.
-    pub(super) full_lanes: Option<Every>,
+    pub(super) full_lanes: Option<Recurrence>,
     /// The links to one node have little bandwidth.
     pub(super) slow_link: Option<SlowLink>,
     /// A disk neither writes nor reads.
-    pub(super) hangs: Option<Every>,
+    pub(super) hangs: Option<Recurrence>,
     /// The share of hangs, in permille, that last until the faults end.
     pub(super) lasting_hangs: u64,
     /// Control requests that hosts and operators may send at any time.
-    pub(super) orders: Option<Every>,
+    pub(super) orders: Option<Recurrence>,
     /// A wall clock is set, to the right time or wrong by up to an hour.
-    pub(super) steps: Option<Every>,
+    pub(super) steps: Option<Recurrence>,
     /// All nodes restart at once, and a minority has a wrong wall clock (`wrong_clocks.rs`).
     pub(super) wrong_clocks: bool,
     /// A monotonic clock stops. This is disabled in runs that depend on clock rates, through leases or
     /// bounded-staleness reads.
-    pub(super) halts: Option<Every>,
+    pub(super) halts: Option<Recurrence>,
     /// Disks are rolled back. The events alternate between copying a disk and restarting on the copy.
-    pub(super) old_disks: Option<Every>,
+    pub(super) old_disks: Option<Recurrence>,
     /// Whether nodes forget how many records their peers' disks held, and so accept a rolled-back disk.
     pub(super) forgets: bool,
     /// Alternative options. Each restart uses either these or the original ones.
-    pub(super) revised: Option<Box<Revised>>,
+    pub(super) revised: Option<Box<RestartOptions>>,
 }
 
 /// The options that a restart may change.
 #[derive(Clone, Debug)]
-pub(super) struct Revised {
+pub(super) struct RestartOptions {
     workers: u64,
     raft: raft_core::Options,
     restless: u64,
@@ -52,13 +52,13 @@ impl Hazards {
         let mut links = rng.fork("slow link");
         Hazards {
             slow_link: Some(SlowLink::draw(&mut links)).filter(|_| links.chance(300)),
-            full_lanes: Every::draw(&mut rng, 500, (30, 300), (1, 8)),
-            hangs: Every::draw(&mut rng, 400, (300, 1000), (1, 24)),
+            full_lanes: Recurrence::draw(&mut rng, 500, (30, 300), (1, 8)),
+            hangs: Recurrence::draw(&mut rng, 400, (300, 1000), (1, 24)),
             lasting_hangs: rng.pick(&[0, 100, 300]),
-            orders: Every::draw(&mut rng, 500, (20, 300), (1, 1)),
-            steps: Every::draw(&mut rng, 400, (100, 600), (1, 1)),
-            halts: Every::draw(&mut rng, 400, (150, 600), (1, 8)),
-            old_disks: Every::draw(&mut rng, 300, (150, 500), (1, 8)),
+            orders: Recurrence::draw(&mut rng, 500, (20, 300), (1, 1)),
+            steps: Recurrence::draw(&mut rng, 400, (100, 600), (1, 1)),
+            halts: Recurrence::draw(&mut rng, 400, (150, 600), (1, 8)),
+            old_disks: Recurrence::draw(&mut rng, 300, (150, 500), (1, 8)),
             forgets: rng.chance(70),
             wrong_clocks: rng.fork("wrong clocks").chance(500),
             revised: None,
@@ -78,7 +78,7 @@ impl Hazards {
         }
         if bug == Some(Bug::GateTakesOldDisks) {
             let (gap, length) = (150 * MS, 100 * MS);
-            self.old_disks = Some(Every { gap, length });
+            self.old_disks = Some(Recurrence { gap, length });
         }
     }
 
@@ -103,7 +103,7 @@ impl fmt::Display for Hazards {
         ];
         faults
             .iter()
-            .try_for_each(|(name, every)| Every::show(f, name, *every))?;
+            .try_for_each(|(name, every)| Recurrence::show(f, name, *every))?;
         if let Some(link) = self.slow_link {
             write!(f, "; {link:?}")?;
         }
@@ -145,7 +145,7 @@ impl Options {
         }
         // The append limit must not grow, because the disks are sized for the original one.
         raft.append_bytes_max = raft.append_bytes_max.min(self.raft.append_bytes_max);
-        self.hazards.revised = Some(Box::new(Revised {
+        self.hazards.revised = Some(Box::new(RestartOptions {
             workers: rng.pick(&[1, 2, 3]),
             restless: rng.pick(&[0, 0, 1, self.nodes]),
             memtable_bytes: rng
@@ -157,7 +157,7 @@ impl Options {
     }
 
     /// Returns `true` if nothing in the run depends on the rate of the clocks.
-    fn bears_halts(&self) -> bool {
+    fn tolerates_halts(&self) -> bool {
         let revised = self.hazards.revised.as_ref();
         let has_leases = self.raft.leases || revised.is_some_and(|revised| revised.raft.leases);
         !has_leases && self.load.bounded == 0
@@ -165,7 +165,7 @@ impl Options {
 
     /// Disables the hazards that this run cannot tolerate.
     pub(super) fn settle_hazards(&mut self) {
-        if !self.bears_halts() {
+        if !self.tolerates_halts() {
             self.hazards.halts = None;
         }
     }
@@ -176,7 +176,7 @@ impl Options {
         if let Some(revised) = &self.hazards.revised
             && rng.chance(500)
         {
-            let Revised {
+            let RestartOptions {
                 workers,
                 raft,
                 restless,

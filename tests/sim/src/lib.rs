@@ -135,10 +135,10 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
         // With three workers, most children of splits start on another worker than their default one.
         let (gap, length) = (300 * clock::MS, 0);
         (options.workers, options.load.keys) = (3, 4);
-        options.splits = Some(options::Every { gap, length });
+        options.splits = Some(options::Recurrence { gap, length });
     }
     options.provoke_stuck(settings.bug.or(settings.faults_of));
-    options.lie_on(settings.disk_kind(options.disk.kind));
+    options.set_disk_kind(settings.disk_kind(options.disk.kind));
     let is_placed = settings.placed.or(settings.bug.map(Bug::needs_placement));
     options.draw_placement(seed, is_placed.or(settings.calm.then_some(false)));
     match settings.bug.or(settings.faults_of) {

@@ -85,15 +85,15 @@ impl List {
 
 /// A key's list as an answer reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ReportedList {
     pub(super) len: u64,
     /// The list's hash, or `None` if the answer gives only the length.
     pub(super) hash: Option<u64>,
 }
 
-impl From<List> for Seen {
-    fn from(List { len, hash }: List) -> Seen {
-        Seen {
+impl From<List> for ReportedList {
+    fn from(List { len, hash }: List) -> ReportedList {
+        ReportedList {
             len,
             hash: Some(hash),
         }
@@ -102,8 +102,8 @@ impl From<List> for Seen {
 
 /// An answer as a client interprets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
-    Seen(Seen),
+pub(super) enum DecodedAnswer {
+    Seen(ReportedList),
     /// The request had no effect, because another range owns the key.
     Elsewhere,
 }
@@ -142,10 +142,10 @@ impl Language {
     }
 
     /// Decodes an answer as a client does.
-    pub(super) fn hear(self, answer: &Bytes) -> Heard {
+    pub(super) fn decode_answer(self, answer: &Bytes) -> DecodedAnswer {
         match self {
-            Language::Lists => Heard::Seen(List::decode(answer).into()),
-            Language::Commands => product::hear(answer),
+            Language::Lists => DecodedAnswer::Seen(List::decode(answer).into()),
+            Language::Commands => product::decode_answer(answer),
         }
     }
 }
@@ -176,7 +176,7 @@ pub(super) trait Rows: Send {
 
 /// One entry as one replica applied it.
 #[derive(Clone, Debug)]
-pub(super) struct Applied {
+pub(super) struct AppliedEntry {
     pub(super) group: GroupId,
     pub(super) id: EntryId,
     /// The write that took effect.
@@ -186,7 +186,7 @@ pub(super) struct Applied {
 
 /// An entry with a command, and the answer that the product's state machine gave.
 #[derive(Clone, Debug)]
-pub(super) struct Executed {
+pub(super) struct ExecutedCommand {
     pub(super) group: GroupId,
     pub(super) id: EntryId,
     pub(super) payload: Bytes,
@@ -210,7 +210,7 @@ pub(super) struct State {
 
 /// The effect of a merge entry on a range.
 #[derive(Clone, Debug)]
-pub(super) enum Merging {
+pub(super) enum MergeEffect {
     /// The range stopped serving, so that this neighbour can absorb its keys.
     Frozen(GroupId),
     /// The range resumed serving.
@@ -223,13 +223,13 @@ pub(super) enum Merging {
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     /// A range ran a command. This step precedes the entry's `Applied`.
-    Executed(Executed),
+    Executed(ExecutedCommand),
     /// An entry was applied.
-    Applied(Applied),
+    Applied(AppliedEntry),
     /// This entry split a range into these ranges.
     Split(EntryId, Vec<RangeDescriptor>),
     /// This entry advanced a merge of the group.
-    Merged(GroupId, EntryId, Merging),
+    Merged(GroupId, EntryId, MergeEffect),
     /// The meta group knows that this group was merged away.
     Over(GroupId),
     /// The meta group applied an admin request that it should have rejected. The text describes the harm.
@@ -249,7 +249,7 @@ pub(super) enum Step {
 }
 
 /// A state machine whose steps can be seen.
-pub(super) trait Played: StateMachine + Send {
+pub(super) trait ObservableMachine: StateMachine + Send {
     /// Returns the steps since the last call.
     fn take_news(&mut self) -> Vec<Step>;
 
@@ -264,7 +264,7 @@ pub(super) trait Played: StateMachine + Send {
 
 /// A state machine that its worker shares with the simulation.
 #[derive(Clone)]
-pub(super) struct Machine(Arc<Mutex<Box<dyn Played>>>);
+pub(super) struct Machine(Arc<Mutex<Box<dyn ObservableMachine>>>);
 
 impl fmt::Debug for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -273,11 +273,11 @@ impl fmt::Debug for Machine {
 }
 
 impl Machine {
-    pub(super) fn new(played: Box<dyn Played>) -> Machine {
+    pub(super) fn new(played: Box<dyn ObservableMachine>) -> Machine {
         Machine(Arc::new(Mutex::new(played)))
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Box<dyn Played>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Box<dyn ObservableMachine>> {
         self.0.lock().expect("one thread runs the world")
     }
 }
@@ -439,7 +439,7 @@ impl Lists {
             .map(u64::to_le_bytes)
             .concat();
         head.checksum = fold(head.checksum, &place);
-        self.news.push(Step::Applied(Applied {
+        self.news.push(Step::Applied(AppliedEntry {
             group,
             id: entry.id,
             command,
@@ -466,7 +466,7 @@ impl Lists {
     }
 }
 
-impl Played for Lists {
+impl ObservableMachine for Lists {
     fn take_news(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.news)
     }

@@ -3,8 +3,8 @@
 
 use super::absence::Absence;
 use super::faults::Fault;
-use super::machine::Applied;
-use super::schedule::Happening;
+use super::machine::AppliedEntry;
+use super::schedule::WorldEvent;
 use super::splits::is_done;
 use super::world::World;
 use flotilla_history::rng::Rng;
@@ -81,7 +81,7 @@ impl Members {
     }
 
     /// Records the initial membership of a newly created group.
-    pub(super) fn on_born(&mut self, group: GroupId, membership: Membership) {
+    pub(super) fn on_created(&mut self, group: GroupId, membership: Membership) {
         let begun = SplitChild::BASE.index;
         if self.latest.get(&group).is_none_or(|latest| latest.0 == begun) {
             self.latest.insert(group, (begun, membership));
@@ -89,7 +89,7 @@ impl Members {
     }
 
     /// Records an applied membership. Returns `true` if no replica had applied it before.
-    pub(super) fn on_applied(&mut self, applied: &Applied) -> bool {
+    pub(super) fn on_applied(&mut self, applied: &AppliedEntry) -> bool {
         let Some(membership) = &applied.membership else {
             return false;
         };
@@ -345,7 +345,7 @@ impl World {
         if self.is_faulty() {
             match is_cut {
                 true => self.network.cut(from, to),
-                false => self.network.mend(from, to),
+                false => self.network.restore_link(from, to),
             }
         }
     }
@@ -356,7 +356,7 @@ impl World {
             let begin = self.now + self.plan.rng().below(length);
             let end = self.now + length + self.plan.rng().below(length);
             for (at, is_cut) in [(begin, true), (end, false)] {
-                self.schedule.push(at, Happening::Swizzle { from, to, is_cut });
+                self.schedule.push(at, WorldEvent::Swizzle { from, to, is_cut });
             }
         }
     }

@@ -5,7 +5,7 @@
 //! ranges that were merged away.
 
 use super::faults::Fault;
-use super::machine::Merging;
+use super::machine::MergeEffect;
 use super::trouble::at;
 use super::world::World;
 use flotilla_request::range_ops::merge::Merge;
@@ -78,7 +78,12 @@ impl World {
     }
 
     /// Records that `node` applied a step of a merge. Other nodes may or may not have applied it already.
-    pub(super) fn learn_merge(&mut self, node: NodeId, (group, id): (GroupId, EntryId), merging: &Merging) {
+    pub(super) fn learn_merge(
+        &mut self,
+        node: NodeId,
+        (group, id): (GroupId, EntryId),
+        merging: &MergeEffect,
+    ) {
         self.transcript
             .note(self.now, "merging", &[node.0, group.0, id.index.0], || {
                 format!("{node} {group}: by {id} {merging:?}")

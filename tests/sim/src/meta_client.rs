@@ -8,9 +8,9 @@ use super::bugs::Bug;
 use super::clock::{MS, Nanos, Time};
 use super::members::MembershipGoal;
 use super::options::Options;
-use super::placement_driver::{News, PlacementDriver};
+use super::placement_driver::{MetaUpdate, PlacementDriver};
 use super::placing::ZONE;
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::world::World;
 use super::{keys, trouble};
 use flotilla_meta::encoding::Described;
@@ -18,7 +18,7 @@ use flotilla_meta::limits::PAGE_ROWS_MAX;
 use flotilla_meta::{Answer, Command, Failed, Member, Query, Refused, Reported};
 use flotilla_request::requests::Requests;
 use flotilla_request::view::View;
-use flotilla_server::meta_client::{Due, Ids, MetaClient};
+use flotilla_server::meta_client::{DueGroups, Ids, MetaClient};
 use flotilla_server::ranges::merge::Merger;
 use flotilla_telemetry::metrics::Api;
 use multiraft::{GroupId, NodeId, Queried, Stamp, StateMachine};
@@ -34,51 +34,51 @@ use std::time::Duration;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that a process shares among its requests to the meta group.
-struct Desk {
+struct MetaRequests {
     node: NodeId,
     client: MetaClient,
     merger: Merger,
     view: View,
     ids: Ids,
-    due: Due,
+    due: DueGroups,
     founding: Command,
     member: Member,
     has_joined: AtomicBool,
     /// The updates for the node's placement driver, if it has one.
-    news: Option<News>,
+    news: Option<MetaUpdate>,
     /// The version of the range map that was last read for the placement driver.
     map_version: AtomicU64,
     bug: Option<Bug>,
 }
 
-type Pending<T, E = Failed> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
+type PendingResult<T, E = Failed> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// Runs the requests of one process to the meta group.
 pub(super) struct MetaProxy {
-    desk: Arc<Desk>,
+    desk: Arc<MetaRequests>,
     /// The visit in progress, and its start time.
-    visit: Option<(Nanos, Pending<()>)>,
+    visit: Option<(Nanos, PendingResult<()>)>,
     /// Membership changes that wait for IDs.
-    wishes: Vec<(MembershipGoal, Pending<Range<u64>>)>,
+    wishes: Vec<(MembershipGoal, PendingResult<Range<u64>>)>,
     /// The merges in progress, by their right-hand range.
-    merges: BTreeMap<GroupId, Pending<(), String>>,
+    merges: BTreeMap<GroupId, PendingResult<(), String>>,
     /// The ranges whose state has changed. As in the product, a leader checks whether its range is frozen for
     /// a merge only after such a change.
-    changed: Arc<Due>,
+    changed: Arc<DueGroups>,
     /// The ranges to look at again at the next visit, because a merge failed or was still running.
     unsettled: BTreeSet<GroupId>,
     /// The query in flight that asks which local ranges were merged away.
-    doubts: Option<Pending<Vec<(GroupId, GroupId)>>>,
+    doubts: Option<PendingResult<Vec<(GroupId, GroupId)>>>,
     /// The placement driver, in runs with automatic placement.
     pub(super) placement_driver: Option<PlacementDriver>,
-    woken: Arc<Woken>,
+    woken: Arc<WakeFlag>,
 }
 
 /// A flag that is set when a pending future can make progress.
 #[derive(Default)]
-struct Woken(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Woken {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -98,7 +98,7 @@ impl MetaProxy {
         member
             .labels
             .extend(placement.map(|placement| (ZONE.to_owned(), placement.zone(node.0))));
-        let desk = Arc::new(Desk {
+        let desk = Arc::new(MetaRequests {
             node,
             merger: Merger {
                 node,
@@ -109,21 +109,21 @@ impl MetaProxy {
             client,
             view: view.clone(),
             ids: Ids::default(),
-            due: Due::default(),
+            due: DueGroups::default(),
             founding: founding(options),
             member,
             has_joined: AtomicBool::new(false),
-            news: placement.map(|_| News::default()),
+            news: placement.map(|_| MetaUpdate::default()),
             map_version: AtomicU64::new(0),
             bug,
         });
         let listening = Arc::downgrade(&desk);
-        view.tell(move |group, _| {
+        view.subscribe(move |group, _| {
             if let Some(desk) = listening.upgrade() {
                 desk.due.note(group);
             }
         });
-        let (changed, woken) = (Arc::<Due>::default(), Arc::<Woken>::default());
+        let (changed, woken) = (Arc::<DueGroups>::default(), Arc::<WakeFlag>::default());
         if desk.news.is_none() {
             // With automatic placement, the placement driver watches for frozen ranges itself.
             watch_for_freezes(&desk, changed.clone(), woken.clone());
@@ -193,12 +193,12 @@ impl MetaProxy {
     }
 
     /// Retries the merges that failed, and asks the meta group about ranges that may have been merged away.
-    fn tend(&mut self) {
+    fn advance_merges(&mut self) {
         for group in std::mem::take(&mut self.unsettled) {
             self.changed.note(group);
         }
         self.resume_merges();
-        let mut doubtful = self.desk.view.doubtful();
+        let mut doubtful = self.desk.view.possibly_merged();
         doubtful.retain(|group| *group != GroupId::META);
         if self.doubts.is_none() && !doubtful.is_empty() {
             let client = self.desk.client.clone();
@@ -208,7 +208,7 @@ impl MetaProxy {
     }
 
     /// Polls the merges. Returns the results of those that finished.
-    fn go_on_merging(&mut self, polling: &mut Polling<'_>) -> Vec<(GroupId, Result<(), String>)> {
+    fn poll_merges(&mut self, polling: &mut Polling<'_>) -> Vec<(GroupId, Result<(), String>)> {
         self.resume_merges();
         let mut ended = Vec::new();
         self.merges
@@ -225,7 +225,7 @@ impl MetaProxy {
     }
 
     /// Returns the local ranges that were merged away, once the meta group has answered.
-    fn hear_of_merges(&mut self, polling: &mut Polling<'_>) -> Vec<GroupId> {
+    fn take_merged_ranges(&mut self, polling: &mut Polling<'_>) -> Vec<GroupId> {
         let told = self.doubts.as_mut().map(|doubts| doubts.as_mut().poll(polling));
         let Some(Poll::Ready(over)) = told else {
             return Vec::new();
@@ -244,10 +244,10 @@ impl MetaProxy {
     }
 }
 
-impl Desk {
+impl MetaRequests {
     /// Runs one round of requests to the meta group, such as joining and reporting changed ranges. The
     /// product does this work every second and after each change.
-    async fn visit(self: Arc<Desk>, follows: bool) -> Result<(), Failed> {
+    async fn visit(self: Arc<MetaRequests>, follows: bool) -> Result<(), Failed> {
         let (client, node) = (&self.client, self.node);
         if client.node_list(0).await?.version == 0 {
             client.bootstrap(&self.founding).await?;
@@ -312,9 +312,9 @@ impl Desk {
 
 /// Notes a frozen range in `changed`, and sets `woken`, whenever the view notifies its listeners of that
 /// range.
-fn watch_for_freezes(desk: &Arc<Desk>, changed: Arc<Due>, woken: Arc<Woken>) {
+fn watch_for_freezes(desk: &Arc<MetaRequests>, changed: Arc<DueGroups>, woken: Arc<WakeFlag>) {
     let (listening, frozen) = (Arc::downgrade(desk), Mutex::new(BTreeSet::new()));
-    desk.view.tell(move |group, _| {
+    desk.view.subscribe(move |group, _| {
         let Some(desk) = listening.upgrade() else { return };
         let mut frozen = frozen.lock().expect("one thread runs the world");
         if desk.view.frozen(group).is_none() {
@@ -363,7 +363,7 @@ impl World {
         {
             router.meta_client.go(now, is_busy || follows, follows);
             if merges {
-                router.meta_client.tend();
+                router.meta_client.advance_merges();
             }
             self.route(node);
         }
@@ -372,7 +372,10 @@ impl World {
     /// Gives `node` the meta group's location as its reachable peers know it, in case the group moved while
     /// the node was down.
     fn gossip(&mut self, node: NodeId) {
-        let others = self.nodes.iter().filter(|other| self.hears(node, other.id));
+        let others = self
+            .nodes
+            .iter()
+            .filter(|other| self.gets_responses_from(node, other.id));
         let told = others.filter_map(|other| other.router.as_ref()?.view.of(GroupId::META));
         let told: Vec<_> = told.collect();
         self.router(node).view.learn(&told);
@@ -380,11 +383,11 @@ impl World {
 
     pub(super) fn visit_later(&mut self, node: NodeId) {
         let (at, life) = (self.now + self.rng.between(10, 300) * MS, self.node(node).life);
-        self.schedule.push(at, Happening::Visit { node, life });
+        self.schedule.push(at, WorldEvent::Visit { node, life });
     }
 
     /// Polls the node's pending futures. Returns `false` if none was woken.
-    pub(super) fn go_on(&mut self, node: NodeId) -> bool {
+    pub(super) fn poll_tasks(&mut self, node: NodeId) -> bool {
         let Some(router) = &mut self.node(node).router else {
             return false;
         };
@@ -409,12 +412,12 @@ impl World {
                 Poll::Pending => meta_client.wishes.push((wish, ids)),
             }
         }
-        let merged = meta_client.go_on_merging(&mut polling);
-        let over = meta_client.hear_of_merges(&mut polling);
+        let merged = meta_client.poll_merges(&mut polling);
+        let over = meta_client.take_merged_ranges(&mut polling);
         let taken = meta_client
             .placement_driver
             .as_mut()
-            .map(|placement_driver| placement_driver.go_on(&mut polling));
+            .map(|placement_driver| placement_driver.poll_tasks(&mut polling));
         taken
             .iter()
             .flatten()
@@ -427,7 +430,7 @@ impl World {
                 });
         }
         over.into_iter().for_each(|group| self.end_replica(node, group));
-        self.keep_attended(node);
+        self.ensure_request_check(node);
         if let Some((since, Poll::Ready(Ok(())))) = visit {
             self.totals.visits += 1;
             self.transcript.note(self.now, "visit", &[node.0], || {

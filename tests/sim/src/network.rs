@@ -73,7 +73,7 @@ impl RaftNetwork for Port {
 }
 
 /// A frame that was sent earlier: its sender, its receiver and its contents.
-pub(super) type Past = (NodeId, NodeId, Contents);
+pub(super) type EarlierFrame = (NodeId, NodeId, Contents);
 
 /// The state of the links between the nodes.
 #[derive(Debug)]
@@ -90,7 +90,7 @@ pub(super) struct Network {
     /// The arrival time of the last frame of each lane.
     last: BTreeMap<(NodeId, NodeId, Lane), Nanos>,
     /// Old frames, some of which are replayed.
-    past: VecDeque<Past>,
+    past: VecDeque<EarlierFrame>,
 }
 
 impl Network {
@@ -128,7 +128,12 @@ impl Network {
     }
 
     /// Possibly stores this frame for a later replay. Returns an old frame to replay, if any.
-    pub(super) fn replay(&mut self, from: NodeId, to: NodeId, contents: &Contents) -> Option<(Nanos, Past)> {
+    pub(super) fn replay(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        contents: &Contents,
+    ) -> Option<(Nanos, EarlierFrame)> {
         if self.options.replays == 0 {
             return None;
         }
@@ -211,7 +216,7 @@ impl Network {
     }
 
     /// Restores one direction of a link.
-    pub(super) fn mend(&mut self, from: NodeId, to: NodeId) {
+    pub(super) fn restore_link(&mut self, from: NodeId, to: NodeId) {
         self.cut.remove(&(from, to));
     }
 

@@ -4,12 +4,12 @@
 use super::bugs::Bug;
 use super::check::replica_of;
 use super::clock::{Nanos, NodeClock, Time};
-use super::disk::{Found, Ledger, Log, Medium, Part};
+use super::disk::{Ledger, Log, Medium, Part, RecoveredState};
 use super::keys;
 use super::machine::Machine;
 use super::network::Port;
 use super::options::Options;
-use super::past::Kept;
+use super::past::DiskCopy;
 use super::routing::Router;
 use super::schedule::Place;
 use flotilla_history::rng::Rng;
@@ -39,7 +39,7 @@ pub(super) struct Node {
     /// The assignment of groups to workers in the latest process.
     homes: Arc<Homes>,
     /// The workers. The list is empty while the node is down.
-    pub(super) seats: Vec<Seat>,
+    pub(super) seats: Vec<HostedWorker>,
     /// The request router, while the node is up and uses a real store.
     pub(super) router: Option<Router>,
     /// The entry point for incoming snapshots, while the node is up.
@@ -62,7 +62,7 @@ pub(super) struct Node {
 
 /// A worker with its inbox and its state machine.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct HostedWorker {
     pub(super) worker: Worker<Log, Port, Machine>,
     pub(super) machine: Machine,
     pub(super) sender: InboxSender,
@@ -74,12 +74,12 @@ pub(super) struct Seat {
 }
 
 /// The clock readings for one turn. Time does not advance during a turn.
-struct Reading {
+struct ClockReadings {
     now: Instant,
     stamp: Stamp,
 }
 
-impl Clock for Reading {
+impl Clock for ClockReadings {
     fn now(&self) -> Instant {
         self.now
     }
@@ -190,7 +190,7 @@ impl Node {
         self.may_rest = self.id.0 + options.restless <= options.nodes;
         let neighbours = Neighbours::new(self.life, workers, &options.raft);
         self.neighbours = Some(Arc::new(neighbours));
-        let Found {
+        let RecoveredState {
             parts,
             staging,
             missing,
@@ -213,7 +213,7 @@ impl Node {
         (found, missing)
     }
 
-    fn seat(&mut self, number: usize, part: Part, now: Nanos, options: &Options) -> Seat {
+    fn seat(&mut self, number: usize, part: Part, now: Nanos, options: &Options) -> HostedWorker {
         let (inbox, sender) = Inbox::new(InboxLimits::default(), Arc::new(SilentBell));
         for found in &part.restored {
             self.homes.settle(found.group, number);
@@ -244,7 +244,7 @@ impl Node {
         worker.connect(sender.clone());
         worker.spread(number, usize::try_from(options.workers).expect("a few workers"));
         worker.watch(self.neighbours.clone().expect("the process is up"), number);
-        Seat {
+        HostedWorker {
             worker,
             machine,
             sender,
@@ -272,17 +272,17 @@ impl Node {
     }
 
     /// Returns a copy of the disk as a power cut would leave it now.
-    pub(super) fn copy(&self, rng: &mut Rng) -> Kept {
+    pub(super) fn copy(&self, rng: &mut Rng) -> DiskCopy {
         let ledgers: Vec<Ledger> = self.ledgers.iter().map(Ledger::copy).collect();
-        Kept {
+        DiskCopy {
             medium: self.medium.copy(&ledgers, rng),
             ledgers,
         }
     }
 
     /// Replaces the node's disk with `kept`, and returns the previous one.
-    pub(super) fn exchange(&mut self, kept: Kept) -> Kept {
-        Kept {
+    pub(super) fn exchange(&mut self, kept: DiskCopy) -> DiskCopy {
+        DiskCopy {
             medium: std::mem::replace(&mut self.medium, kept.medium),
             ledgers: std::mem::replace(&mut self.ledgers, kept.ledgers),
         }
@@ -307,7 +307,7 @@ impl Node {
 
     /// Runs one turn of a worker.
     pub(super) fn turn(&mut self, worker: usize, now: Nanos) -> Turn {
-        let reading = Reading {
+        let reading = ClockReadings {
             now: self.clock.read(now),
             stamp: self.clock.stamp(now),
         };

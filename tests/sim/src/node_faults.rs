@@ -3,7 +3,7 @@
 
 use super::clock::{MS, Nanos};
 use super::faults::Fault;
-use super::schedule::{Happening, Place};
+use super::schedule::{Place, WorldEvent};
 use super::world::World;
 use multiraft::{Control, Event, GroupId, Index, Lane, NodeId, Outgoing};
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl World {
                 )
             });
         self.network.fill(from, to, until);
-        self.tell_of_losses(from, to);
+        self.report_dropped_frames(from, to);
     }
 
     /// Returns `true` if a frame is dropped because its lane is full.
@@ -39,14 +39,14 @@ impl World {
         let is_full =
             self.is_faulty() && outgoing.lane == Lane::Entries && self.network.is_full(self.now, from, to);
         if is_full {
-            self.tell_of_losses(from, to);
+            self.report_dropped_frames(from, to);
         }
         is_full
     }
 
     /// Reports `to` as unreachable to the workers of `from`, as the transport does when it drops frames
     /// before sending them.
-    fn tell_of_losses(&mut self, from: NodeId, to: NodeId) {
+    fn report_dropped_frames(&mut self, from: NodeId, to: NodeId) {
         for worker in 0..self.node(from).seats.len() {
             self.totals.full_lanes += 1;
             self.node(from).seats[worker].sender.push(Event::Unreachable(to));
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Postpones an operation if its disk hangs. Returns `true` if it was postponed.
-    pub(super) fn hangs(&mut self, place: Place, what: impl FnOnce(Place) -> Happening) -> bool {
+    pub(super) fn hangs(&mut self, place: Place, what: impl FnOnce(Place) -> WorldEvent) -> bool {
         let until = self.node(place.node).hung_until;
         let is_hung = until > self.now;
         if is_hung {
@@ -106,7 +106,7 @@ impl World {
     }
 
     /// Sends a random node a control request that is valid at any time.
-    pub(super) fn order_something(&mut self) {
+    pub(super) fn send_random_control(&mut self) {
         let node = self.plan.node();
         let group = self.plan.rng().pick(&self.members.groups());
         if !self.node(node).is_up() {

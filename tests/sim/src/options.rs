@@ -32,25 +32,25 @@ pub struct Options {
     pub(super) network: Network,
     pub(super) disk: Disk,
     pub(super) clock: Clock,
-    pub(super) crashes: Option<Every>,
+    pub(super) crashes: Option<Recurrence>,
     /// The share of crashes, in permille, in which the whole cluster loses power.
     pub(super) blackouts: u64,
-    pub(super) partitions: Option<Every>,
+    pub(super) partitions: Option<Recurrence>,
     /// The share of partitions, in permille, that cut only one direction.
     pub(super) one_way: u64,
     /// The share of partitions, in permille, whose links fail one after the other and come back in a
     /// different order.
     pub(super) swizzles: u64,
-    pub(super) pauses: Option<Every>,
-    pub(super) transfers: Option<Every>,
+    pub(super) pauses: Option<Recurrence>,
+    pub(super) transfers: Option<Recurrence>,
     /// The frequency of membership changes.
-    pub(super) changes: Option<Every>,
+    pub(super) changes: Option<Recurrence>,
     /// The frequency of splits. Modelled disks do not support them.
-    pub(super) splits: Option<Every>,
+    pub(super) splits: Option<Recurrence>,
     /// Whether all voters of a range are replaced while its split is not committed yet.
     pub(super) replaces_splitting_voters: bool,
     /// The frequency of merges. Modelled disks do not support them.
-    pub(super) merges: Option<Every>,
+    pub(super) merges: Option<Recurrence>,
     /// The options for automatic placement. If they are set, there are no random membership changes.
     pub(super) placement: Option<Placement>,
     /// The workload of the transaction clients, if the run has any.
@@ -67,32 +67,32 @@ pub struct Options {
 
 /// Something that begins about every `gap` and lasts about `length`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Every {
+pub(super) struct Recurrence {
     pub(super) gap: Nanos,
     pub(super) length: Nanos,
 }
 
-impl Every {
+impl Recurrence {
     /// Draws a schedule in `on` permille of runs. `gap` is in milliseconds, and the length is in eighths of
     /// the gap, because a cluster that is down most of the time reveals no bugs.
-    pub(super) fn draw(rng: &mut Rng, on: u64, gap: (u64, u64), eighths: (u64, u64)) -> Option<Every> {
+    pub(super) fn draw(rng: &mut Rng, on: u64, gap: (u64, u64), eighths: (u64, u64)) -> Option<Recurrence> {
         let gap = rng.between(gap.0, gap.1) * MS;
         let length = gap * rng.between(eighths.0, eighths.1) / 8;
-        rng.chance(on).then_some(Every { gap, length })
+        rng.chance(on).then_some(Recurrence { gap, length })
     }
 
     /// Returns this schedule with a third of the frequency. It suits faults that take two steps, where the
     /// second has to wait for the right moment.
-    pub(super) fn third(self) -> Every {
-        Every {
+    pub(super) fn third(self) -> Recurrence {
+        Recurrence {
             gap: 3 * self.gap,
             ..self
         }
     }
 
-    pub(super) fn show(f: &mut fmt::Formatter<'_>, name: &str, every: Option<Every>) -> fmt::Result {
+    pub(super) fn show(f: &mut fmt::Formatter<'_>, name: &str, every: Option<Recurrence>) -> fmt::Result {
         match every {
-            Some(Every { gap, length }) => {
+            Some(Recurrence { gap, length }) => {
                 write!(f, "; {name} every {} ms for {} ms", gap / MS, length / MS)
             }
             None => write!(f, "; no {name}"),
@@ -192,7 +192,7 @@ impl Options {
     pub fn draw(seed: u64) -> Options {
         let mut rng = Rng::new(seed).fork("options");
         let raft = draw_raft(&mut rng);
-        let every = Every::draw;
+        let every = Recurrence::draw;
         let changes = every(&mut rng, 600, (30, 300), (1, 1));
         let nodes = match changes {
             Some(_) => rng.pick(&[3, 4, 5, 5, 6]),
@@ -244,7 +244,7 @@ impl Options {
     }
 
     /// Overrides the kind of disk, and adjusts the options that depend on it.
-    pub(super) fn lie_on(&mut self, kind: DiskKind) {
+    pub(super) fn set_disk_kind(&mut self, kind: DiskKind) {
         self.disk.kind = kind;
         if kind == DiskKind::Model {
             (self.splits, self.merges, self.load.routed) = (None, None, 0);
@@ -461,7 +461,7 @@ impl fmt::Display for Options {
         ];
         faults
             .iter()
-            .try_for_each(|(name, every)| Every::show(f, name, *every))?;
+            .try_for_each(|(name, every)| Recurrence::show(f, name, *every))?;
         write!(
             f,
             "; blackouts {}/1000, one-way {}/1000, swizzles {}/1000",

@@ -51,7 +51,7 @@ impl World {
                 [drain, remove]
             }
         };
-        pair.into_iter().for_each(|order| self.give(Some(order)));
+        pair.into_iter().for_each(|order| self.submit_order(Some(order)));
     }
 }
 

@@ -12,7 +12,7 @@ use super::bugs::Bug;
 use super::clock::{Nanos, SECOND};
 use super::disk::{Ledger, Medium};
 use super::faults::Fault;
-use super::schedule::{Happening, Place};
+use super::schedule::{Place, WorldEvent};
 use super::trouble::{Phase, at};
 use super::world::World;
 use multiraft::{Membership, NodeId};
@@ -25,17 +25,17 @@ const AFTERMATH: Nanos = SECOND;
 
 /// A disk and the ledgers of its contents.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct DiskCopy {
     pub(super) medium: Box<dyn Medium>,
     pub(super) ledgers: Vec<Ledger>,
 }
 
 /// Copies of disks, and what nodes know of each other's.
 #[derive(Debug, Default)]
-pub(super) struct Past {
-    copy: Option<(NodeId, Kept)>,
+pub(super) struct DiskHistories {
+    copy: Option<(NodeId, DiskCopy)>,
     /// The current disks of the nodes that run on old copies.
-    right: BTreeMap<NodeId, Kept>,
+    right: BTreeMap<NodeId, DiskCopy>,
     /// The highest record count that each node has received from each peer. It survives restarts.
     heard: BTreeMap<(NodeId, NodeId), u64>,
     /// Nodes whose disks were rolled back, and which other nodes accepted anyway.
@@ -44,7 +44,7 @@ pub(super) struct Past {
     pub(super) acting: Option<NodeId>,
 }
 
-impl Past {
+impl DiskHistories {
     /// Returns `true` if a panic is acceptable, because it occurred on a node whose own disk was rolled back.
     pub(super) fn is_excused(&self) -> bool {
         self.acting.is_some_and(|node| self.misled_by.contains(&node))
@@ -100,7 +100,7 @@ impl World {
             self.checkers.is_over = true;
         }
         let until = self.now + self.plan.length(Fault::TurnBack);
-        self.schedule.push(until, Happening::PutBack { node });
+        self.schedule.push(until, WorldEvent::PutBack { node });
     }
 
     /// Exchanges record counts between all connected nodes, including those that share no group, as periodic
@@ -111,7 +111,7 @@ impl World {
             for guest in nodes.iter().filter(|guest| *guest != host) {
                 let are_up = self.nodes[at(*host)].is_up() && self.nodes[at(*guest)].is_up();
                 if are_up && !self.network.is_cut(*guest, *host) {
-                    self.hear_of_records(*host, *guest);
+                    self.record_peer_position(*host, *guest);
                 }
             }
         }
@@ -142,9 +142,9 @@ impl World {
 
     /// Returns `true` if every other node would detect a rollback to `copy`, because it has seen a higher
     /// record count from `node` than the copy will have after its first start.
-    fn is_known_better(&self, node: NodeId, copy: &Kept) -> bool {
+    fn is_known_better(&self, node: NodeId, copy: &DiskCopy) -> bool {
         let records = records(&copy.ledgers);
-        let mut others = self.living().into_iter().filter(|other| *other != node);
+        let mut others = self.remaining_nodes().into_iter().filter(|other| *other != node);
         others.all(|other| {
             let heard = self.past.heard.get(&(other, node));
             heard.is_some_and(|heard| *heard > records + 1)
@@ -201,14 +201,14 @@ impl World {
         let is_old = is_older || self.past.right.contains_key(&guest);
         let is_welcome = !is_old || !remembers;
         if is_welcome {
-            self.hear_of_records(host, guest);
+            self.record_peer_position(host, guest);
         }
         is_welcome
     }
 
     /// Makes the node `host` remember the record count of its peer `guest`, by which it later detects a
     /// rolled-back disk.
-    pub(super) fn hear_of_records(&mut self, host: NodeId, guest: NodeId) {
+    pub(super) fn record_peer_position(&mut self, host: NodeId, guest: NodeId) {
         let records = records(&self.nodes[at(guest)].ledgers);
         let heard = self.past.heard.entry((host, guest)).or_default();
         *heard = records.max(*heard);
@@ -225,7 +225,7 @@ impl World {
     }
 
     /// Restarts all nodes after a rolled-back node was accepted, and lets them run for a while.
-    pub(super) fn begin_aftermath(&mut self) {
+    pub(super) fn begin_restart_phase(&mut self) {
         self.network.heal();
         for node in (1..=self.options.nodes).map(NodeId) {
             self.refresh(node);
@@ -235,7 +235,7 @@ impl World {
         }
         let until = self.now + AFTERMATH;
         self.phase = Phase::Aftermath { until };
-        self.schedule.push(until, Happening::Judge);
+        self.schedule.push(until, WorldEvent::Judge);
     }
 }
 

@@ -7,7 +7,7 @@
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, Time};
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::trouble::{Phase, at};
 use super::world::World;
 use flotilla_config::exit;
@@ -18,8 +18,8 @@ use flotilla_placement::planner::{Planner, PlannerMemory};
 use flotilla_placement::steps::Places;
 use flotilla_placement::{ClusterState, Health, Node};
 use flotilla_request::view::View;
-use flotilla_server::meta_client::Due;
-use flotilla_server::ranges::local::Local;
+use flotilla_server::meta_client::DueGroups;
+use flotilla_server::ranges::local::LocalNode;
 use flotilla_server::ranges::merge::Merger;
 use flotilla_server::ranges::replicas::successor;
 use flotilla_server::ranges::replicate::{LATER, Replicator};
@@ -41,7 +41,7 @@ const LIVE: Nanos = 100 * MS;
 
 /// The latest node list and placement state that a process received from the meta group.
 #[derive(Default)]
-pub(super) struct News {
+pub(super) struct MetaUpdate {
     pub(super) node_list: watch::Sender<NodeList>,
     pub(super) placement: watch::Sender<Option<Placement>>,
 }
@@ -56,7 +56,7 @@ enum Request {
 /// The simulated node that a `Replicator` sees: its clock, its links, the health of its peers, and its
 /// pending requests to workers. The simulator updates it periodically.
 #[derive(Default)]
-struct Played {
+struct SimulatedNode {
     time: Time,
     /// The nodes that each live node is in contact with.
     links: RefCell<BTreeMap<NodeId, BTreeSet<NodeId>>>,
@@ -66,7 +66,7 @@ struct Played {
     requests: RefCell<Vec<(GroupId, Request, oneshot::Sender<Outcome>)>>,
 }
 
-impl Played {
+impl SimulatedNode {
     async fn ask(&self, group: GroupId, request: Request) -> Result<(), Failure> {
         let (reply, outcome) = oneshot::channel();
         self.requests.borrow_mut().push((group, request, reply));
@@ -78,9 +78,9 @@ impl Played {
     }
 }
 
-impl Local for Played {
+impl LocalNode for SimulatedNode {
     fn now(&self) -> Instant {
-        self.time.hastened(HASTE)
+        self.time.sped_up(HASTE)
     }
 
     async fn pause(&self) {} // No delay is needed, because the caller then waits for the next status anyway.
@@ -118,7 +118,7 @@ impl Local for Played {
 }
 
 /// The result of a finished task.
-enum Done {
+enum TaskResult {
     /// A range was processed. The flag is `true` if it needs no more work.
     Tended(GroupId, bool),
     Planned(PlannerMemory),
@@ -128,8 +128,8 @@ enum Done {
 
 /// Runs automatic placement for one process.
 pub(super) struct PlacementDriver {
-    replicator: Rc<Replicator<Played>>,
-    tasks: Vec<Pin<Box<dyn Future<Output = Done>>>>,
+    replicator: Rc<Replicator<SimulatedNode>>,
+    tasks: Vec<Pin<Box<dyn Future<Output = TaskResult>>>>,
     tended: BTreeSet<GroupId>,
     /// The ranges that need more work, and when to retry each.
     unsettled: BTreeMap<GroupId, Instant>,
@@ -145,20 +145,20 @@ impl PlacementDriver {
     pub(super) fn new(
         merger: Merger,
         view: &View,
-        news: &News,
+        news: &MetaUpdate,
         time: Time,
         bug: Option<Bug>,
     ) -> PlacementDriver {
-        let due = Arc::new(Due::default());
+        let due = Arc::new(DueGroups::default());
         let notes = Arc::clone(&due);
-        view.tell(move |group, _| notes.note(group));
+        view.subscribe(move |group, _| notes.note(group));
         let replicator = Replicator {
             node: merger.node,
             client: merger.client.clone(),
             view: view.clone(),
-            local: Played {
+            local: SimulatedNode {
                 time,
-                ..Played::default()
+                ..SimulatedNode::default()
             },
             node_list: news.node_list.subscribe(),
             placement: news.placement.subscribe(),
@@ -202,11 +202,13 @@ impl PlacementDriver {
     }
 
     /// Starts work on the ranges that are due, with at most one task for each.
-    fn tend(&mut self) {
+    fn advance_range(&mut self) {
         let replicator = &self.replicator;
         let placement = replicator.placement.borrow().clone();
-        placement.iter().for_each(|placement| replicator.hear(placement));
-        replicator.look_at_all_if_new(&mut self.known);
+        placement
+            .iter()
+            .for_each(|placement| replicator.apply_update(placement));
+        replicator.mark_all_due_if_changed(&mut self.known);
         let now = replicator.local.now();
         let again = self.unsettled.iter().filter(|(_, when)| **when <= now);
         again.for_each(|(group, _)| replicator.due.note(*group));
@@ -214,7 +216,7 @@ impl PlacementDriver {
         while let Some(group) = replicator.due.take_one() {
             if self.tended.insert(group) {
                 let replicator = Rc::clone(replicator);
-                let tended = async move { Done::Tended(group, replicator.tend(group).await) };
+                let tended = async move { TaskResult::Tended(group, replicator.advance_range(group).await) };
                 self.tasks.push(Box::pin(tended));
             } else {
                 self.unsettled.entry(group).or_insert(now + LATER);
@@ -237,10 +239,10 @@ impl PlacementDriver {
                     }
                     let (client, now) = (replicator.client.clone(), replicator.local.now());
                     let _ = Planner { client }
-                        .go_on(cluster_state, &mut begun, (now, wall))
+                        .poll_tasks(cluster_state, &mut begun, (now, wall))
                         .await;
                 }
-                Done::Planned(begun)
+                TaskResult::Planned(begun)
             }));
         }
     }
@@ -292,22 +294,23 @@ impl PlacementDriver {
             let answer = replicator.client.order(&command).await.ok()?;
             (!matches!(answer, Answer::Refused(_))).then_some(command)
         };
-        self.tasks.push(Box::pin(async { Done::Ordered(taken.await) }));
+        self.tasks
+            .push(Box::pin(async { TaskResult::Ordered(taken.await) }));
     }
 
     /// Polls all tasks. Returns the admin commands that the meta group accepted.
-    pub(super) fn go_on(&mut self, polling: &mut Polling<'_>) -> Vec<Command> {
+    pub(super) fn poll_tasks(&mut self, polling: &mut Polling<'_>) -> Vec<Command> {
         let mut taken = Vec::new();
         for mut task in std::mem::take(&mut self.tasks) {
             match task.as_mut().poll(polling) {
                 Poll::Pending => self.tasks.push(task),
-                Poll::Ready(Done::Tended(group, is_settled)) => {
+                Poll::Ready(TaskResult::Tended(group, is_settled)) => {
                     self.tended.remove(&group);
                     let later = self.replicator.local.now() + LATER;
                     self.unsettled.extend((!is_settled).then_some((group, later)));
                 }
-                Poll::Ready(Done::Planned(begun)) => self.begun = Some(begun),
-                Poll::Ready(Done::Ordered(command)) => taken.extend(command),
+                Poll::Ready(TaskResult::Planned(begun)) => self.begun = Some(begun),
+                Poll::Ready(TaskResult::Ordered(command)) => taken.extend(command),
             }
         }
         taken
@@ -323,7 +326,7 @@ impl PlacementDriver {
 }
 
 /// An operator's connection to the meta group, through one node.
-struct Operator<'a>(&'a Replicator<Played>);
+struct Operator<'a>(&'a Replicator<SimulatedNode>);
 
 fn unanswered(why: &Failed) -> exit::Failure {
     exit::Failure::new(exit::Code::Failed, why.to_string())
@@ -344,7 +347,10 @@ impl Channel for Operator<'_> {
 
 /// Builds the cluster state on which a node bases its decisions. All ranges have the same weight, because
 /// load is not simulated.
-async fn cluster_state(replicator: &Replicator<Played>, bug: Option<Bug>) -> Result<ClusterState, Failed> {
+async fn cluster_state(
+    replicator: &Replicator<SimulatedNode>,
+    bug: Option<Bug>,
+) -> Result<ClusterState, Failed> {
     let client = &replicator.client;
     let (overview, placement) = (client.overview(0).await?, client.placement().await?);
     let (map, maintenance) = (client.map().await?, client.maintenance().await?);
@@ -379,19 +385,19 @@ impl World {
             .as_mut()
     }
 
-    pub(super) fn look_later(&mut self, node: NodeId) {
+    pub(super) fn schedule_round(&mut self, node: NodeId) {
         if self.placement_driver(node).is_some() {
             let (at, life) = (self.now + self.rng.between(5, 80) * MS, self.node(node).life);
-            self.schedule.push(at, Happening::PlacementRound { node, life });
+            self.schedule.push(at, WorldEvent::PlacementRound { node, life });
         }
     }
 
     /// Runs a node's periodic placement round, and schedules the next one.
-    pub(super) fn look(&mut self, node: NodeId, life: u64) {
+    pub(super) fn run_round(&mut self, node: NodeId, life: u64) {
         if !self.is_life((node, life)) {
             return;
         }
-        self.look_later(node);
+        self.schedule_round(node);
         let (now, links) = (self.now, self.links());
         let process = &mut self.nodes[at(node)];
         let placement_driver = process
@@ -405,7 +411,7 @@ impl World {
             return;
         }
         placement_driver.listen(&links, now, placement.dead_after);
-        placement_driver.tend();
+        placement_driver.advance_range();
         placement_driver.plan(process.clock.stamp(now).0);
         let placement_driver = process
             .router
@@ -420,12 +426,16 @@ impl World {
     /// Returns the nodes that each node is in contact with.
     fn links(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
         let nodes = || self.nodes.iter().map(|node| node.id);
-        let heard = |node| nodes().filter(move |other| self.hears(node, *other)).collect();
+        let heard = |node| {
+            nodes()
+                .filter(move |other| self.gets_responses_from(node, *other))
+                .collect()
+        };
         nodes().map(|node| (node, heard(node))).collect()
     }
 
     /// Returns `true` if `other` responds to `node`.
-    pub(super) fn hears(&self, node: NodeId, other: NodeId) -> bool {
+    pub(super) fn gets_responses_from(&self, node: NodeId, other: NodeId) -> bool {
         node != other && self.is_linked(node, other) && self.nodes[at(other)].paused_until <= self.now
     }
 

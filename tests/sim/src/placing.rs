@@ -9,7 +9,7 @@
 
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, SECOND};
-use super::options::{Every, Options};
+use super::options::{Options, Recurrence};
 use super::rules::Cluster;
 use super::trouble::{Phase, at};
 use super::world::World;
@@ -36,7 +36,7 @@ pub(super) const ZONE: &str = "zone";
 #[derive(Clone, Debug)]
 pub(super) struct Placement {
     /// The frequency of admin requests.
-    pub(super) orders: Every,
+    pub(super) orders: Recurrence,
     /// The time after which a silent node counts as dead.
     pub(super) dead_after: Nanos,
     /// The node that fails permanently, and the time of its failure.
@@ -73,7 +73,7 @@ impl Options {
         let [doomed, drained, leaver] = [(); 3].map(|()| NodeId(rng.between(1, self.nodes)));
         let gap = rng.between(30, 200) * MS;
         self.placement = Some(Placement {
-            orders: Every { gap, length: gap },
+            orders: Recurrence { gap, length: gap },
             dead_after: rng.between(200, 1500) * MS,
             death: Some((doomed, rng.below(self.safety))).filter(|_| rng.chance(700)),
             drained,
@@ -85,7 +85,7 @@ impl Options {
 
 /// The world's state in a run with automatic placement.
 #[derive(Debug, Default)]
-pub(super) struct Placing {
+pub(super) struct PlacementState {
     /// Nodes that are dead, or have left and were switched off.
     pub(super) gone: BTreeSet<NodeId>,
     /// The replicators that wait for a worker's answer, by request number.
@@ -98,7 +98,7 @@ pub(super) struct Placing {
 
 impl World {
     /// Returns the nodes that are not gone.
-    pub(super) fn living(&self) -> Vec<NodeId> {
+    pub(super) fn remaining_nodes(&self) -> Vec<NodeId> {
         let nodes = (1..=self.options.nodes).map(NodeId);
         nodes.filter(|node| !self.placing.gone.contains(node)).collect()
     }
@@ -111,7 +111,7 @@ impl World {
         let rng = self.plan.rng();
         let to = rng.chance(300).then_some(node);
         let order = match (rng.below(19), placement.leaver, placement.death) {
-            (0 | 1, ..) => return self.give(None),
+            (0 | 1, ..) => return self.submit_order(None),
             (2 | 3, ..) => {
                 let zone = rng.chance(800).then(|| placement.zone(rng.next()));
                 let labels = [(ZONE.to_owned(), zone)].into();
@@ -135,7 +135,7 @@ impl World {
             (16.., _, death) => return self.give_two_orders(placement.drained, death.map(|(node, _)| node)),
             _ => of_range(group, Change::Move { from, to }),
         };
-        self.give(Some(order));
+        self.submit_order(Some(order));
     }
 
     /// Returns a random group, and the node of one of its replicas.
@@ -147,11 +147,11 @@ impl World {
 
     /// Requests that the range `left` absorb its right neighbour.
     pub(super) fn order_merge(&mut self, left: GroupId) {
-        self.give(Some(of_range(left, Change::Merge)));
+        self.submit_order(Some(of_range(left, Change::Merge)));
     }
 
     /// Sends an admin request to a random node. `None` cancels an operation.
-    pub(super) fn give(&mut self, order: Option<AdminRequest>) {
+    pub(super) fn submit_order(&mut self, order: Option<AdminRequest>) {
         let (node, now) = (self.plan.node(), self.now);
         if self.placement_driver(node).is_none() || self.node(node).paused_until > now {
             return;
@@ -288,14 +288,14 @@ impl World {
         let lingerer = || Some((RULES, (moved, cluster.lingerer(groups.iter().map(members))?)));
         let flawed = flawed.or_else(lingerer);
         flawed.or_else(|| {
-            self.insists(since)
+            self.keeps_requesting_moves(since)
                 .then(|| (RULES, (now, "nothing has moved".to_owned())))
         })
     }
 
     /// Requests moves for a while longer if placement is complete but nothing has moved in this run. Returns
     /// `true` while it does.
-    fn insists(&mut self, since: Nanos) -> bool {
+    fn keeps_requesting_moves(&mut self, since: Nanos) -> bool {
         self.count_operations();
         let insists = self.totals.moves == 0 && self.now < since + 2 * SECOND;
         if let Some(placement) = self.options.placement.as_ref().filter(|_| insists) {
@@ -303,7 +303,7 @@ impl World {
             let (group, from) = self.draw_replica();
             let moved = of_range(group, Change::Move { from, to: None });
             let order = self.plan.rng().pick(&[undrain, moved]);
-            self.give(Some(order));
+            self.submit_order(Some(order));
         }
         insists
     }

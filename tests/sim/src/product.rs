@@ -5,7 +5,10 @@
 
 use super::bugs::Bug;
 use super::keys;
-use super::machine::{Applied, Command, Executed, Heard, List, Merging, Played, Query, Seen, State, Step};
+use super::machine::{
+    AppliedEntry, Command, DecodedAnswer, ExecutedCommand, List, MergeEffect, ObservableMachine, Query,
+    ReportedList, State, Step,
+};
 use super::spans::bugs::drop_history;
 use super::spans::observer::{Frontier, ObservedRange};
 use super::transactions::bugs::FaultyRange;
@@ -127,7 +130,7 @@ impl Product {
     }
 
     /// Corrupts the parent's descriptor after a split, if the seeded bug calls for it.
-    fn spoil(&mut self, id: EntryId, before: &RangeDescriptor, ranges: &mut [RangeDescriptor]) {
+    fn corrupt_parent(&mut self, id: EntryId, before: &RangeDescriptor, ranges: &mut [RangeDescriptor]) {
         let parent = ranges[0].clone();
         let wrong = match self.bug {
             Some(Bug::SplitKeepsGeneration) => RangeDescriptor {
@@ -145,7 +148,7 @@ impl Product {
     }
 
     /// Corrupts a new child, if the seeded bug calls for it.
-    fn spoil_child(&mut self, child: &mut SplitChild) {
+    fn corrupt_child(&mut self, child: &mut SplitChild) {
         let mut range = RangeDescriptor::decode(&child.descriptor).expect("it was just encoded");
         match self.bug {
             Some(Bug::ChildIsOlder | Bug::ChildIsOlderSomewhere) => self.wipe(child.group, &range.start),
@@ -233,9 +236,9 @@ impl Product {
     }
 
     /// Deletes the value of some keys right after they are written, to seed a loss of rows.
-    fn lose(&mut self, group: GroupId, applied: &Applied, answer: &Bytes) {
+    fn lose(&mut self, group: GroupId, applied: &AppliedEntry, answer: &Bytes) {
         if let Some(command) = applied.command
-            && let Heard::Seen(Seen { len, .. }) = hear(answer)
+            && let DecodedAnswer::Seen(ReportedList { len, .. }) = decode_answer(answer)
             && len % 32 == 31
         {
             self.wipe(group, &keys::name(command.key));
@@ -297,7 +300,7 @@ impl Product {
     }
 }
 
-impl Played for Product {
+impl ObservableMachine for Product {
     fn expiries(&self) -> Option<Arc<Expiries>> {
         Some(Arc::clone(&self.expiries))
     }
@@ -345,7 +348,7 @@ impl StateMachine for Product {
             if let Some(split::Answer::Done(ranges)) = split::Answer::decode(answer) {
                 let mut ranges: Vec<RangeDescriptor> = ranges.into_iter().map(|range| range.0).collect();
                 if let Some(before) = &range {
-                    self.spoil(entry.id, before, &mut ranges);
+                    self.corrupt_parent(entry.id, before, &mut ranges);
                 }
                 self.news.push(Step::Split(entry.id, ranges));
             }
@@ -363,7 +366,7 @@ impl StateMachine for Product {
 
     fn split_off(&mut self) -> Vec<SplitChild> {
         let mut born = self.machine.split_off();
-        born.iter_mut().for_each(|child| self.spoil_child(child));
+        born.iter_mut().for_each(|child| self.corrupt_child(child));
         self.unopened.extend(born.iter().map(|child| child.group));
         born
     }
@@ -431,7 +434,7 @@ impl StateMachine for Product {
         let answer = if self.bug == Some(Bug::ReadOvertakesWriteOfItsKey) {
             let mut entries: Vec<Entry> = unapplied.after(unapplied.applied()).cloned().collect();
             for entry in &mut entries {
-                if matches!(&entry.payload, Payload::Command(_, payload) if understand(payload).is_some()) {
+                if matches!(&entry.payload, Payload::Command(_, payload) if decode_write(payload).is_some()) {
                     entry.payload = Payload::Noop(stamp);
                 }
             }
@@ -530,17 +533,17 @@ fn behind(key: &[u8]) -> Bytes {
 }
 
 /// Returns the effect of an applied entry. A refused command has none.
-fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> Applied {
+fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> AppliedEntry {
     let (mut command, mut membership) = (None, None);
     match &entry.payload {
         Payload::Command(..) if group == GroupId::META => {}
         Payload::Command(_, payload) => {
-            command = understand(payload).filter(|_| hear(answer) != Heard::Elsewhere)
+            command = decode_write(payload).filter(|_| decode_answer(answer) != DecodedAnswer::Elsewhere)
         }
         Payload::Membership(changed) => membership = Some((**changed).clone()),
         Payload::Noop(_) => {}
     }
-    Applied {
+    AppliedEntry {
         group,
         id: entry.id,
         command,
@@ -549,11 +552,11 @@ fn applied(group: GroupId, entry: &Entry, answer: &Bytes) -> Applied {
 }
 
 /// Returns an entry's command with its answer, if the entry has a command for a range.
-fn executed(group: GroupId, entry: &Entry, answer: &Bytes) -> Option<Executed> {
+fn executed(group: GroupId, entry: &Entry, answer: &Bytes) -> Option<ExecutedCommand> {
     let Payload::Command(_, payload) = &entry.payload else {
         return None;
     };
-    (group != GroupId::META).then(|| Executed {
+    (group != GroupId::META).then(|| ExecutedCommand {
         group,
         id: entry.id,
         payload: payload.clone(),
@@ -562,11 +565,13 @@ fn executed(group: GroupId, entry: &Entry, answer: &Bytes) -> Option<Executed> {
 }
 
 /// Returns the effect of a merge entry, or `None` if it did not change which range serves which keys.
-fn merging(payload: &[u8], answer: &[u8]) -> Option<Merging> {
+fn merging(payload: &[u8], answer: &[u8]) -> Option<MergeEffect> {
     match (Merge::decode(payload).ok()?, merge::Answer::decode(answer)?) {
-        (Merge::Freeze { into, .. }, merge::Answer::Frozen { .. }) => Some(Merging::Frozen(GroupId(into))),
-        (Merge::Thaw { .. }, merge::Answer::Done(_)) => Some(Merging::Thawed),
-        (Merge::Absorb { .. }, merge::Answer::Done(range)) => Some(Merging::Absorbed(Arc::new(range.0))),
+        (Merge::Freeze { into, .. }, merge::Answer::Frozen { .. }) => {
+            Some(MergeEffect::Frozen(GroupId(into)))
+        }
+        (Merge::Thaw { .. }, merge::Answer::Done(_)) => Some(MergeEffect::Thawed),
+        (Merge::Absorb { .. }, merge::Answer::Done(range)) => Some(MergeEffect::Absorbed(Arc::new(range.0))),
         _ => None,
     }
 }
@@ -622,14 +627,14 @@ pub(super) fn write(command: Command, pad: usize) -> Bytes {
 }
 
 /// Decodes the write in a payload, if there is one.
-fn understand(payload: &[u8]) -> Option<Command> {
+fn decode_write(payload: &[u8]) -> Option<Command> {
     match kv::Command::decode(payload).ok()? {
         kv::Command::String(kv::StringCommand::Append { key, value, .. }) => Some(Command {
             write: u64::from_le_bytes(value.0.try_into().ok()?),
             key: keys::number(key.0)?,
         }),
         kv::Command::Transaction { steps, .. } => match steps.first()? {
-            kv::Step::Write(first) => understand(first.0),
+            kv::Step::Write(first) => decode_write(first.0),
             kv::Step::Read(_) => None,
         },
         _ => None,
@@ -643,7 +648,7 @@ pub(super) fn read(query: Query) -> Bytes {
 }
 
 /// Decodes an answer as a client does.
-pub(super) fn hear(answer: &Bytes) -> Heard {
+pub(super) fn decode_answer(answer: &Bytes) -> DecodedAnswer {
     let answer = kv::Answer::decode(answer.clone()).expect("answers can be read");
     match answer {
         kv::Answer::Record(record) => {
@@ -653,15 +658,15 @@ pub(super) fn hear(answer: &Bytes) -> Heard {
             writes
                 .iter()
                 .for_each(|write| list.append(u64::from_le_bytes(*write)));
-            Heard::Seen(list.into())
+            DecodedAnswer::Seen(list.into())
         }
-        kv::Answer::Nil => Heard::Seen(List::default().into()),
-        kv::Answer::Integer(length) => Heard::Seen(Seen {
+        kv::Answer::Nil => DecodedAnswer::Seen(List::default().into()),
+        kv::Answer::Integer(length) => DecodedAnswer::Seen(ReportedList {
             len: length.cast_unsigned() / 8,
             hash: None,
         }),
-        kv::Answer::Many(answers) => hear(&answers.first().expect("one a step").encode()),
-        kv::Answer::Failed(kv::Failure::WrongRange) => Heard::Elsewhere,
+        kv::Answer::Many(answers) => decode_answer(&answers.first().expect("one a step").encode()),
+        kv::Answer::Failed(kv::Failure::WrongRange) => DecodedAnswer::Elsewhere,
         other => panic!("a client hears {other:?}"),
     }
 }

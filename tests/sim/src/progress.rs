@@ -46,7 +46,7 @@ impl Progress {
     }
 
     /// Records a replica's last logged and last applied index.
-    pub(super) fn look(
+    pub(super) fn observe(
         &mut self,
         now: Nanos,
         group: GroupId,
@@ -131,16 +131,16 @@ fn only_new_positions_up_to_the_agreed_index_count() {
     let at = |logged, applied| (Index(logged), Index(applied));
     let mut progress = Progress::begin(100, [(group, Index(10))].into_iter());
     assert_eq!(progress.of_group(group), 100);
-    progress.look(110, group, replica, at(4, 2));
-    progress.look(120, group, replica, at(4, 2));
+    progress.observe(110, group, replica, at(4, 2));
+    progress.observe(120, group, replica, at(4, 2));
     assert_eq!(progress.of_replica(group, replica), 110, "it stands still");
-    progress.look(130, group, replica, at(3, 2));
-    progress.look(140, group, replica, at(4, 2));
+    progress.observe(130, group, replica, at(3, 2));
+    progress.observe(140, group, replica, at(4, 2));
     assert_eq!(progress.of_replica(group, replica), 110, "back where it was");
-    progress.look(150, group, replica, at(10, 2));
-    progress.look(160, group, replica, at(99, 2));
+    progress.observe(150, group, replica, at(10, 2));
+    progress.observe(160, group, replica, at(99, 2));
     assert_eq!(progress.of_replica(group, replica), 150, "beyond what was agreed");
-    progress.look(170, group, other, at(1, 0));
+    progress.observe(170, group, other, at(1, 0));
     assert_eq!(
         (progress.of_replica(group, replica), progress.of_group(group)),
         (150, 170)

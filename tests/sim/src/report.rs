@@ -1,7 +1,7 @@
 //! The result of a run, and the minimum activity that a run needs in order to count.
 
 use super::check::Violation;
-use super::options::{Every, Options};
+use super::options::{Options, Recurrence};
 use std::fmt;
 use std::ops::AddAssign;
 
@@ -237,7 +237,7 @@ impl Totals {
     pub(super) fn shortfall(&self, options: &Options) -> Option<String> {
         // A short run may miss a rare fault. But a fault that was due three times must have happened.
         let due =
-            |every: Option<Every>| u64::from(every.is_some_and(|every| every.gap * 3 <= options.safety));
+            |every: Option<Recurrence>| u64::from(every.is_some_and(|every| every.gap * 3 <= options.safety));
         let placement = options.placement.as_ref();
         let may_move = placement.is_some_and(|placement| placement.has_room(options.nodes));
         let may_die = placement.is_some_and(|placement| placement.death.is_some());
@@ -263,7 +263,7 @@ impl Totals {
             (
                 "disks turned back",
                 self.disks_turned_back,
-                due(options.hazards.old_disks.map(Every::third)),
+                due(options.hazards.old_disks.map(Recurrence::third)),
             ),
             (
                 "frames lost",

@@ -10,12 +10,12 @@ use super::clock::{MS, Nanos, Time};
 use super::keys;
 use super::meta_client::MetaProxy;
 use super::options::Options;
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::traffic::kind_of;
 use super::world::World;
 use bytes::Bytes;
 use flotilla_kv::feature_level::FENCING_LEVEL;
-use flotilla_request::requests::{CallFailed, Done, Requests, Wiring};
+use flotilla_request::requests::{CallCallback, CallFailure, Requests, Wiring};
 use flotilla_request::view::View;
 use flotilla_service::{self as service, Service, Target};
 use flotilla_telemetry::metrics::Api;
@@ -32,30 +32,27 @@ const ATTEND_EVERY: Nanos = 4 * MS;
 const PROVOKED_PERMILLE: u64 = 100;
 
 /// An action that a node's router asks the world to carry out.
-enum Errand {
+enum RouterAction {
     /// An event for one of the node's own workers.
     Order(GroupId, Event),
     Call {
         to: NodeId,
         request: Bytes,
-        done: Done,
+        done: CallCallback,
     },
     /// The answer to a call from another node.
-    Reply {
-        number: u64,
-        answer: Bytes,
-    },
+    Reply { number: u64, answer: Bytes },
 }
 
 #[derive(Clone, Default)]
-struct Outbox(Arc<Mutex<Vec<Errand>>>);
+struct Outbox(Arc<Mutex<Vec<RouterAction>>>);
 
 impl Outbox {
-    fn lock(&self) -> MutexGuard<'_, Vec<Errand>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<RouterAction>> {
         self.0.lock().expect("one thread runs the world")
     }
 
-    fn push(&self, errand: Errand) {
+    fn push(&self, errand: RouterAction) {
         self.lock().push(errand);
     }
 }
@@ -106,8 +103,8 @@ impl Router {
             node,
             incarnation: life,
             view: view.clone(),
-            push: Arc::new(move |group, event| orders.push(Errand::Order(group, event))),
-            call: Arc::new(move |to, request, done| calls.push(Errand::Call { to, request, done })),
+            push: Arc::new(move |group, event| orders.push(RouterAction::Order(group, event))),
+            call: Arc::new(move |to, request, done| calls.push(RouterAction::Call { to, request, done })),
             metrics: super::product::metrics(),
             slow: Arc::default(),
             traces: vec![Arc::default()],
@@ -140,7 +137,7 @@ struct Call {
     /// The calling process, as its node and incarnation.
     from: (NodeId, u64),
     to: NodeId,
-    done: Done,
+    done: CallCallback,
 }
 
 impl fmt::Debug for Calls {
@@ -151,7 +148,7 @@ impl fmt::Debug for Calls {
 
 /// The part of a call that is in transit between two nodes.
 #[derive(Debug)]
-pub(super) enum Passing {
+pub(super) enum CallInTransit {
     Request(Bytes),
     /// A delayed request. It reaches this node even if its call has already completed.
     Straggler(NodeId, Bytes),
@@ -173,14 +170,14 @@ impl World {
             timeout: Duration::from_nanos(self.clients.patience()),
         };
         self.router(node).service.submit(request, ticket);
-        self.keep_attended(node);
+        self.ensure_request_check(node);
         self.route(node);
     }
 
     /// Schedules a check of the node's open requests, unless one is already scheduled.
-    pub(super) fn keep_attended(&mut self, node: NodeId) {
+    pub(super) fn ensure_request_check(&mut self, node: NodeId) {
         if !std::mem::replace(&mut self.router(node).is_attended, true) {
-            self.attend_later(node);
+            self.schedule_request_check(node);
         }
     }
 
@@ -189,21 +186,21 @@ impl World {
         router.expect("a process over a store routes")
     }
 
-    fn attend_later(&mut self, node: NodeId) {
+    fn schedule_request_check(&mut self, node: NodeId) {
         let (at, life) = (self.now + ATTEND_EVERY, self.node(node).life);
-        self.schedule.push(at, Happening::Attend { node, life });
+        self.schedule.push(at, WorldEvent::Attend { node, life });
     }
 
     /// Checks the node's open requests, and schedules the next check if any remain.
-    pub(super) fn attend(&mut self, node: NodeId, life: u64) {
+    pub(super) fn process_deadlines(&mut self, node: NodeId, life: u64) {
         if !self.is_life((node, life)) {
             return;
         }
         let is_paused = self.node(node).paused_until > self.now;
         let router = self.router(node);
-        router.is_attended = is_paused || router.requests.attend();
+        router.is_attended = is_paused || router.requests.process_deadlines();
         if router.is_attended {
-            self.attend_later(node);
+            self.schedule_request_check(node);
         }
         self.route(node);
     }
@@ -212,35 +209,35 @@ impl World {
     pub(super) fn route(&mut self, node: NodeId) {
         while let Some(router) = &self.node(node).router {
             let errands = std::mem::take(&mut *router.outbox.lock());
-            if errands.is_empty() && !self.go_on(node) {
+            if errands.is_empty() && !self.poll_tasks(node) {
                 break;
             }
             for errand in errands {
-                self.run_errand(node, errand);
+                self.run_action(node, errand);
             }
         }
         let router = self.node(node).router.as_ref();
         if router.is_some_and(|router| router.requests.needs_attention()) {
-            self.keep_attended(node);
+            self.ensure_request_check(node);
         }
         self.collect_answers();
     }
 
-    fn run_errand(&mut self, node: NodeId, errand: Errand) {
+    fn run_action(&mut self, node: NodeId, errand: RouterAction) {
         match errand {
-            Errand::Order(group, event) => {
+            RouterAction::Order(group, event) => {
                 let worker = self.nodes[super::trouble::at(node)].way(group, self.bug);
                 self.node(node).seats[worker].sender.push(event);
                 self.wake(node, worker);
             }
-            Errand::Call { to, request, done } => self.call_node(node, to, request, done),
-            Errand::Reply { number, answer } => self.pass_later(number, Passing::Reply(answer)),
+            RouterAction::Call { to, request, done } => self.call_node(node, to, request, done),
+            RouterAction::Reply { number, answer } => self.pass_later(number, CallInTransit::Reply(answer)),
         }
     }
 
-    fn call_node(&mut self, from: NodeId, to: NodeId, request: Bytes, done: Done) {
+    fn call_node(&mut self, from: NodeId, to: NodeId, request: Bytes, done: CallCallback) {
         if !self.is_linked(from, to) && self.network.is_noticed() {
-            return done(Err(CallFailed::NoLink));
+            return done(Err(CallFailure::NoLink));
         }
         self.totals.forwarded += 1;
         self.calls.last += 1;
@@ -250,20 +247,20 @@ impl World {
         if let Some((delay, what)) = self.disturb_cut(to, &request) {
             return self
                 .schedule
-                .push(self.now + delay, Happening::Pass { number, what });
+                .push(self.now + delay, WorldEvent::Pass { number, what });
         }
         let permille = match self.bug {
             Some(Bug::ForwardsAreUnfenced) if self.is_faulty() => PROVOKED_PERMILLE,
             _ => self.network.options.late,
         };
         let Some(delay) = self.clients.hold_up(permille) else {
-            return self.pass_later(number, Passing::Request(request));
+            return self.pass_later(number, CallInTransit::Request(request));
         };
-        let what = Passing::Straggler(to, request);
+        let what = CallInTransit::Straggler(to, request);
         self.schedule
-            .push(self.now + delay, Happening::Pass { number, what });
+            .push(self.now + delay, WorldEvent::Pass { number, what });
         if self.network.is_noticed() {
-            self.pass_later(number, Passing::Loss);
+            self.pass_later(number, CallInTransit::Loss);
         }
     }
 
@@ -272,22 +269,22 @@ impl World {
         !is_cut && self.nodes[super::trouble::at(to)].is_up()
     }
 
-    fn pass_later(&mut self, number: u64, what: Passing) {
+    fn pass_later(&mut self, number: u64, what: CallInTransit) {
         let delay = match what {
-            Passing::Loss => self.network.time_of_loss(),
+            CallInTransit::Loss => self.network.time_of_loss(),
             _ => self.network.pace(),
         };
         self.schedule
-            .push(self.now + delay, Happening::Pass { number, what });
+            .push(self.now + delay, WorldEvent::Pass { number, what });
     }
 
     /// Delivers a part of a call to its node, unless the link is lost.
-    pub(super) fn travel(&mut self, number: u64, what: Passing) {
+    pub(super) fn travel(&mut self, number: u64, what: CallInTransit) {
         let what = match what {
-            Passing::Straggler(_, request) if self.calls.open.contains_key(&number) => {
-                Passing::Request(request)
+            CallInTransit::Straggler(_, request) if self.calls.open.contains_key(&number) => {
+                CallInTransit::Request(request)
             }
-            Passing::Straggler(to, request) => return self.serve_straggler(number, to, request),
+            CallInTransit::Straggler(to, request) => return self.serve_straggler(number, to, request),
             other => other,
         };
         let Some(&Call {
@@ -302,31 +299,37 @@ impl World {
             self.calls.open.remove(&number);
             return;
         }
-        let receiver = if let Passing::Request(_) = what { to } else { from };
+        let receiver = if let CallInTransit::Request(_) = what {
+            to
+        } else {
+            from
+        };
         let until = self.node(receiver).paused_until;
         if until > self.now {
-            return self.schedule.push(until, Happening::Pass { number, what });
+            return self.schedule.push(until, WorldEvent::Pass { number, what });
         }
         match what {
-            Passing::Request(_) | Passing::Reply(_) if !self.is_linked(from, to) => {
-                self.pass_later(number, Passing::Loss);
+            CallInTransit::Request(_) | CallInTransit::Reply(_) if !self.is_linked(from, to) => {
+                self.pass_later(number, CallInTransit::Loss);
             }
-            Passing::Request(request) | Passing::Straggler(_, request) => {
+            CallInTransit::Request(request) | CallInTransit::Straggler(_, request) => {
                 self.serve_call(number, to, request)
             }
             // The transport reports an empty reply as a lost link.
-            Passing::Reply(answer) if answer.is_empty() => self.end_call(number, Err(CallFailed::Lost)),
-            Passing::Reply(answer) => self.end_call(number, Ok(answer)),
-            Passing::Loss if self.bug == Some(Bug::LinkDeniesSending) => {
-                self.end_call(number, Err(CallFailed::NoLink));
+            CallInTransit::Reply(answer) if answer.is_empty() => {
+                self.end_call(number, Err(CallFailure::Lost))
             }
-            Passing::Loss => self.end_call(number, Err(CallFailed::Lost)),
+            CallInTransit::Reply(answer) => self.end_call(number, Ok(answer)),
+            CallInTransit::Loss if self.bug == Some(Bug::LinkDeniesSending) => {
+                self.end_call(number, Err(CallFailure::NoLink));
+            }
+            CallInTransit::Loss => self.end_call(number, Err(CallFailure::Lost)),
         }
     }
 
     fn serve_call(&mut self, number: u64, to: NodeId, request: Bytes) {
         let outbox = self.router(to).outbox.clone();
-        let reply = Box::new(move |answer| outbox.push(Errand::Reply { number, answer }));
+        let reply = Box::new(move |answer| outbox.push(RouterAction::Reply { number, answer }));
         let reply = self.rewrite_cut_reply(to, &request, reply);
         self.router(to).requests.serve(request, reply);
         self.route(to);
@@ -340,7 +343,7 @@ impl World {
         }
     }
 
-    fn end_call(&mut self, number: u64, answer: Result<Bytes, CallFailed>) {
+    fn end_call(&mut self, number: u64, answer: Result<Bytes, CallFailure>) {
         let call = self.calls.open.remove(&number).expect("looked up before");
         (call.done)(answer);
         self.route(call.from.0);
@@ -354,7 +357,7 @@ impl World {
             .map(|(number, _)| *number)
             .collect();
         for number in lost {
-            self.pass_later(number, Passing::Loss);
+            self.pass_later(number, CallInTransit::Loss);
         }
     }
 }

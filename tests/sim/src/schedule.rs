@@ -4,7 +4,7 @@
 use super::clock::Nanos;
 use super::disk::Work;
 use super::faults::Fault;
-use super::routing::Passing;
+use super::routing::CallInTransit;
 use super::transactions::ClientEvent;
 use multiraft::wire::Contents;
 use multiraft::{NodeId, Outcome};
@@ -22,7 +22,7 @@ pub(super) struct Place {
 
 /// An event in the simulated world.
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(super) enum WorldEvent {
     /// A worker's thread gets to run.
     Turn(Place),
     /// A worker's deadline expires.
@@ -68,7 +68,7 @@ pub(super) enum Happening {
     /// A node runs a round of automatic placement.
     PlacementRound { node: NodeId, life: u64 },
     /// A part of a call between two nodes arrives.
-    Pass { number: u64, what: Passing },
+    Pass { number: u64, what: CallInTransit },
     /// The faults end, at first only for a set of nodes that holds a quorum of every group.
     Heal,
     /// The world checks whether the cluster has recovered.
@@ -81,17 +81,17 @@ pub(super) struct Schedule {
     /// The time, the sequence number and the index in `slots` of each event.
     heap: BinaryHeap<Reverse<(Nanos, u64, usize)>>,
     order: u64,
-    slots: Slab<Happening>,
+    slots: Slab<WorldEvent>,
 }
 
 impl Schedule {
-    pub(super) fn push(&mut self, at: Nanos, what: Happening) {
+    pub(super) fn push(&mut self, at: Nanos, what: WorldEvent) {
         self.order += 1;
         let slot = self.slots.insert(what);
         self.heap.push(Reverse((at, self.order, slot)));
     }
 
-    pub(super) fn pop(&mut self) -> Option<(Nanos, Happening)> {
+    pub(super) fn pop(&mut self) -> Option<(Nanos, WorldEvent)> {
         let Reverse((at, _, slot)) = self.heap.pop()?;
         Some((at, self.slots.remove(slot)))
     }

@@ -4,7 +4,7 @@ use super::bugs::Bug;
 use super::clock::{MS, Nanos};
 use super::faults::Fault;
 use super::keys;
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::world::World;
 use bytes::Bytes;
 use flotilla_kv::Slice;
@@ -71,7 +71,7 @@ impl World {
         self.collect_answers();
         self.wake(node, worker);
         if self.options.replaces_splitting_voters {
-            self.deafen_leader(node, group);
+            self.isolate_leader(node, group);
         }
     }
 
@@ -84,23 +84,23 @@ impl World {
             timeout: ROUTED_TIMEOUT,
         };
         self.router(node).service.submit(request, ticket);
-        self.keep_attended(node);
+        self.ensure_request_check(node);
         self.route(node);
     }
 
     /// Cuts the links to `leader` for a while, if `group` has learners that could replace its voters. The leader then
     /// replicates its split, but cannot commit it.
-    fn deafen_leader(&mut self, leader: NodeId, group: GroupId) {
+    fn isolate_leader(&mut self, leader: NodeId, group: GroupId) {
         let membership = &self.members.latest(group).1;
         if membership.learners.is_empty() || membership.voters.len() < 2 {
             return;
         }
         self.members.splitting = Some((leader, group));
-        for from in self.living().into_iter().filter(|node| *node != leader) {
+        for from in self.remaining_nodes().into_iter().filter(|node| *node != leader) {
             self.swizzle(from, leader, true);
             let (to, is_cut) = (leader, false);
             self.schedule
-                .push(self.now + DEAFNESS, Happening::Swizzle { from, to, is_cut });
+                .push(self.now + DEAFNESS, WorldEvent::Swizzle { from, to, is_cut });
         }
     }
 

@@ -4,7 +4,7 @@
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, SECOND, US};
 use super::network::Departure;
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::world::World;
 use multiraft::limits::SNAPSHOTS_OUT_MAX;
 use multiraft::{BulkOutcome, BulkSource, GroupId, Incoming, NodeId, Question, ReplicaId, Sending};
@@ -58,7 +58,7 @@ enum Stage {
 }
 
 /// The result of one step of a stream.
-enum Next {
+enum StreamStep {
     /// Another step follows after this delay.
     Step(Nanos),
     End(BulkOutcome),
@@ -88,7 +88,7 @@ impl World {
         };
         self.streams.open.insert(number, stream);
         let delay = self.network.pace();
-        self.schedule.push(self.now + delay, Happening::Carry { number });
+        self.schedule.push(self.now + delay, WorldEvent::Carry { number });
     }
 
     /// Runs the next step of a stream.
@@ -101,15 +101,15 @@ impl World {
         }
         let pause = self.pause_of(&[stream.from.0, stream.to.0]);
         let next = match pause {
-            Some(rest) => Next::Step(rest),
+            Some(rest) => StreamStep::Step(rest),
             None => self.step(&mut stream),
         };
         match next {
-            Next::Step(delay) => {
+            StreamStep::Step(delay) => {
                 self.streams.open.insert(number, stream);
-                self.schedule.push(self.now + delay, Happening::Carry { number });
+                self.schedule.push(self.now + delay, WorldEvent::Carry { number });
             }
-            Next::End(outcome) => {
+            StreamStep::End(outcome) => {
                 let (from, to) = (stream.from.0, stream.to.0);
                 let is_taken = matches!(outcome, BulkOutcome::Taken(_));
                 self.totals.snapshots += u64::from(is_taken);
@@ -144,31 +144,31 @@ impl World {
         }
     }
 
-    fn step(&mut self, stream: &mut Stream) -> Next {
+    fn step(&mut self, stream: &mut Stream) -> StreamStep {
         let (from, to) = (stream.from.0, stream.to.0);
         if stream.cancelled.load(Ordering::Relaxed) {
-            return Next::End(BulkOutcome::Cancelled("given up".to_owned()));
+            return StreamStep::End(BulkOutcome::Cancelled("given up".to_owned()));
         }
         let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
         if is_cut || !self.is_life(stream.to) || self.network.breaks() {
-            return Next::End(BulkOutcome::Lost("cut".to_owned()));
+            return StreamStep::End(BulkOutcome::Lost("cut".to_owned()));
         }
         let is_late = self.now - stream.asked > WAIT_TIMEOUT;
-        let no_answer = || Next::End(BulkOutcome::Lost("no answer".to_owned()));
+        let no_answer = || StreamStep::End(BulkOutcome::Lost("no answer".to_owned()));
         match std::mem::replace(&mut stream.stage, Stage::New) {
             Stage::New => self.offer(stream),
             Stage::Offered(mut incoming, question) => match question.poll() {
                 None if is_late => no_answer(),
                 None => {
                     stream.stage = Stage::Offered(incoming, question);
-                    Next::Step(POLL_EVERY)
+                    StreamStep::Step(POLL_EVERY)
                 }
-                Some(Err(words)) => Next::End(BulkOutcome::Refused(words)),
+                Some(Err(words)) => StreamStep::End(BulkOutcome::Refused(words)),
                 Some(Ok(_)) => match incoming.welcome() {
-                    Err(words) => Next::End(BulkOutcome::Refused(words)),
+                    Err(words) => StreamStep::End(BulkOutcome::Refused(words)),
                     Ok(()) => {
                         stream.stage = Stage::Body(incoming);
-                        Next::Step(self.network.pace())
+                        StreamStep::Step(self.network.pace())
                     }
                 },
             },
@@ -177,16 +177,16 @@ impl World {
                 None if is_late => no_answer(),
                 None => {
                     stream.stage = Stage::Arrived(question);
-                    Next::Step(POLL_EVERY)
+                    StreamStep::Step(POLL_EVERY)
                 }
-                Some(Err(words)) => Next::End(BulkOutcome::Refused(words)),
-                Some(Ok(answer)) => Next::End(BulkOutcome::Taken(answer)),
+                Some(Err(words)) => StreamStep::End(BulkOutcome::Refused(words)),
+                Some(Ok(answer)) => StreamStep::End(BulkOutcome::Taken(answer)),
             },
         }
     }
 
     /// Delivers the first piece, and asks the receiving worker whether it needs the snapshot.
-    fn offer(&mut self, stream: &mut Stream) -> Next {
+    fn offer(&mut self, stream: &mut Stream) -> StreamStep {
         let (from, to) = (stream.from.0, stream.to.0);
         let incoming = self.node(to).snapshots().admit(from, &stream.header);
         let asked = incoming.map_err(BulkOutcome::Refused).and_then(|mut incoming| {
@@ -196,43 +196,43 @@ impl World {
             Ok((incoming, question.expect("the head is a question")))
         });
         match asked {
-            Err(outcome) => Next::End(outcome),
+            Err(outcome) => StreamStep::End(outcome),
             Ok((incoming, question)) => {
                 stream.stage = Stage::Offered(incoming, question);
                 stream.asked = self.now;
                 self.wake_all(to);
-                Next::Step(POLL_EVERY)
+                StreamStep::Step(POLL_EVERY)
             }
         }
     }
 
     /// Delivers the next piece, or the end of the stream.
-    fn pass(&mut self, stream: &mut Stream, mut incoming: Incoming) -> Next {
+    fn pass(&mut self, stream: &mut Stream, mut incoming: Incoming) -> StreamStep {
         let question = match stream.source.next() {
-            Err(words) => return Next::End(BulkOutcome::Cancelled(words)),
+            Err(words) => return StreamStep::End(BulkOutcome::Cancelled(words)),
             Ok(Some(piece)) => {
                 if let Err(words) = incoming.take(piece) {
-                    return Next::End(BulkOutcome::Refused(words));
+                    return StreamStep::End(BulkOutcome::Refused(words));
                 }
                 self.count_piece(stream, incoming.group());
                 stream.stage = Stage::Body(incoming);
                 if self.bug == Some(Bug::SnapshotCrawls) && self.clients.is_quiet {
-                    return Next::Step(4 * SECOND);
+                    return StreamStep::Step(4 * SECOND);
                 }
-                return Next::Step(self.network.pace() + 10 * US);
+                return StreamStep::Step(self.network.pace() + 10 * US);
             }
             Ok(None) if self.bug == Some(Bug::SnapshotRestartsForEver) => {
-                return Next::End(BulkOutcome::Lost("the end is missing".to_owned()));
+                return StreamStep::End(BulkOutcome::Lost("the end is missing".to_owned()));
             }
             Ok(None) => incoming.arrive(),
         };
         match question {
-            Err(words) => Next::End(BulkOutcome::Refused(words)),
+            Err(words) => StreamStep::End(BulkOutcome::Refused(words)),
             Ok(question) => {
                 stream.stage = Stage::Arrived(question);
                 stream.asked = self.now;
                 self.wake_all(stream.to.0);
-                Next::Step(POLL_EVERY.min(MS))
+                StreamStep::Step(POLL_EVERY.min(MS))
             }
         }
     }

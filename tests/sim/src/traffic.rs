@@ -1,10 +1,10 @@
 //! Carries requests and answers between clients and nodes.
 
 use super::bugs::Bug;
-use super::check::{End, Finished, Kind};
+use super::check::{End, FinishedRequest, Kind};
 use super::clients::Request;
-use super::machine::{Heard, Language};
-use super::schedule::Happening;
+use super::machine::{DecodedAnswer, Language};
+use super::schedule::WorldEvent;
 use super::world::World;
 use flotilla_service as service;
 use multiraft::{Event, Outcome, Queried, ReadPolicy, Refusal, Stamp, StateMachine, Ticket};
@@ -41,9 +41,9 @@ impl World {
             });
         let number = call.number;
         let arrival = now + self.clients.travel();
-        self.schedule.push(arrival, Happening::Arrive { number });
+        self.schedule.push(arrival, WorldEvent::Arrive { number });
         self.schedule
-            .push(now + self.clients.patience(), Happening::GiveUp { number });
+            .push(now + self.clients.patience(), WorldEvent::GiveUp { number });
     }
 
     /// Delivers a request to its node. If the node is down, the request is refused.
@@ -134,7 +134,7 @@ impl World {
         };
         let is_told = self.bug != Some(Bug::GatewayForgetsSplits);
         let is_over = self.merges && *outcome == Outcome::Refused(Refusal::NoSuchGroup);
-        let is_elsewhere = matches!(self.end_of(outcome), End::Heard(Heard::Elsewhere));
+        let is_elsewhere = matches!(self.end_of(outcome), End::Heard(DecodedAnswer::Elsewhere));
         if is_told && (is_over || is_elsewhere) {
             let (client, node) = (request.client, request.node);
             let routes = self.router(node).view.routes();
@@ -147,7 +147,7 @@ impl World {
     fn end_of(&self, outcome: &Outcome) -> End {
         let language = Language::of(self.options.disk.kind);
         match outcome {
-            Outcome::Answered(answer) => End::Heard(language.hear(answer)),
+            Outcome::Answered(answer) => End::Heard(language.decode_answer(answer)),
             Outcome::Refused(_) => End::Refused,
             Outcome::Unknown => End::Unknown,
         }
@@ -155,7 +155,7 @@ impl World {
 
     fn answer(&mut self, number: u64, outcome: Outcome) {
         let at = self.now + self.clients.travel();
-        self.schedule.push(at, Happening::Answer { number, outcome });
+        self.schedule.push(at, WorldEvent::Answer { number, outcome });
     }
 
     /// Delivers the outcome of a request to its client.
@@ -175,16 +175,16 @@ impl World {
             return;
         };
         let (now, end) = (self.now, self.end_of(outcome));
-        if let (End::Heard(Heard::Seen(_)), true) = (end, request.is_routed) {
+        if let (End::Heard(DecodedAnswer::Seen(_)), true) = (end, request.is_routed) {
             let group = self.checkers.group_of(request.call.key);
             self.note_route(request.node, group, request.called);
         }
-        self.checkers.on_finished(&Finished { number, now, end });
+        self.checkers.on_finished(&FinishedRequest { number, now, end });
         self.transcript.note(now, "answer", &[number], || {
             format!("client {} hears of {number}: {outcome:?}", request.client)
         });
         match (end, request.call.kind) {
-            (End::Heard(Heard::Elsewhere), _) => self.totals.moved += 1,
+            (End::Heard(DecodedAnswer::Elsewhere), _) => self.totals.moved += 1,
             (End::Heard(_), Kind::Write) => {
                 self.totals.writes += 1;
                 let group = match request.is_routed {
@@ -210,7 +210,7 @@ impl World {
             self.totals.unknown += 1;
             if self.bug == Some(Bug::GatewayRefusesUnknowns) {
                 let (now, end) = (self.now, End::Refused);
-                self.checkers.on_finished(&Finished { number, now, end });
+                self.checkers.on_finished(&FinishedRequest { number, now, end });
             }
             self.transcript.note(self.now, "give up", &[number], || {
                 format!("client {} gives {number} up", request.client)
@@ -221,6 +221,6 @@ impl World {
 
     fn call_again(&mut self, client: usize) {
         let at = self.now + self.clients.pause(client);
-        self.schedule.push(at, Happening::Call { client });
+        self.schedule.push(at, WorldEvent::Call { client });
     }
 }

@@ -4,7 +4,7 @@ use super::check::{NO_HISTORY_LEFT, NOTHING_LEFT};
 use super::clock::{MS, Nanos};
 use super::faults::{ALL, Fault};
 use super::progress::Progress;
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::world::World;
 use multiraft::{Control, Event, GroupId, NodeId, ReplicaId};
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ pub(super) struct Core {
 
 /// The fault that remains on a node while the others have healed and must serve without it.
 #[derive(Clone, Copy)]
-enum Lot {
+enum RemainingFault {
     Down,
     CutOff,
     /// The node can send, but receives nothing.
@@ -83,17 +83,17 @@ impl World {
         for fault in ALL {
             self.plan_next(fault);
         }
-        self.schedule.push(self.options.safety, Happening::Heal);
+        self.schedule.push(self.options.safety, WorldEvent::Heal);
     }
 
     fn plan_next(&mut self, fault: Fault) {
         if let Some(gap) = self.plan.gap(fault) {
-            self.schedule.push(self.now + gap, Happening::Fault(fault));
+            self.schedule.push(self.now + gap, WorldEvent::Fault(fault));
         }
     }
 
     /// Injects a fault, and schedules the next one of its kind.
-    pub(super) fn break_something(&mut self, fault: Fault) {
+    pub(super) fn inject_fault(&mut self, fault: Fault) {
         if self.phase != Phase::Safety {
             return;
         }
@@ -108,7 +108,7 @@ impl World {
             Fault::Operate => self.operate(),
             Fault::FullLane => self.fill_lane(),
             Fault::Hang => self.hang(),
-            Fault::Order => self.order_something(),
+            Fault::Order => self.send_random_control(),
             Fault::TurnBack => self.turn_back(),
             Fault::Step => self.step_clock(),
             Fault::Halt => self.halt_clock(),
@@ -138,7 +138,7 @@ impl World {
         self.transcript
             .note(self.now, "crash", &[node.0], || format!("{node} crash"));
         let at = self.now + self.plan.length(Fault::Crash);
-        self.schedule.push(at, Happening::Restart { node });
+        self.schedule.push(at, WorldEvent::Restart { node });
     }
 
     /// Restarts a node's process, unless it is running or must stay down.
@@ -146,7 +146,7 @@ impl World {
         let until = self.node(node).hung_until;
         if until > self.now {
             if until < Nanos::MAX {
-                self.schedule.push(until, Happening::Restart { node }); // a start has to read the disk
+                self.schedule.push(until, WorldEvent::Restart { node }); // a start has to read the disk
             }
             return;
         }
@@ -171,7 +171,7 @@ impl World {
                 .note(self.now, "cut", &[from.0, to.0], || format!("{from} > {to} cut"));
         }
         let at = self.now + self.plan.length(Fault::Partition);
-        self.schedule.push(at, Happening::Reconnect);
+        self.schedule.push(at, WorldEvent::Reconnect);
     }
 
     /// Restores all links, while faults last.
@@ -235,7 +235,7 @@ impl World {
     /// Ends the faults for a random set of nodes that holds a quorum of every group (the core).
     pub(super) fn heal(&mut self) {
         if !self.past.misled_by.is_empty() {
-            return self.begin_aftermath();
+            return self.begin_restart_phase();
         }
         self.put_all_back();
         self.recall_needed();
@@ -259,13 +259,13 @@ impl World {
             silent: self.members.groups().into_iter().collect(),
         };
         self.count_progress();
-        self.schedule.push(self.now + JUDGE_EVERY, Happening::Judge);
+        self.schedule.push(self.now + JUDGE_EVERY, WorldEvent::Judge);
     }
 
     /// Draws the set of nodes that heal first (the core). It visits the nodes in random order, and usually
     /// leaves out each one that no group needs for a quorum.
     fn draw_core(&mut self) -> BTreeSet<NodeId> {
-        let mut core: BTreeSet<NodeId> = self.living().into_iter().collect();
+        let mut core: BTreeSet<NodeId> = self.remaining_nodes().into_iter().collect();
         if core.iter().any(|node| self.is_change_due(*node)) {
             // Heal all nodes, because no log shows yet which nodes the pending membership change will need.
             return core;
@@ -301,23 +301,29 @@ impl World {
     fn leave_out(&mut self, node: NodeId) {
         // `Down` appears twice, because it also stands for a process that exits after its disk has hung for
         // too long.
-        let lots = [Lot::Down, Lot::CutOff, Lot::Deaf, Lot::Mute, Lot::Down];
+        let lots = [
+            RemainingFault::Down,
+            RemainingFault::CutOff,
+            RemainingFault::Deaf,
+            RemainingFault::Mute,
+            RemainingFault::Down,
+        ];
         let lot = self.plan.rng().pick(&lots);
         self.totals.left_out += 1;
         match lot {
-            Lot::Down => {
+            RemainingFault::Down => {
                 self.core.down.insert(node);
                 if self.node(node).is_up() {
                     self.crash_one(node);
                 }
             }
-            Lot::CutOff | Lot::Deaf | Lot::Mute => {}
+            RemainingFault::CutOff | RemainingFault::Deaf | RemainingFault::Mute => {}
         }
         for other in (1..=self.options.nodes).map(NodeId) {
-            if matches!(lot, Lot::CutOff | Lot::Deaf) {
+            if matches!(lot, RemainingFault::CutOff | RemainingFault::Deaf) {
                 self.network.cut(other, node);
             }
-            if matches!(lot, Lot::CutOff | Lot::Mute) {
+            if matches!(lot, RemainingFault::CutOff | RemainingFault::Mute) {
                 self.network.cut(node, other);
             }
         }
@@ -329,7 +335,7 @@ impl World {
             .note(self.now, "heal all", &[], || "everything heals".to_owned());
         self.network.heal();
         self.core.down.clear();
-        self.clients.nodes = self.living();
+        self.clients.nodes = self.remaining_nodes();
         for node in self.clients.nodes.clone() {
             self.node(node).hung_until = 0;
             self.restart(node);
@@ -371,7 +377,7 @@ impl World {
         let groups = groups
             .iter()
             .filter(|group| **group != GroupId::META && self.merges && self.options.load.routed == 1000);
-        let nodes = self.living().into_iter();
+        let nodes = self.remaining_nodes().into_iter();
         let pairs = nodes.flat_map(|node| groups.clone().map(move |group| (node, *group)));
         self.core.unfound = pairs.collect();
     }
@@ -399,7 +405,7 @@ impl World {
                 let log = ledger.lock().accepted.get(&group).map(|log| log.last().index);
                 let applied = self.checkers.applied(node, group);
                 let has = (log.unwrap_or_default(), applied);
-                self.progress.look(self.now, group, replica, has);
+                self.progress.observe(self.now, group, replica, has);
                 if let Some(moved) = self.queue_progress(group, replica, node) {
                     self.progress.count_transfer(moved, group, replica);
                 }
@@ -455,7 +461,7 @@ impl World {
             Some(_) => {}
             None => self.advance_phase(),
         }
-        self.schedule.push(now + JUDGE_EVERY, Happening::Judge);
+        self.schedule.push(now + JUDGE_EVERY, WorldEvent::Judge);
     }
 
     /// Describes the locks, the history or the client of a feed that should be gone in a quiet cluster, and returns
@@ -598,7 +604,7 @@ impl World {
             }
             Phase::Agreement { .. } => Phase::Settling { since: now },
             Phase::Settling { since }
-                if self.checkers.is_someone_waiting() && now - since < self.options.recovery_max() =>
+                if self.checkers.has_open_requests() && now - since < self.options.recovery_max() =>
             {
                 Phase::Settling { since: *since }
             }

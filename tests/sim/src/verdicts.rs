@@ -55,7 +55,7 @@ impl World {
 
     /// Returns `true` if a call from one node to the other one is answered.
     fn completes_call(&self, from: NodeId, to: NodeId) -> bool {
-        self.is_running(from) && (from == to || self.hears(from, to))
+        self.is_running(from) && (from == to || self.gets_responses_from(from, to))
     }
 
     pub(super) fn replica_status(&self, node: NodeId, group: GroupId) -> Option<Status> {

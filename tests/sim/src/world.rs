@@ -6,7 +6,7 @@
 use super::bandwidth::Bandwidth;
 use super::bugs::Bug;
 use super::check::{Checkers, View};
-use super::clients::{Answered, Clients};
+use super::clients::{AnswerQueue, Clients};
 use super::clock::{MS, Nanos, NodeClock, SECOND, Time, US};
 use super::disk::Ledger;
 use super::faults::Plan;
@@ -15,12 +15,12 @@ use super::members::Members;
 use super::network::{self, Network};
 use super::node::{Node, founders};
 use super::options::Options;
-use super::past::Past;
-use super::placing::Placing;
+use super::past::DiskHistories;
+use super::placing::PlacementState;
 use super::progress::Progress;
 use super::report::Totals;
 use super::routing::Calls;
-use super::schedule::{Happening, Place, Schedule};
+use super::schedule::{Place, Schedule, WorldEvent};
 use super::spans::SpanClients;
 use super::streams::Streams;
 use super::transactions::TransactionClients;
@@ -58,7 +58,7 @@ pub(super) struct World {
     pub(super) clients: Clients,
     pub(super) transactions: Option<TransactionClients>,
     pub(super) spans: Option<SpanClients>,
-    pub(super) answered: Answered,
+    pub(super) answered: AnswerQueue,
     pub(super) checkers: Checkers,
     pub(super) totals: Totals,
     pub(super) transcript: Transcript,
@@ -67,10 +67,10 @@ pub(super) struct World {
     pub(super) streams: Streams,
     pub(super) calls: Calls,
     /// The state of disk rollbacks.
-    pub(super) past: Past,
+    pub(super) past: DiskHistories,
     pub(super) wrong_clocks: WrongClocks,
     /// The nodes that are gone and the operations in progress, in runs with automatic placement.
-    pub(super) placing: Placing,
+    pub(super) placing: PlacementState,
     /// The state of the recovery checks, including the nodes that stay down while the others must serve.
     pub(super) core: Core,
     /// The time at which any replica last sent a message.
@@ -111,7 +111,7 @@ impl World {
             transactions: (options.transactions.clone())
                 .map(|workload| TransactionClients::new(rng.fork("transactions"), workload)),
             spans: (options.feeds.clone()).map(|workload| SpanClients::new(rng.fork("feeds"), workload)),
-            answered: Answered::default(),
+            answered: AnswerQueue::default(),
             checkers: Checkers::new(
                 view,
                 keys::groups(options).map(|group| keys::founded(options, group)),
@@ -122,9 +122,9 @@ impl World {
             members: Members::new(keys::groups(options).map(|group| (group, founders(options, group)))),
             streams: Streams::default(),
             calls: Calls::default(),
-            past: Past::default(),
+            past: DiskHistories::default(),
             wrong_clocks: WrongClocks::new(rng.fork("wrong clocks")),
-            placing: Placing::default(),
+            placing: PlacementState::default(),
             core: Core::default(),
             spoken: 0,
             progress: Progress::default(),
@@ -154,7 +154,7 @@ impl World {
         for client in 0..self.options.load.clients {
             let client = usize::try_from(client).expect("a few clients");
             let at = self.now + self.rng.below(100 * MS);
-            self.schedule.push(at, Happening::Call { client });
+            self.schedule.push(at, WorldEvent::Call { client });
         }
         self.begin_transactions();
     }
@@ -165,39 +165,39 @@ impl World {
             let (at, what) = self.schedule.pop().expect("the phases are scheduled");
             self.now = at;
             self.time.set(at);
-            self.happen(what);
+            self.handle_event(what);
             assert!(self.totals.turns < TURNS_MAX, "too many turns: a worker spins");
         }
     }
 
-    fn happen(&mut self, what: Happening) {
+    fn handle_event(&mut self, what: WorldEvent) {
         match what {
-            Happening::Turn(place) => self.turn(place),
-            Happening::Timer(place) => self.ring(place),
-            Happening::Worked(place, work) => self.worked(place, work),
-            Happening::Frame { from, to, contents } => self.receive(from, to, contents),
-            Happening::Call { client } => self.call(client),
-            Happening::Arrive { number } => self.arrive(number),
-            Happening::Answer { number, outcome } => self.finish(number, &outcome),
-            Happening::GiveUp { number } => self.give_up(number),
-            Happening::Transaction(event) => self.transact(&event),
-            Happening::Resume { number } => _ = self.resume(number, &Outcome::Unknown),
-            Happening::Fault(fault) => {
-                self.break_something(fault);
+            WorldEvent::Turn(place) => self.turn(place),
+            WorldEvent::Timer(place) => self.ring(place),
+            WorldEvent::Worked(place, work) => self.worked(place, work),
+            WorldEvent::Frame { from, to, contents } => self.receive(from, to, contents),
+            WorldEvent::Call { client } => self.call(client),
+            WorldEvent::Arrive { number } => self.arrive(number),
+            WorldEvent::Answer { number, outcome } => self.finish(number, &outcome),
+            WorldEvent::GiveUp { number } => self.give_up(number),
+            WorldEvent::Transaction(event) => self.transact(&event),
+            WorldEvent::Resume { number } => _ = self.resume(number, &Outcome::Unknown),
+            WorldEvent::Fault(fault) => {
+                self.inject_fault(fault);
                 self.check_verdict();
             }
-            Happening::Restart { node } => self.restart(node),
-            Happening::PutBack { node } => self.put_back(node),
-            Happening::Clocks => self.attend_clocks(),
-            Happening::Reconnect => self.reconnect(),
-            Happening::Swizzle { from, to, is_cut } => self.swizzle(from, to, is_cut),
-            Happening::Carry { number } => self.carry(number),
-            Happening::Attend { node, life } => self.attend(node, life),
-            Happening::Visit { node, life } => self.visit(node, life),
-            Happening::PlacementRound { node, life } => self.look(node, life),
-            Happening::Pass { number, what } => self.travel(number, what),
-            Happening::Heal => self.heal(),
-            Happening::Judge => self.judge(),
+            WorldEvent::Restart { node } => self.restart(node),
+            WorldEvent::PutBack { node } => self.put_back(node),
+            WorldEvent::Clocks => self.run_clock_step(),
+            WorldEvent::Reconnect => self.reconnect(),
+            WorldEvent::Swizzle { from, to, is_cut } => self.swizzle(from, to, is_cut),
+            WorldEvent::Carry { number } => self.carry(number),
+            WorldEvent::Attend { node, life } => self.process_deadlines(node, life),
+            WorldEvent::Visit { node, life } => self.visit(node, life),
+            WorldEvent::PlacementRound { node, life } => self.run_round(node, life),
+            WorldEvent::Pass { number, what } => self.travel(number, what),
+            WorldEvent::Heal => self.heal(),
+            WorldEvent::Judge => self.judge(),
         }
     }
 
@@ -214,9 +214,9 @@ impl World {
         self.totals.revisions += u64::from(is_other);
         self.past.acting = Some(node);
         let (restored, missing) = self.node(node).start(now, &options, bug);
-        self.doubt_clock(node);
+        self.mark_clock_unconfirmed(node);
         self.visit_later(node);
-        self.look_later(node);
+        self.schedule_round(node);
         self.greet(node);
         if !self.is_strange(node) {
             self.check_start(node, &restored, missing);
@@ -237,7 +237,7 @@ impl World {
         for group in self.members.all_groups() {
             if restored.iter().all(|found| found.group != group) {
                 // the removal was durable, but the process exited before reporting it
-                self.checkers.on_buried(node, group);
+                self.checkers.on_destroyed(node, group);
             }
         }
     }
@@ -249,12 +249,12 @@ impl World {
         let node = self.node(node);
         let place = node.place(worker);
         if !std::mem::replace(&mut node.seats[worker].awake, true) {
-            self.schedule.push(now + delay, Happening::Turn(place));
+            self.schedule.push(now + delay, WorldEvent::Turn(place));
         }
     }
 
     /// Postpones the event if the process is paused. Returns `true` if the process is paused or gone.
-    pub(super) fn is_absent(&mut self, place: Place, what: impl FnOnce(Place) -> Happening) -> bool {
+    pub(super) fn is_absent(&mut self, place: Place, what: impl FnOnce(Place) -> WorldEvent) -> bool {
         let node = self.node(place.node);
         if !node.is_alive(place) {
             return true;
@@ -267,7 +267,7 @@ impl World {
     }
 
     fn turn(&mut self, place: Place) {
-        if self.is_absent(place, Happening::Turn) {
+        if self.is_absent(place, WorldEvent::Turn) {
             return;
         }
         let now = self.now;
@@ -334,7 +334,7 @@ impl World {
         if seat.timer != due {
             seat.timer = due;
             if let Some(due) = due {
-                self.schedule.push(due, Happening::Timer(place));
+                self.schedule.push(due, WorldEvent::Timer(place));
             }
         }
     }
@@ -368,7 +368,7 @@ impl World {
                 self.learn_merge(node, (*group, *id), merging);
             }
         }
-        self.checkers.on_looked(node);
+        self.checkers.after_turn(node);
     }
 
     /// Reports any state loss that a worker detected as a violation, because every accepted disk is current.
@@ -488,11 +488,11 @@ impl World {
         if let Some((delay, (from, to, contents))) = self.network.replay(from, to, &contents) {
             self.totals.replays += 1;
             self.schedule
-                .push(now + delay, Happening::Frame { from, to, contents });
+                .push(now + delay, WorldEvent::Frame { from, to, contents });
         }
         for at in times {
             let contents = contents.clone();
-            self.schedule.push(at, Happening::Frame { from, to, contents });
+            self.schedule.push(at, WorldEvent::Frame { from, to, contents });
         }
     }
 
@@ -501,7 +501,7 @@ impl World {
             self.totals.frames_lost += 1;
             return;
         }
-        self.hear_of_records(to, from);
+        self.record_peer_position(to, from);
         let Contents {
             notices,
             messages,

@@ -5,7 +5,7 @@
 use super::bugs::Bug;
 use super::clock::{MS, NodeClock};
 use super::options::DiskKind;
-use super::schedule::Happening;
+use super::schedule::WorldEvent;
 use super::trouble::at;
 use super::world::World;
 use flotilla_history::rng::Rng;
@@ -43,9 +43,9 @@ struct Process {
 }
 
 /// An answer sink that drops the answers to clock repair commands.
-struct Ignored;
+struct DiscardingSink;
 
-impl AnswerSink for Ignored {
+impl AnswerSink for DiscardingSink {
     fn answer(&self, _number: u64, _outcome: Outcome) {}
 }
 
@@ -70,12 +70,12 @@ impl World {
             && self.options.nodes > 2
         {
             let at = self.wrong_clocks.rng.below(self.options.safety);
-            self.schedule.push(at, Happening::Clocks);
+            self.schedule.push(at, WorldEvent::Clocks);
         }
     }
 
     /// Restarts all nodes the first time. After that, compares and checks the clocks every few milliseconds.
-    pub(super) fn attend_clocks(&mut self) {
+    pub(super) fn run_clock_step(&mut self) {
         if !std::mem::replace(&mut self.wrong_clocks.has_restarted, true) {
             self.restart_with_wrong_clocks();
         }
@@ -87,7 +87,7 @@ impl World {
             self.repair_clock();
         }
         let pause = self.wrong_clocks.rng.around(30 * MS);
-        self.schedule.push(self.now + pause, Happening::Clocks);
+        self.schedule.push(self.now + pause, WorldEvent::Clocks);
     }
 
     fn running(&self) -> Vec<NodeId> {
@@ -110,7 +110,7 @@ impl World {
     }
 
     /// Marks the clock of a process that has just started as unconfirmed, as `Expiries::begin` does.
-    pub(super) fn doubt_clock(&mut self, node: NodeId) {
+    pub(super) fn mark_clock_unconfirmed(&mut self, node: NodeId) {
         if !self.wrong_clocks.has_restarted || self.bug == Some(Bug::ClockIsTrustedAtStart) {
             return;
         }
@@ -122,7 +122,7 @@ impl World {
             .iter()
             .filter_map(|seat| seat.machine.lock().expiries())
         {
-            expiries.wall.doubt();
+            expiries.wall.mark_unconfirmed();
             expiries.wall.ahead(now, shown);
             confirmations.push(Confirmation::default());
         }
@@ -184,7 +184,7 @@ impl World {
             .0
             .saturating_add_signed(shift_ms);
         let ticket = Ticket {
-            sink: Arc::new(Ignored),
+            sink: Arc::new(DiscardingSink),
             number: 0,
         };
         let payload = Repair { shift_ms, time }.encode();

@@ -431,10 +431,10 @@ finds! {
     a_child_that_does_not_wait_for_its_state_is_seen: ChildWaitsForNobody, "state machine safety", 20;
     a_child_that_is_spoken_to_on_another_worker_breaks_liveness: HostForgetsHomes, "makes progress", 40;
     a_relocation_that_drops_writes_breaks_state_machine_safety: RelocationDropsWrites, "state machine safety", 10;
-    a_client_that_is_not_told_of_splits_breaks_liveness: GatewayForgetsSplits, "makes progress", 40;
+    a_gateway_that_ignores_splits_breaks_liveness: GatewayForgetsSplits, "makes progress", 40;
     a_frozen_range_that_answers_breaks_linearizability: FrozenRangeAnswers, "linearizability", 40;
-    a_range_that_goes_on_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
-    a_freeze_that_wakes_nobody_leaves_its_range_frozen: FreezeWakesNobody, "is frozen for", 60;
+    a_range_that_continues_after_its_neighbour_took_its_keys_is_seen: MergeIsDenied, "a range that was merged away is over", 40;
+    a_freeze_that_wakes_no_task_leaves_its_range_frozen: FreezeWakesNobody, "is frozen for", 60;
     a_removed_replica_that_asks_only_its_members_remains: RemovedReplicaAsksOnlyMembers, "keeps a removed replica", 30;
     a_child_whose_voters_left_before_the_split_never_serves: VotersLeaveBeforeSplit, "serves no write", 60;
     a_childs_state_without_a_replica_is_seen: UnbornChildIsKept, "has a state and no replica", 60;
@@ -448,7 +448,7 @@ finds! {
     a_live_voter_that_goes_for_a_dead_one_is_seen: LiveVoterGoesForDead, "no live voter goes for a dead one", 20;
     a_verdict_that_ignores_lag_stops_a_needed_node: SurveyIgnoresLag, "without a node that may stop", 20;
     a_verdict_that_ignores_cuts_stops_a_needed_node: SurveyIgnoresCuts, "without a node that may stop", 60;
-    a_link_that_denies_what_it_sent_is_found: LinkDeniesSending, "a write takes effect once", 40;
+    a_link_that_reports_a_sent_call_as_unsent_is_found: LinkDeniesSending, "a write takes effect once", 40;
     a_late_write_without_a_fence_overtakes_a_later_one: ForwardsAreUnfenced, "an abandoned write does not follow", 40;
     an_old_disk_that_is_taken_for_the_right_one_loses_writes: GateTakesOldDisks, "I5 commit needs a durable majority", 60;
     a_forged_vote_breaks_election_safety: NetworkForgesVotes, "election safety", 100;

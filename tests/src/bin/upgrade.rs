@@ -66,9 +66,9 @@ fn log(node: &Node) -> String {
 }
 
 /// A guard that stops the clients, even if the test fails.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -109,7 +109,7 @@ fn main() {
     let longest = std::thread::scope(|scope| {
         let (writer, over) = (
             scope.spawn(|| write(&ports, excused, &written, &is_over)),
-            Over(&is_over),
+            StopOnDrop(&is_over),
         );
         for bank in [&tagged, &spread] {
             scope.spawn(|| bank.run(&ports, &is_over));
@@ -204,7 +204,7 @@ fn is_refused_by(release: Release, binary: PathBuf, node: &mut Node) {
     node.binary = Some(binary);
     node.spawn();
     wait_until("the earlier release exits", || node.has_ended());
-    assert_eq!(node.bury().code(), Some(73), "{}", log(node));
+    assert_eq!(node.wait_for_exit().code(), Some(73), "{}", log(node));
     let reason = match release {
         Release::E9c6b76 => "has format 3, this version reads up to 2",
         Release::C145072 => "has format 3, this version reads up to 1",

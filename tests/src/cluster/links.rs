@@ -56,7 +56,7 @@ impl Links {
     }
 
     /// Returns the total number of packets that were lost, cut or delayed.
-    pub fn harmed(&self) -> u64 {
+    pub fn affected_packets(&self) -> u64 {
         let harmed = |proxy: &Proxy| {
             let counts = proxy.counts();
             let of = |direction| {

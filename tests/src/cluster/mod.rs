@@ -12,7 +12,7 @@ pub mod threads;
 pub use http::get;
 pub use links::Links;
 pub use node::Node;
-pub use preload::{Preload, Wrong};
+pub use preload::{InjectedFault, Preload};
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -74,7 +74,13 @@ impl Cluster {
     pub fn start_in(dir: tempfile::TempDir, count: usize, ranges: usize, more: &[&str]) -> Cluster {
         let ports = free_ports(count);
         let members = members(ports.iter().map(|ports| loopback(ports[0])));
-        Cluster::start_on(dir, &ports, |_| members.clone(), ranges, |node| node.tell(more))
+        Cluster::start_on(
+            dir,
+            &ports,
+            |_| members.clone(),
+            ranges,
+            |node| node.add_flags(more),
+        )
     }
 
     /// Starts a cluster in which each node reaches each other node through a separate proxy.

@@ -75,7 +75,7 @@ impl Node {
     }
 
     /// Adds flags for all later starts.
-    pub fn tell(&mut self, flags: &[&str]) {
+    pub fn add_flags(&mut self, flags: &[&str]) {
         self.arguments.extend(flags.iter().map(|text| (*text).to_owned()));
     }
 
@@ -102,7 +102,7 @@ impl Node {
             .zip(["--listen-quic", "--listen-http", "--listen-resp"])
         {
             self.forget(name);
-            self.tell(&[name, &format!("127.0.0.1:{port}")]);
+            self.add_flags(&[name, &format!("127.0.0.1:{port}")]);
         }
         [self.quic_port, self.http_port, self.resp_port] = ports;
     }
@@ -156,18 +156,18 @@ impl Node {
 
     /// Kills the process with SIGKILL, and waits for it to exit.
     pub fn kill(&mut self) {
-        self.strike();
-        self.bury();
+        self.send_kill();
+        self.wait_for_exit();
     }
 
     /// Sends SIGKILL without waiting, so that several nodes can be killed at once.
-    pub fn strike(&mut self) {
+    pub fn send_kill(&mut self) {
         let child = self.child.as_mut().expect("only a running node is killed");
         child.kill().expect("SIGKILL is delivered");
     }
 
     /// Waits for a process to exit after `strike`, and returns its exit status.
-    pub fn bury(&mut self) -> ExitStatus {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         let status = self.end_within(WAIT_TIMEOUT);
         status.expect("the kernel ends a process that was killed")
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 
 /// A fault that the library can inject. Each takes a number N, and 0 disables it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wrong {
+pub enum InjectedFault {
     /// The wall clock is N milliseconds ahead.
     Clock,
     /// Every Nth call that sends or receives messages fails (ENOBUFS).
@@ -25,19 +25,19 @@ pub enum Wrong {
     Loads,
 }
 
-impl Wrong {
+impl InjectedFault {
     /// All faults.
-    pub const ALL: [Wrong; 6] = [
-        Wrong::Clock,
-        Wrong::Sockets,
-        Wrong::Accepts,
-        Wrong::Opens,
-        Wrong::Syncs,
-        Wrong::Loads,
+    pub const ALL: [InjectedFault; 6] = [
+        InjectedFault::Clock,
+        InjectedFault::Sockets,
+        InjectedFault::Accepts,
+        InjectedFault::Opens,
+        InjectedFault::Syncs,
+        InjectedFault::Loads,
     ];
 }
 
-const KINDS: u64 = Wrong::ALL.len() as u64;
+const KINDS: u64 = InjectedFault::ALL.len() as u64;
 
 /// The compiled fault-injection library (`preload.c`), and the directory with each node's fault settings.
 #[derive(Debug)]
@@ -69,9 +69,9 @@ impl Preload {
         node.set("FLOTILLA_TESTS_PRELOAD", &self.path(node));
     }
 
-    /// Sets the number N of the fault `wrong` (see [`Wrong`]) to `how`. It takes effect at once, even while
+    /// Sets the number N of the fault `wrong` (see [`InjectedFault`]) to `how`. It takes effect at once, even while
     /// the node runs.
-    pub fn set(&self, node: &Node, wrong: Wrong, how: i64) {
+    pub fn set(&self, node: &Node, wrong: InjectedFault, how: i64) {
         let written = self
             .orders(node)
             .write_all_at(&how.to_ne_bytes(), 8 * wrong as u64);
@@ -79,7 +79,7 @@ impl Preload {
     }
 
     /// Returns the number of the node's calls that the fault has affected so far.
-    pub fn met(&self, node: &Node, wrong: Wrong) -> u64 {
+    pub fn met(&self, node: &Node, wrong: InjectedFault) -> u64 {
         let mut met = [0; 8];
         let read = self
             .orders(node)

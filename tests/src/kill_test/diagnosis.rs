@@ -1,7 +1,7 @@
 //! Describes why a write is slow after a fault. The logs of a run that passes are deleted, so the report itself
 //! must explain a slow recovery.
 
-use super::orders::{Range, Refusal, number, say};
+use super::orders::{Range, Refusal, number, run_command};
 use super::redis::connect;
 use super::serving::show_range;
 use crate::cluster::{Node, threads};
@@ -28,7 +28,7 @@ pub(super) fn describe_range(
         let listing = listing.as_ref().map_err(|refusal| refusal.why.clone())?;
         let range = Range::holding(listing, key).ok_or("no range holds the key")?.id;
         let state = show_range(dir, node, range);
-        let operations = say(dir, node, "ops ls").map_or_else(
+        let operations = run_command(dir, node, "ops ls").map_or_else(
             |refusal| vec![refusal.why],
             |all| {
                 let own = all.iter().filter(|operation| number(operation, "range") == range);

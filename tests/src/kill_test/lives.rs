@@ -61,7 +61,7 @@ pub(super) fn run(record: &Record, ports: &[u16], seed: u64, number: usize) -> L
             begin(record, open, name, rng.between(TIMES.0, TIMES.1)).map(|life| keys.push(life))
         } else {
             let at = rng.index(keys.len());
-            look(record, open, &mut keys[at], &mut lives)
+            check_key(record, open, &mut keys[at], &mut lives)
         };
         if asked.is_err_and(|error| error.is_io_error() || error.is_connection_dropped()) {
             connection = None;
@@ -86,7 +86,12 @@ fn begin(record: &Record, connection: &mut Connection, name: String, millis: u64
 }
 
 /// Reads a key, and checks the answer.
-fn look(record: &Record, connection: &mut Connection, life: &mut Life, lives: &mut Lives) -> RedisResult<()> {
+fn check_key(
+    record: &Record,
+    connection: &mut Connection,
+    life: &mut Life,
+    lives: &mut Lives,
+) -> RedisResult<()> {
     let called = record.now();
     let found: Option<String> = redis::cmd("GET").arg(&life.name).query(connection)?;
     lives
@@ -131,7 +136,7 @@ fn nanos(time: Duration) -> u64 {
 }
 
 #[test]
-fn who_outlives_its_time_dies_early_or_comes_back_is_found() {
+fn keys_that_expire_late_or_early_or_reappear_are_reported() {
     const SECOND: u64 = 1_000_000_000;
     let judge = |answers: &[(u64, bool)]| {
         let mut life = Life {

@@ -188,14 +188,14 @@ pub fn run(plan: Plan) -> Report {
     watchdog.enter("starting the cluster", STEP_MAX);
     let mut nemesis = start(plan);
     let cluster = &nemesis.cluster;
-    watchdog.look_into(cluster.dir.path());
+    watchdog.set_folder(cluster.dir.path());
     let stocked = redis::write_stock(&record, cluster.nodes[0].resp_port, STOCKER);
     let cuts = Arc::new(Cuts::default());
     let moves = Arc::new(Moves::default());
     let ledger = Arc::new(Ledger::default());
     let backups = Backups::start(&record, cluster, plan);
     let clients = Clients::start(&record, &cuts, &moves, &ledger, cluster, &plan);
-    let (faults, mut failures) = torment(&plan, &record, &cuts, &ledger, &mut nemesis, &watchdog);
+    let (faults, mut failures) = inject_faults(&plan, &record, &cuts, &ledger, &mut nemesis, &watchdog);
     failures.extend(stocked.err().map(|error| format!("before all faults: {error}")));
     watchdog.enter("the clients' last answers", STEP_MAX);
     record.stop();
@@ -208,7 +208,7 @@ pub fn run(plan: Plan) -> Report {
     watchdog.enter("the last reads", STEP_MAX);
     failures.extend(read_everything(&record, &ledger, &nemesis.cluster));
     failures.extend(nemesis.overtaken_writes());
-    failures.extend(nemesis.deaths());
+    failures.extend(nemesis.take_exits());
     let work = nemesis.store_work();
     let stored = nemesis.stored();
     watchdog.enter("the way of all replicas to their places", STEP_MAX);
@@ -259,7 +259,7 @@ fn start(plan: Plan) -> Nemesis {
     }
     let (preload, gates) = (preload.ok(), Gates::default());
     let prepare = |node: &mut Node| {
-        node.tell(&tuning::ALWAYS);
+        node.add_flags(&tuning::ALWAYS);
         gates.equip(node, plan.seed);
         tuning::tune(node, plan.seed, 0);
         preload.iter().for_each(|preload| preload.equip(node));
@@ -271,7 +271,7 @@ fn start(plan: Plan) -> Nemesis {
 
 /// Injects one fault after another, until the time is up and every kind has occurred, or until the run has
 /// failed.
-fn torment(
+fn inject_faults(
     plan: &Plan,
     record: &Record,
     cuts: &Cuts,
@@ -285,11 +285,11 @@ fn torment(
     while Instant::now() < end || faults.len() < nemesis.kinds().len() {
         let kind = nemesis.next_kind();
         watchdog.enter(kind.name(), STEP_MAX);
-        let fault = strike_and_heal(plan, record, cuts, nemesis, kind);
+        let fault = inject_and_heal(plan, record, cuts, nemesis, kind);
         nemesis.store_work();
         let is_over = fault.back.served.is_none();
         faults.push(fault);
-        let mut failures = nemesis.deaths();
+        let mut failures = nemesis.take_exits();
         failures.extend(violated(record, ledger, &mut judged_until));
         if is_over || !failures.is_empty() {
             return (faults, failures);
@@ -310,7 +310,7 @@ fn violated(record: &Record, ledger: &Ledger, judged_until: &mut u64) -> Option<
 }
 
 /// Waits briefly, injects a fault, heals it, and waits for the recovery.
-fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Nemesis, kind: Kind) -> Fault {
+fn inject_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Nemesis, kind: Kind) -> Fault {
     let (low, high) = plan.fault_lasts();
     let calm = nemesis.while_between(low, high / 3);
     std::thread::sleep(calm); // pace: Let the clients work undisturbed between two faults.
@@ -332,7 +332,7 @@ fn strike_and_heal(plan: &Plan, record: &Record, cuts: &Cuts, nemesis: &mut Neme
     let happened = nemesis.heal(&harm) && has_split;
     cuts.avoid(&[]);
     let healed = record.now();
-    let back = probe::comeback(record, &nemesis.cluster, RANGES);
+    let back = probe::wait_for_recovery(record, &nemesis.cluster, RANGES);
     Fault {
         kind: harm.kind,
         began,
@@ -392,7 +392,7 @@ impl Clients {
             std::thread::spawn(move || lives::run(&record, &ports, seed, number))
         });
         let watchers = watchers.collect();
-        for observe in [Record::feel_pulse, Record::regulate_load] {
+        for observe in [Record::measure_stalls, Record::regulate_load] {
             let record = Arc::clone(record);
             threads.push(std::thread::spawn(move || observe(&record)));
         }

@@ -3,7 +3,7 @@
 //! successful ones.
 
 use super::Plan;
-use super::orders::{Range, Refusal, number, ranges, say};
+use super::orders::{Range, Refusal, number, ranges, run_command};
 use super::record::Record;
 use super::transactions::{Ledger, draw_prefix};
 use crate::cluster::{Cluster, Node};
@@ -90,8 +90,8 @@ impl Operation {
 
 impl Moves {
     /// Lists the operations through `node`, and records them. Returns those that are running.
-    pub(super) fn look(&self, dir: &Path, node: &Node) -> Result<Vec<Operation>, Refusal> {
-        let seen = say(dir, node, "ops ls")?;
+    pub(super) fn list_operations(&self, dir: &Path, node: &Node) -> Result<Vec<Operation>, Refusal> {
+        let seen = run_command(dir, node, "ops ls")?;
         let seen: Vec<Operation> = seen.iter().map(Operation::of).collect();
         let mut tally = self.lock();
         tally
@@ -102,11 +102,11 @@ impl Moves {
     }
 
     /// Returns the number of operations by kind and final state.
-    pub(super) fn summary(&self) -> Moved {
+    pub(super) fn summary(&self) -> MoveSummary {
         let tally = self.lock();
-        let mut moved = Moved {
+        let mut moved = MoveSummary {
             refused: tally.refused,
-            ..Moved::default()
+            ..MoveSummary::default()
         };
         for operation in tally.operations.values() {
             let (kind, state) = (operation.kind.clone(), operation.state.clone());
@@ -132,7 +132,7 @@ impl Moves {
 
 /// A summary of a run's placement operations.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Moved {
+pub(super) struct MoveSummary {
     /// The number of operations by kind and state.
     ended: BTreeMap<(String, String), u64>,
     /// The number of failed operations by reason.
@@ -141,7 +141,7 @@ pub(super) struct Moved {
     pub(super) refused: u64,
 }
 
-impl Moved {
+impl MoveSummary {
     /// Returns the number of operations of `kind` in `state`.
     pub(super) fn count(&self, kind: &str, state: &str) -> u64 {
         let key = (kind.to_owned(), state.to_owned());
@@ -181,7 +181,8 @@ pub(super) fn start(
             }
             let door = &doors[rng.index(doors.len())];
             if turn % LOOK == 0 || known.is_empty() {
-                let looked = ranges(&dir, door).and_then(|ranges| Ok((ranges, moves.look(&dir, door)?)));
+                let looked =
+                    ranges(&dir, door).and_then(|ranges| Ok((ranges, moves.list_operations(&dir, door)?)));
                 match looked {
                     Ok(seen) => (known, running) = seen,
                     Err(refusal) => moves.refused(&record, refusal),
@@ -196,7 +197,7 @@ pub(super) fn start(
                 .filter(|_| turn % LOOK == 0)
                 .map(|id| format!("range merge {id}"));
             if let Some(line) = needed.or_else(|| draw(&mut rng, &known, &running))
-                && let Err(refusal) = say(&dir, door, &line)
+                && let Err(refusal) = run_command(&dir, door, &line)
             {
                 moves.refused(&record, refusal);
             }

@@ -20,7 +20,7 @@ use super::tuning::tune;
 use crate::cluster::{Cluster, Links, Node, Preload};
 use crate::proxy::Faults;
 use flotilla_history::rng::Rng;
-use members::Lost;
+use members::LostNode;
 use network::Network;
 use std::net::TcpStream;
 use std::process::ExitStatus;
@@ -234,7 +234,7 @@ pub(super) struct Nemesis {
     pub(super) cluster: Cluster,
     network: Network,
     preload: Option<Preload>,
-    full: Option<machine::Full>,
+    full: Option<machine::DescriptorShortage>,
     guests: Vec<TcpStream>,
     rng: Rng,
     plan: Plan,
@@ -248,7 +248,7 @@ pub(super) struct Nemesis {
     /// A node that is drained.
     drained: Option<usize>,
     /// A lost node that is being replaced.
-    lost: Option<Lost>,
+    lost: Option<LostNode>,
     /// The highest node ID so far.
     newest: usize,
     /// The keys that the fault `Kind::LateForward` wrote twice. Each must still hold its second value.
@@ -258,7 +258,7 @@ pub(super) struct Nemesis {
 }
 
 /// An active fault.
-pub(super) struct Harm {
+pub(super) struct ActiveFault {
     pub(super) kind: Kind,
     /// The indexes of all nodes, shuffled for this fault. A fault that affects N nodes takes the first N.
     nodes: Vec<usize>,
@@ -270,7 +270,7 @@ pub(super) struct Harm {
     struck: bool,
 }
 
-impl Harm {
+impl ActiveFault {
     /// Returns the indexes of the nodes that are down until the fault is healed.
     pub(super) fn down(&self) -> &[usize] {
         &self.nodes[..self.down]
@@ -329,17 +329,17 @@ impl Nemesis {
     }
 
     /// Injects a fault.
-    pub(super) fn inject(&mut self, kind: Kind) -> Harm {
+    pub(super) fn inject(&mut self, kind: Kind) -> ActiveFault {
         let mut nodes: Vec<usize> = (0..self.cluster.nodes.len()).collect();
         for at in (1..nodes.len()).rev() {
             nodes.swap(at, self.rng.index(at + 1));
         }
         let majority = nodes.len() / 2 + 1;
-        let mut harm = Harm {
+        let mut harm = ActiveFault {
             kind,
             down: 0,
             frozen: 0,
-            harmed_before: self.network.harmed() + self.wronged(),
+            harmed_before: self.network.affected_packets() + self.affected_calls(),
             struck: true,
             nodes,
         };
@@ -398,7 +398,7 @@ impl Nemesis {
 
     /// Heals the fault, so that all nodes run and all links work. Returns `true` if the fault had really
     /// taken effect.
-    pub(super) fn heal(&mut self, harm: &Harm) -> bool {
+    pub(super) fn heal(&mut self, harm: &ActiveFault) -> bool {
         let nodes = &mut self.cluster.nodes;
         let frozen = &harm.nodes[..harm.frozen];
         let stood_still = frozen.iter().all(|at| nodes[*at].is_frozen());
@@ -406,7 +406,7 @@ impl Nemesis {
         there.for_each(|at| nodes[*at].thaw());
         self.network.heal();
         self.put_right();
-        let met = self.network.harmed() + self.wronged() > harm.harmed_before;
+        let met = self.network.affected_packets() + self.affected_calls() > harm.harmed_before;
         self.refill_disk();
         harm.down().iter().for_each(|at| self.start(*at));
         self.undrain();
@@ -426,11 +426,11 @@ impl Nemesis {
     }
 
     /// Returns the failures since the last call, including nodes that exited by themselves.
-    pub(super) fn deaths(&mut self) -> Vec<String> {
+    pub(super) fn take_exits(&mut self) -> Vec<String> {
         let mut deaths = std::mem::take(&mut self.dead);
         let death = |node: &mut Node| {
             let status = node.ended()?;
-            Some(obituary(node, status))
+            Some(describe_exit(node, status))
         };
         deaths.extend(self.cluster.nodes.iter_mut().filter_map(death));
         deaths
@@ -444,22 +444,22 @@ impl Nemesis {
         node.spawn();
     }
 
-    fn kill(&mut self, harm: &mut Harm, count: usize) {
+    fn kill(&mut self, harm: &mut ActiveFault, count: usize) {
         use std::os::unix::process::ExitStatusExt;
         let nodes = &mut self.cluster.nodes;
         let victims = &harm.nodes[..count];
-        victims.iter().for_each(|at| nodes[*at].strike());
+        victims.iter().for_each(|at| nodes[*at].send_kill());
         for at in victims {
-            let status = nodes[*at].bury();
+            let status = nodes[*at].wait_for_exit();
             if status.signal() != Some(9) {
                 harm.struck = false;
-                self.dead.push(obituary(&nodes[*at], status));
+                self.dead.push(describe_exit(&nodes[*at], status));
             }
         }
         harm.down = count;
     }
 
-    fn kill_twice(&mut self, harm: &mut Harm) {
+    fn kill_twice(&mut self, harm: &mut ActiveFault) {
         self.kill(harm, 1);
         self.start(harm.nodes[0]);
         let soon = self.while_between(Duration::from_millis(5), Duration::from_millis(400));
@@ -467,14 +467,14 @@ impl Nemesis {
         self.kill(harm, 1);
     }
 
-    fn freeze(&mut self, harm: &mut Harm, count: usize) {
+    fn freeze(&mut self, harm: &mut ActiveFault, count: usize) {
         harm.nodes[..count]
             .iter()
             .for_each(|at| self.cluster.nodes[*at].freeze());
         harm.frozen = count;
     }
 
-    fn wake_alone(&mut self, harm: &mut Harm) {
+    fn wake_alone(&mut self, harm: &mut ActiveFault) {
         self.cut(harm, 0, true, true);
         self.cluster.nodes[harm.nodes[0]].freeze();
         // The node's suspension may or may not be long enough for the other nodes to elect a leader.
@@ -488,7 +488,7 @@ impl Nemesis {
     }
 
     /// Cuts a node's outgoing packets, its incoming packets, or both.
-    fn cut(&self, harm: &Harm, which: usize, sends: bool, hears: bool) {
+    fn cut(&self, harm: &ActiveFault, which: usize, sends: bool, hears: bool) {
         let node = harm.nodes[which];
         for &other in harm.nodes.iter().filter(|other| **other != node) {
             if sends {
@@ -501,7 +501,7 @@ impl Nemesis {
     }
 
     /// Cuts off one node after the other. The last cut remains until the fault is healed.
-    fn flicker(&mut self, harm: &Harm) {
+    fn flicker(&mut self, harm: &ActiveFault) {
         for turn in 0..FLICKERS {
             let calm = self.while_between(Duration::from_millis(200), Duration::from_millis(400));
             self.network.heal();
@@ -513,7 +513,7 @@ impl Nemesis {
         }
     }
 
-    fn cut_pair(&self, harm: &Harm) {
+    fn cut_pair(&self, harm: &ActiveFault) {
         let (one, other) = (harm.nodes[0], harm.nodes[1]);
         self.network.set(one, other, &Faults::cut());
         self.network.set(other, one, &Faults::cut());
@@ -548,7 +548,7 @@ impl Nemesis {
     }
 }
 
-fn obituary(node: &Node, status: ExitStatus) -> String {
+fn describe_exit(node: &Node, status: ExitStatus) -> String {
     let (id, log) = (node.id, node.log.display());
     format!("node {id} ended by itself: {status}; its log: {log}")
 }

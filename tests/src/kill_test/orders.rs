@@ -32,7 +32,7 @@ pub(super) struct Refusal {
 
 /// Runs a command through `node`, and returns the items of its output. Commands other than listings are
 /// logged next to the nodes' logs.
-pub(super) fn say(dir: &Path, node: &Node, line: &str) -> Result<Vec<Value>, Refusal> {
+pub(super) fn run_command(dir: &Path, node: &Node, line: &str) -> Result<Vec<Value>, Refusal> {
     let begin = Instant::now();
     let said = ask_for_list(dir, node, line);
     let outcome = match &said {
@@ -121,7 +121,7 @@ pub(super) fn ranges(dir: &Path, node: &Node) -> Result<Vec<Range>, Refusal> {
         voters: numbers(&item["voters"]),
         learners: numbers(&item["learners"]),
     };
-    let ranges: Vec<Range> = say(dir, node, "range ls")?.iter().map(range).collect();
+    let ranges: Vec<Range> = run_command(dir, node, "range ls")?.iter().map(range).collect();
     match ranges.iter().find(|range| range.voters.is_empty()) {
         None => Ok(ranges),
         Some(range) => Err(Refusal {
@@ -133,7 +133,7 @@ pub(super) fn ranges(dir: &Path, node: &Node) -> Result<Vec<Range>, Refusal> {
 
 /// Returns the nodes with a replica of the meta group, the leader first.
 pub(super) fn meta_members(dir: &Path, node: &Node) -> Result<Vec<u64>, Refusal> {
-    let mut members = say(dir, node, "meta members")?;
+    let mut members = run_command(dir, node, "meta members")?;
     members.sort_by_key(|member| member["leads"] != true);
     Ok(members.iter().map(|member| number(member, "node")).collect())
 }

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// The recovery times of a cluster, not counting the time in which the test process itself was stalled.
 #[derive(Clone, Debug)]
-pub(super) struct Comeback {
+pub(super) struct RecoveryTimes {
     /// The time from the end of the fault until every process was up, or `None` if one never was.
     pub(super) up: Option<Duration>,
     /// The time from `up` until every range accepted a write through every node, or `None` if that never
@@ -56,8 +56,8 @@ struct Probes {
 }
 
 /// Waits until the service is back.
-pub(super) fn comeback(record: &Record, cluster: &Cluster, ranges: usize) -> Comeback {
-    let mut back = Comeback {
+pub(super) fn wait_for_recovery(record: &Record, cluster: &Cluster, ranges: usize) -> RecoveryTimes {
+    let mut back = RecoveryTimes {
         up: None,
         served: None,
         unexplained: Duration::ZERO,

@@ -92,7 +92,7 @@ impl Record {
             ..operation
         };
         history.open.retain(|open| *open != begun);
-        if says_something(&operation) {
+        if affects_check(&operation) {
             history.ended.push(operation);
         }
     }
@@ -127,7 +127,7 @@ impl Record {
     /// because they may still take effect.
     pub(super) fn history_of_recent(&self, since: u64) -> Vec<Operation> {
         let history = self.lock();
-        let open = history.open.iter().filter(|one| says_something(one));
+        let open = history.open.iter().filter(|one| affects_check(one));
         let all: Vec<&Operation> = history.ended.iter().chain(open).collect();
         let recent = all.iter().filter(|one| one.called >= since);
         let keys: BTreeSet<u64> = recent.map(|one| one.key).collect();
@@ -146,7 +146,7 @@ impl Record {
     }
 
     /// Measures stalls of the test process until the run stops.
-    pub(super) fn feel_pulse(&self) {
+    pub(super) fn measure_stalls(&self) {
         while !self.is_stopped() {
             let before = Instant::now();
             // pace: This sleep is timed, because a late wakeup reveals a stall of the test process.
@@ -176,6 +176,6 @@ impl Record {
 }
 
 /// Returns `true` if the operation matters to the check. Only a read of unknown outcome does not.
-fn says_something(operation: &Operation) -> bool {
+fn affects_check(operation: &Operation) -> bool {
     !(operation.is_unknown() && operation.ask == Ask::Get)
 }

@@ -51,7 +51,7 @@ pub(super) fn run(record: &Record, ports: &[u16], mut draws: Draws, manner: Clie
         let begun: Vec<Operation> = asked
             .map(|(key, ask)| record.begin(draws.client, key, ask))
             .collect();
-        if !converse(record, open, &begun) {
+        if !send_pipeline(record, open, &begun) {
             connection = None;
         }
     }
@@ -65,14 +65,14 @@ pub(super) fn write_stock(record: &Record, port: u16, client: u32) -> RedisResul
             .iter()
             .map(|(key, ask)| record.begin(client, *key, *ask))
             .collect();
-        converse(record, &mut connection, &begun);
+        send_pipeline(record, &mut connection, &begun);
     }
     Ok(())
 }
 
 /// Sends the operations in `begun` as one pipeline, and records their answers. Returns `true` if the
 /// connection is still usable.
-fn converse(record: &Record, connection: &mut Connection, begun: &[Operation]) -> bool {
+fn send_pipeline(record: &Record, connection: &mut Connection, begun: &[Operation]) -> bool {
     let mut packed = Vec::new();
     begun
         .iter()

@@ -2,9 +2,9 @@
 //! (INVALID).
 
 use super::lives::Lives;
-use super::mover::Moved;
+use super::mover::MoveSummary;
 use super::nemesis::Kind;
-use super::probe::{Comeback, SLOW};
+use super::probe::{RecoveryTimes, SLOW};
 use super::store_work::StoreWork;
 use super::transactions::Findings;
 use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, backups, nanos, throttle};
@@ -23,7 +23,7 @@ pub(super) struct Fault {
     /// The time at which the fault began, in nanoseconds since the start of the kill test.
     pub(super) began: u64,
     pub(super) healed: u64,
-    pub(super) back: Comeback,
+    pub(super) back: RecoveryTimes,
     /// Whether the fault really took effect.
     pub(super) happened: bool,
     /// The number of operations answered while the fault was active.
@@ -47,7 +47,7 @@ pub struct Report {
     /// The number of splits, and their median and longest duration.
     pub(super) splits: (usize, Duration, Duration),
     /// The summary of moves and merges.
-    pub(super) moved: Moved,
+    pub(super) moved: MoveSummary,
     /// The time that it took at the end until all replicas were correctly placed.
     pub(super) settled: Option<Duration>,
     /// The background work that the stores did while they ran.
@@ -163,7 +163,7 @@ impl Report {
     /// Returns the longest time that an ordinary client (see `CLIENTS`) waited between two answers, during
     /// the fault and the recovery from it.
     fn gap(&self, fault: &Fault) -> Duration {
-        let Comeback { up, served, .. } = &fault.back;
+        let RecoveryTimes { up, served, .. } = &fault.back;
         let back = up.unwrap_or_default() + served.unwrap_or_default();
         let until = fault.healed + nanos(back) + nanos(SERVICE_BACK_MAX);
         let mut ends: BTreeMap<u32, Vec<u64>> = BTreeMap::new();

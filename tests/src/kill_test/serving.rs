@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// A range that did not accept a write.
 #[derive(Debug)]
-pub(super) struct Unserved {
+pub(super) struct UnservedRange {
     pub(super) range: Range,
     /// The node that was asked.
     node: usize,
@@ -40,7 +40,7 @@ pub(super) fn list_ranges(dir: &Path, nodes: &[&Node]) -> Result<Vec<Range>, Str
 }
 
 /// Returns the ranges that accept no write through one of the nodes within `SERVED_MAX`.
-pub(super) fn unserved(ranges: &[Range], nodes: &[&Node]) -> Vec<Unserved> {
+pub(super) fn unserved(ranges: &[Range], nodes: &[&Node]) -> Vec<UnservedRange> {
     std::thread::scope(|scope| {
         let start = |node: &&Node| {
             let (id, port) = (node.id, node.resp_port);
@@ -54,14 +54,14 @@ pub(super) fn unserved(ranges: &[Range], nodes: &[&Node]) -> Vec<Unserved> {
     })
 }
 
-fn unserved_through(ranges: &[Range], node: usize, port: u16, limit: Duration) -> Vec<Unserved> {
+fn unserved_through(ranges: &[Range], node: usize, port: u16, limit: Duration) -> Vec<UnservedRange> {
     let begin = Instant::now();
     let mut pending: BTreeMap<usize, String> = (0..ranges.len()).map(|at| (at, String::new())).collect();
     loop {
         let attempted = write_to_pending(ranges, port, begin + limit, &mut pending);
         if pending.is_empty() || begin.elapsed() > limit {
             let broken = attempted.err().map(|error| error.to_string()).unwrap_or_default();
-            let unserved = |(at, error): (usize, String)| Unserved {
+            let unserved = |(at, error): (usize, String)| UnservedRange {
                 range: ranges[at].clone(),
                 node,
                 why: if error.is_empty() { broken.clone() } else { error },
@@ -109,8 +109,8 @@ fn write_to_pending(
 }
 
 /// Describes the first of these ranges, with its current state as the node that was asked reports it.
-pub(super) fn describe(dir: &Path, nodes: &[&Node], unserved: &[Unserved]) -> Option<String> {
-    let Unserved { range, node, why } = unserved.first()?;
+pub(super) fn describe(dir: &Path, nodes: &[&Node], unserved: &[UnservedRange]) -> Option<String> {
+    let UnservedRange { range, node, why } = unserved.first()?;
     let ids: BTreeSet<u64> = unserved.iter().map(|other| other.range.id).collect();
     let same = unserved.iter().filter(|other| other.range.id == range.id);
     let through: Vec<usize> = same.map(|other| other.node).collect();

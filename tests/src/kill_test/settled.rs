@@ -66,7 +66,7 @@ fn write_everywhere(cluster: &Cluster) -> Result<(), String> {
 pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, String> {
     let (begin, since) = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default());
     loop {
-        match look(cluster, moves, since) {
+        match check_settled(cluster, moves, since) {
             Ok(()) => return Ok(begin.elapsed()),
             Err(why) if begin.elapsed() > SETTLED_MAX => {
                 return Err(format!("{SETTLED_MAX:?} after the end: {why}"));
@@ -76,9 +76,9 @@ pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, Strin
     }
 }
 
-fn look(cluster: &Cluster, moves: &Moves, since: Duration) -> Result<(), String> {
+fn check_settled(cluster: &Cluster, moves: &Moves, since: Duration) -> Result<(), String> {
     let (dir, node) = (cluster.dir.path(), &cluster.nodes[0]);
-    let running = moves.look(dir, node).map_err(|refusal| refusal.why)?;
+    let running = moves.check_settled(dir, node).map_err(|refusal| refusal.why)?;
     if let Some(operation) = running.first() {
         return Err(format!("{operation} is still under way"));
     }

@@ -16,9 +16,9 @@ const TICK: Duration = Duration::from_millis(100);
 const LOG_LINES: usize = 15;
 
 /// Watches one run until dropped.
-pub(super) struct Watchdog(Arc<Watched>);
+pub(super) struct Watchdog(Arc<WatchdogState>);
 
-struct Watched {
+struct WatchdogState {
     step: Mutex<Step>,
     record: Arc<Record>,
 }
@@ -40,7 +40,7 @@ impl Watchdog {
             folder: None,
             over: false,
         });
-        let watched = Arc::new(Watched { step, record });
+        let watched = Arc::new(WatchdogState { step, record });
         let watching = Arc::clone(&watched);
         std::thread::spawn(move || watching.watch());
         Watchdog(watched)
@@ -53,7 +53,7 @@ impl Watchdog {
     }
 
     /// Sets the folder in which the watchdog finds the logs and saves the history.
-    pub(super) fn look_into(&self, folder: &Path) {
+    pub(super) fn set_folder(&self, folder: &Path) {
         self.0.lock().folder = Some(folder.to_owned());
     }
 }
@@ -64,7 +64,7 @@ impl Drop for Watchdog {
     }
 }
 
-impl Watched {
+impl WatchdogState {
     fn lock(&self) -> MutexGuard<'_, Step> {
         self.step.lock().expect("nothing panics while it holds this")
     }

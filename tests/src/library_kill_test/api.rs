@@ -119,7 +119,7 @@ impl Api {
     }
 
     /// Repeats a request to `node` until it succeeds, and returns its decoded body.
-    pub(super) fn insist<T: DeserializeOwned>(
+    pub(super) fn retry_until_accepted<T: DeserializeOwned>(
         &self,
         node: usize,
         request: &str,

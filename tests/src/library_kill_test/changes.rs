@@ -40,7 +40,7 @@ impl Change {
 }
 
 /// An attempt that failed, and may still take effect.
-struct Doubt {
+struct UncertainAttempt {
     at: Instant,
     /// The voters that it would produce, or `None` if they depend on the time at which it takes effect.
     voters: Option<Nodes>,
@@ -48,7 +48,7 @@ struct Doubt {
 
 pub(super) struct Changes<'a> {
     api: &'a Api,
-    doubts: Mutex<Vec<Doubt>>,
+    doubts: Mutex<Vec<UncertainAttempt>>,
 }
 
 impl<'a> Changes<'a> {
@@ -112,7 +112,7 @@ impl<'a> Changes<'a> {
                 self.doubts
                     .lock()
                     .expect("no holder panics")
-                    .push(Doubt { at, voters });
+                    .push(UncertainAttempt { at, voters });
             }
             reply.json()
         })
@@ -123,7 +123,8 @@ impl<'a> Changes<'a> {
     pub(super) fn verify(&self, expected: &[Nodes]) -> Result<Members, Failure> {
         let mut doubts = self.doubts.lock().expect("no holder panics");
         let is_possible = |actual: &Nodes| {
-            let explains = |doubt: &Doubt| doubt.voters.as_ref().is_none_or(|voters| voters == actual);
+            let explains =
+                |doubt: &UncertainAttempt| doubt.voters.as_ref().is_none_or(|voters| voters == actual);
             expected.contains(actual) || doubts.iter().any(explains)
         };
         let members = retry("the check of the membership", || {

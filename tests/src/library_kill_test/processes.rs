@@ -51,9 +51,9 @@ impl<'a> Processes<'a> {
         }
         NODES.for_each(|node| self.start(node));
         for node in NODES {
-            self.api.insist::<Value>(node, "GET /members", "")?;
+            self.api.retry_until_accepted::<Value>(node, "GET /members", "")?;
         }
-        self.api.insist(1, "PUT /voters", "[1,2,3]")
+        self.api.retry_until_accepted(1, "PUT /voters", "[1,2,3]")
     }
 
     /// Starts `node`. Every start passes `--found`, which must do nothing on a disk that has or had the group.

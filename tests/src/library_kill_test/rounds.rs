@@ -243,7 +243,7 @@ impl<'a, 'b> Rounds<'a, 'b> {
         let value = self.api.now().to_string();
         let key = format!("forwarded-{value}");
         self.api
-            .insist::<u64>(victim, &format!("PUT /keys/{key}"), &value)?;
+            .retry_until_accepted::<u64>(victim, &format!("PUT /keys/{key}"), &value)?;
         if self.api.read(victim, &key)? != Some(value) {
             return Err(format!(
                 "the removed node {victim} did not read its own write of {key}"

@@ -25,7 +25,7 @@ pub(super) struct Packet {
 }
 
 /// A packet that waits to be overtaken.
-struct Held {
+struct HeldPacket {
     packet: Packet,
     until: Instant,
     overtakers: u64,
@@ -39,7 +39,7 @@ pub(super) struct Line {
     tally: Tally,
     /// The packets in flight, in the order of their delivery times.
     waiting: VecDeque<(Instant, Packet)>,
-    held: Vec<Held>,
+    held: Vec<HeldPacket>,
     waiting_bytes: usize,
     /// The time at which a link with limited bandwidth will have sent its backlog.
     wire_free: Option<Instant>,
@@ -141,7 +141,7 @@ impl Line {
         self.tally.delayed += u64::from(at > now);
         self.waiting_bytes += packet.bytes.len();
         if self.happens(self.faults.reorder) {
-            self.held.push(Held {
+            self.held.push(HeldPacket {
                 packet,
                 until: at + HELD_MAX,
                 overtakers: self.rng.between(1, OVERTAKERS_MAX),

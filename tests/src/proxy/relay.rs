@@ -80,7 +80,7 @@ pub(super) struct Relay {
 }
 
 /// The sockets that are readable.
-struct Ready {
+struct ReadySockets {
     stop: bool,
     listener: bool,
     flows: Vec<SocketAddr>,
@@ -125,7 +125,7 @@ impl Relay {
     }
 
     /// Waits for a packet, the next delivery time, or the signal to stop.
-    fn wait(&self) -> Ready {
+    fn wait(&self) -> ReadySockets {
         let timeout = lock(&self.lines).deadline().map(|at| {
             let left = at.saturating_duration_since(Instant::now());
             Timespec::try_from(left).expect("deadlines are near")
@@ -141,7 +141,7 @@ impl Relay {
         }
         let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
         let flows = self.flows.keys().zip(&ready[2..]);
-        Ready {
+        ReadySockets {
             stop: ready[0],
             listener: ready[1],
             flows: flows

@@ -77,7 +77,7 @@ fn without_faults_everything_passes_at_once_and_in_order() {
 }
 
 #[test]
-fn loss_takes_its_share() {
+fn packets_are_lost_at_the_configured_rate() {
     let (out, tally) = through(Faults::loss(0.2), PACKETS);
     assert!(about(tally.lost, PACKETS / 5), "{tally:?}");
     assert_eq!(out.len() as u64, PACKETS - tally.lost);
@@ -85,7 +85,7 @@ fn loss_takes_its_share() {
 }
 
 #[test]
-fn the_same_seed_has_the_same_luck() {
+fn the_same_seed_causes_the_same_faults() {
     let faults = Faults {
         loss: 0.1,
         duplicate: 0.1,
@@ -129,7 +129,7 @@ fn reordered_packets_are_overtaken_and_none_is_held_for_long() {
 }
 
 #[test]
-fn a_held_packet_that_nothing_overtakes_goes_on() {
+fn a_held_packet_that_nothing_overtakes_is_delivered() {
     let faults = Faults {
         reorder: 1.0,
         ..Faults::default()
@@ -187,7 +187,7 @@ fn delay_and_jitter_are_kept_and_keep_the_order() {
 }
 
 #[test]
-fn a_limited_wire_keeps_its_rate_and_drops_what_waits_too_long() {
+fn a_limited_wire_keeps_its_rate_and_drops_packets_that_wait_too_long() {
     // One packet of 1,000 bytes is offered per millisecond, so this bandwidth carries half of them.
     let faults = Faults {
         bytes_per_second: Some(500_000),
@@ -204,7 +204,7 @@ fn a_limited_wire_keeps_its_rate_and_drops_what_waits_too_long() {
 }
 
 #[test]
-fn a_cut_takes_what_is_on_its_way() {
+fn a_cut_drops_the_packets_in_flight() {
     let now = Instant::now();
     let mut line = Line::new(Rng::new(1));
     line.set(Faults::delay(10 * MS));
@@ -363,7 +363,7 @@ fn a_cut_one_way_stops_that_way_and_heals() {
 }
 
 #[test]
-fn a_delay_is_felt_by_a_round_trip() {
+fn a_delay_lengthens_the_round_trip() {
     let echo = Echo::start();
     let proxy = Proxy::start(echo.address, 3);
     let client = client(proxy.address());

@@ -49,7 +49,7 @@ fn exists(name: &str, sources: &str) -> bool {
 }
 
 #[test]
-fn a_matrix_that_names_what_is_gone_or_nothing_is_refused() {
+fn a_matrix_with_unknown_or_missing_names_is_rejected() {
     let sources =
         "enum Bug {\n    IsThere,\n}\nfn a_test() {}\nstruct Totals {\n    pub frames_lost: u64,\n}\n";
     let page = |row: &str| {

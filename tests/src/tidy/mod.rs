@@ -75,7 +75,7 @@ fn require_none(rule: &str, complaints: Vec<String>) {
 }
 
 #[test]
-fn crates_import_only_what_the_architecture_allows() {
+fn crates_have_only_the_allowed_dependencies() {
     require_none("imports", manifests::check(&root()));
 }
 
@@ -123,7 +123,7 @@ fn half_of_all_functions_have_at_most_ten_lines() {
 }
 
 #[test]
-fn texts_speak_of_the_project_alone() {
+fn texts_mention_nothing_outside_the_project() {
     let mut complaints = Vec::new();
     for path in files(
         &root(),
@@ -144,7 +144,7 @@ fn sources() -> String {
 }
 
 #[test]
-fn what_looks_for_faults_exists() {
+fn the_checks_listed_for_faults_exist() {
     let page = std::fs::read_to_string(root().join("tests/FAULTS.md")).unwrap();
     require_none("tests/FAULTS.md", matrix::check(&page, &sources()));
 }

@@ -68,7 +68,7 @@ fn places_are_refused() {
 }
 
 #[test]
-fn the_scanner_tells_code_from_comments_and_literals() {
+fn the_scanner_separates_code_from_comments_and_literals() {
     let text = "let a = 'x'; let b: &'static str = \"//{\"; // fn no() {\nlet c = r#\"fn \"no\"\"#; /* { */ let d = '\\'';";
     let code = scan::code_only(text);
     assert!(

@@ -50,7 +50,9 @@ fn check_stubs(name: &str, text: &str, code: &str) -> Vec<String> {
             ));
         }
         if full.contains(concat!("NOT", " RUN")) {
-            complaints.push(format!("{here}: a skipped test counts as passed; fail if something is missing"));
+            complaints.push(format!(
+                "{here}: a skipped test counts as passed; fail if something is missing"
+            ));
         }
         let paced = is_explained || full.contains("// pace:");
         if (code.contains("::sleep(") || code.contains(" sleep(")) && !code.contains("fn ") && !paced {

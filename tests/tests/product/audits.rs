@@ -87,19 +87,19 @@ fn change(dir: &Path, identity: Identity, wanted: &str) -> GroupId {
         }
     }
     drop(state);
-    opened.store.connect(vec![std::sync::Arc::new(Nobody)]);
+    opened.store.connect(vec![std::sync::Arc::new(DiscardingSink)]);
     opened.store.close();
     changed.expect("the value is there")
 }
 
-struct Nobody;
+struct DiscardingSink;
 
-impl multiraft::CompletionSink for Nobody {
+impl multiraft::CompletionSink for DiscardingSink {
     fn complete(&self, _: multiraft::Completion) {}
 }
 
 #[test]
-fn a_replica_with_another_state_is_barred_and_the_others_go_on() {
+fn a_diverged_replica_is_barred_and_the_others_continue() {
     let mut cluster = Cluster::start(3, 1, &OFTEN);
     let mut connection = connect(&cluster.nodes[0]);
     for key in 0..KEYS {
@@ -193,7 +193,7 @@ fn load(cluster: &Cluster, node: usize, duration: Duration) {
 }
 
 #[test]
-fn nobody_is_accused_of_splits_expiry_restarts_snapshots_and_checkpoints() {
+fn splits_expiry_restarts_snapshots_and_checkpoints_cause_no_false_alarm() {
     let more = [&OFTEN[..], &["--storage-kept-log-bytes=64KiB"]].concat();
     let mut cluster = Cluster::start(3, 2, &more);
     const ROUNDS: usize = 4;

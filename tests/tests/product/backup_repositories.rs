@@ -20,9 +20,9 @@ struct Scene {
 }
 
 /// A command in the background, which is killed if the test fails.
-struct Running(Option<Child>);
+struct BackgroundCommand(Option<Child>);
 
-impl Drop for Running {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         if let Some(child) = &mut self.0 {
             let _ = child.kill().and_then(|()| child.wait());
@@ -82,10 +82,10 @@ impl Scene {
     }
 
     /// Starts a backup that cannot end, because its second share never starts. Returns when it has stored a part.
-    fn start_half_a_backup(&self) -> Running {
+    fn start_half_a_backup(&self) -> BackgroundCommand {
         let before = self.parts().len();
         let mut command = self.command("backup create REPO --share 1/2");
-        let running = Running(Some(
+        let running = BackgroundCommand(Some(
             command
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped())

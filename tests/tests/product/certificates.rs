@@ -115,7 +115,7 @@ fn get_with(node: &Node, ca: &Path, client: &Path) -> (bool, String) {
 }
 
 #[test]
-fn a_ca_is_replaced_under_load_by_sighup_and_nobody_notices() {
+fn a_ca_is_replaced_under_load_by_sighup_without_errors() {
     let cluster = Cluster::start(3, 8, &[]);
     let (dir, first) = (cluster.dir.path(), &cluster.nodes[0]);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.resp_port).collect();
@@ -234,7 +234,7 @@ fn a_broken_file_changes_nothing(node: &Node, dir: &Path) {
 }
 
 #[test]
-fn a_killed_node_that_starts_again_is_linked_at_once_because_its_peers_hear_of_the_restart() {
+fn peers_detect_the_restart_of_a_killed_node_and_link_again() {
     let mut cluster = Cluster::start(3, 4, &[]);
     cluster.nodes[2].kill();
     cluster.nodes[2].spawn();
@@ -262,7 +262,7 @@ fn a_killed_node_that_starts_again_is_linked_at_once_because_its_peers_hear_of_t
 }
 
 #[test]
-fn the_commands_for_an_own_ca_make_what_nodes_and_clients_take() {
+fn the_commands_for_an_own_ca_create_valid_certificates() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let page = include_str!("../../../docs/operating/certificates.md");
     let section = page.split("\n## Your own CA\n").nth(1).expect("the section");

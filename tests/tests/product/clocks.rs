@@ -1,7 +1,7 @@
 //! Tests real processes with wrong wall clocks. A small preloaded library changes the time for those
 //! processes only.
 
-use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask as ask_node, wait_until};
+use flotilla_tests::cluster::{Cluster, InjectedFault, Node, Preload, ask as ask_node, wait_until};
 use std::time::{Duration, Instant, SystemTime};
 
 /// One hour in milliseconds.
@@ -13,7 +13,7 @@ fn start(count: usize, ranges: usize, ahead: i64) -> Option<(Cluster, Preload)> 
     let clocks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
     let cluster = Cluster::start_prepared(count, ranges, |node| {
         clocks.equip(node);
-        clocks.set(node, Wrong::Clock, ahead);
+        clocks.set(node, InjectedFault::Clock, ahead);
     });
     Some((cluster, clocks))
 }
@@ -33,11 +33,11 @@ fn ask<T: redis::FromRedisValue>(connection: &mut redis::Connection, line: &str)
 }
 
 #[test]
-fn keys_live_as_long_as_they_were_told_while_the_clock_is_set_forward_and_back() {
+fn keys_keep_their_time_to_live_while_the_clock_is_set_forward_and_back() {
     let Some((cluster, clocks)) = start(1, 1, HOUR) else {
         return;
     };
-    let set = |ahead| clocks.set(&cluster.nodes[0], Wrong::Clock, ahead);
+    let set = |ahead| clocks.set(&cluster.nodes[0], InjectedFault::Clock, ahead);
     let mut redis = connect(&cluster.nodes[0]);
     let () = ask(&mut redis, "SET before first EX 100");
     set(0);
@@ -64,7 +64,7 @@ fn no_range_stays_ahead_when_all_clocks_were_so_for_a_moment() {
     let Some((cluster, clocks)) = start(3, 1, 0) else {
         return;
     };
-    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, Wrong::Clock, ahead));
+    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, InjectedFault::Clock, ahead));
     let mut redis = connect(&cluster.nodes[0]);
     for ahead in [0, HOUR] {
         set(ahead);
@@ -105,7 +105,7 @@ fn time_to_live_passes_while_the_cluster_is_down() {
 }
 
 #[test]
-fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
+fn a_node_with_a_wrong_clock_reports_it_and_transfers_its_leadership() {
     const LEADS: &str = "flotilla_raft_groups{role=\"leader\"}";
     const WRONG: &str = "flotilla_clock_wrong";
     let Some((cluster, clocks)) = start(3, 3, 0) else {
@@ -121,7 +121,7 @@ fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
     let wrong = nodes
         .find(|node| node.metric(LEADS) > 0.0)
         .expect("somebody leads");
-    clocks.set(wrong, Wrong::Clock, -HOUR);
+    clocks.set(wrong, InjectedFault::Clock, -HOUR);
     wait_until("it knows", || wrong.metric(WRONG) > 0.0);
     wait_until("others lead", || wrong.metric(LEADS) == 0.0);
     let other = cluster
@@ -143,7 +143,7 @@ fn a_node_with_a_wrong_clock_says_so_and_lets_others_lead() {
             "{left} s are left after {passed}"
         );
     }
-    clocks.set(wrong, Wrong::Clock, 0);
+    clocks.set(wrong, InjectedFault::Clock, 0);
     wait_until("it is right again", || wrong.metric(WRONG) == 0.0);
 }
 
@@ -172,7 +172,7 @@ fn restart_with_wrong_clocks(count: usize, wrong: usize, errors: &[i64]) {
     }
     for &error in errors {
         cluster.nodes.iter_mut().for_each(Node::kill);
-        (cluster.nodes[..wrong].iter()).for_each(|node| clocks.set(node, Wrong::Clock, error));
+        (cluster.nodes[..wrong].iter()).for_each(|node| clocks.set(node, InjectedFault::Clock, error));
         cluster.nodes.iter_mut().for_each(Node::spawn);
         cluster.wait_ready();
         let mut redis = connect(&cluster.nodes[0]);
@@ -226,7 +226,7 @@ fn a_repair_sets_the_clocks_of_ranges_back_and_keys_keep_their_time_to_live() {
     writes.exec(&mut redis).expect("the keys are written");
     let restart = |cluster: &mut Cluster| {
         cluster.nodes.iter_mut().for_each(Node::kill);
-        (cluster.nodes.iter()).for_each(|node| clocks.set(node, Wrong::Clock, 0));
+        (cluster.nodes.iter()).for_each(|node| clocks.set(node, InjectedFault::Clock, 0));
         cluster.nodes.iter_mut().for_each(Node::spawn);
         cluster.wait_ready();
     };

@@ -14,7 +14,7 @@ mod sorted_set;
 mod stream;
 
 use crate::redis_differential::layouts::{committed, hex, ranges, scaled, start, while_borders_move};
-use crate::redis_differential::{Ours, Pair, Redis, WRAPPER, Words, seed, words};
+use crate::redis_differential::{Pair, Redis, TestedGateway, WRAPPER, Words, seed, words};
 use draw::{Draw, KINDS};
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ const READERS: [(&str, &str, &[&str]); 5] = [
 
 #[test]
 fn in_memory() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
     (0..scaled(800)).for_each(|_| rounds.run());
     let large = rounds.finish();
@@ -98,7 +98,7 @@ struct Rounds {
 
 impl Rounds {
     fn on(redis: &Redis, cluster: &Cluster, sequence: u64) -> Rounds {
-        let [first, second] = [1, 2].map(|at| Ours::at(cluster.nodes[at].resp_port));
+        let [first, second] = [1, 2].map(|at| TestedGateway::at(cluster.nodes[at].resp_port));
         for node in [&first, &second] {
             let mut pair = Pair::connect(redis, node);
             wait_until("the node knows that all nodes support collections", || {
@@ -109,7 +109,7 @@ impl Rounds {
     }
 
     /// Connects to the servers. Each value of `sequence` selects different commands for the same seed.
-    fn new(redis: &Redis, ours: [&Ours; 2], sequence: u64) -> Rounds {
+    fn new(redis: &Redis, ours: [&TestedGateway; 2], sequence: u64) -> Rounds {
         let mut pairs = ours.map(|ours| Pair::connect(redis, ours).tolerating_delays());
         pairs[0].both(&[words(&["FLUSHALL"])]);
         pairs[1].both(&[words(&["HELLO", "3"])]);

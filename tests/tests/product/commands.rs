@@ -10,13 +10,13 @@ const RANGES: usize = 4;
 const NODES: usize = 3;
 
 /// A cluster and what a client needs to reach it.
-struct Desk {
+struct TestCluster {
     cluster: Cluster,
     flags: Vec<String>,
 }
 
-impl Desk {
-    fn new() -> Desk {
+impl TestCluster {
+    fn new() -> TestCluster {
         let cluster = Cluster::start(NODES, RANGES, &[]);
         let dir = cluster.dir.path().to_str().expect("a path in UTF-8").to_owned();
         let mut flags = vec!["--endpoints".to_owned(), endpoint(&cluster, 0)];
@@ -27,7 +27,7 @@ impl Desk {
         ] {
             flags.extend([flag.to_owned(), format!("{dir}/{file}")]);
         }
-        Desk { cluster, flags }
+        TestCluster { cluster, flags }
     }
 
     fn command(&self, line: &str) -> Command {
@@ -73,8 +73,8 @@ fn items(output: &Output, line: &str) -> Vec<Value> {
 }
 
 #[test]
-fn commands_show_a_live_cluster_and_what_is_wrong_with_one() {
-    let mut desk = Desk::new();
+fn commands_show_a_healthy_cluster_and_the_loss_of_a_node() {
+    let mut desk = TestCluster::new();
     wait_until("all ranges have leaders that all nodes know", || {
         desk.is_settled()
     });
@@ -95,7 +95,7 @@ fn commands_show_a_live_cluster_and_what_is_wrong_with_one() {
 }
 
 /// Checks that `range show` lists three replicas with one leader and matching logs.
-fn show_range(desk: &Desk, range: &Value) {
+fn show_range(desk: &TestCluster, range: &Value) {
     let line = format!("range show {}", range["id"]);
     let shown = &desk.items(&line)[0];
     assert_eq!((&shown["start"], &shown["end"]), (&range["start"], &range["end"]));
@@ -118,7 +118,7 @@ fn show_range(desk: &Desk, range: &Value) {
     );
 }
 
-fn locate(desk: &Desk, ranges: &[Value]) {
+fn locate(desk: &TestCluster, ranges: &[Value]) {
     let found = desk.items("range locate 00 ff --key-format hex");
     assert_eq!(found[0]["range"]["id"], ranges[0]["id"]);
     assert_eq!(found[1]["range"]["id"], ranges[RANGES - 1]["id"]);
@@ -133,7 +133,7 @@ fn locate(desk: &Desk, ranges: &[Value]) {
     );
 }
 
-fn show_nodes(desk: &Desk) {
+fn show_nodes(desk: &TestCluster) {
     let nodes = desk.items("node ls");
     assert_eq!(nodes.len(), NODES);
     for node in nodes {
@@ -147,7 +147,7 @@ fn show_nodes(desk: &Desk) {
 }
 
 /// Splits ranges at keys and into parts, and checks that invalid splits are refused with a reason.
-fn split(desk: &Desk) {
+fn split(desk: &TestCluster) {
     let ranges = || desk.items("range ls");
     let id = ranges()[0]["id"].clone();
     let dry = &desk.items("range split --at 20 --dry-run")[0];
@@ -201,7 +201,7 @@ fn split(desk: &Desk) {
 }
 
 /// Checks that write load is reported for the ranges that received it.
-fn heat(desk: &Desk) {
+fn heat(desk: &TestCluster) {
     let bench = desk.output("bench --op put --keys 100 --clients 4 --warmup 0s --duration 3s");
     assert!(
         bench.status.success(),
@@ -218,7 +218,7 @@ fn heat(desk: &Desk) {
 }
 
 /// Checks that `--watch` repeats its output until the process is killed.
-fn watch(desk: &Desk) {
+fn watch(desk: &TestCluster) {
     let mut command = desk.command("status --watch 50ms -o json");
     let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
     let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
@@ -231,7 +231,7 @@ fn watch(desk: &Desk) {
 }
 
 /// Checks the errors for objects that do not exist and for invalid arguments.
-fn refuse(desk: &Desk) {
+fn refuse(desk: &TestCluster) {
     for (line, code, hint) in [
         ("range show 999", 3, "range ls"),
         ("node show 9", 3, "node ls"),
@@ -243,7 +243,7 @@ fn refuse(desk: &Desk) {
     }
 }
 
-fn without_a_node(desk: &Desk) {
+fn without_a_node(desk: &TestCluster) {
     let (code, error) = desk.failure("range check");
     assert_eq!(code, 5, "{error}");
     let found = items(&desk.output("range check -o json"), "range check");

@@ -58,7 +58,7 @@ fn copied_old_and_empty_disks_are_refused_and_the_right_one_is_not() {
     cluster.nodes[2].thaw();
     let mut copied = Node::alone(3, free_ports(1)[0], &dir, &[]);
     copied.forget("--data-dir");
-    copied.tell(&["--data-dir", dir.join("copy").to_str().expect("UTF-8")]);
+    copied.add_flags(&["--data-dir", dir.join("copy").to_str().expect("UTF-8")]);
     is_refused(&mut copied, "copy of its disk");
     assert!(
         matches!(get(cluster.nodes[2].http_port, "/readyz"), Ok((200, _))),

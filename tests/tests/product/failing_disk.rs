@@ -1,7 +1,7 @@
 //! Tests real processes whose checkpoints hang or fail, using a small preloaded library. Writes to the log
 //! still succeed.
 
-use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, InjectedFault, Node, Preload, ask, wait_until};
 use std::collections::BTreeMap;
 
 const RANGES: usize = 8;
@@ -11,7 +11,7 @@ fn start(count: usize) -> Option<(Cluster, Preload)> {
     let disks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
     let cluster = Cluster::start_prepared(count, RANGES, |node| {
         disks.equip(node);
-        node.tell(&["--storage-memtable-bytes", "1MiB"]);
+        node.add_flags(&["--storage-memtable-bytes", "1MiB"]);
     });
     Some((cluster, disks))
 }
@@ -61,13 +61,13 @@ impl Writer {
 }
 
 #[test]
-fn a_node_whose_checkpoints_hang_lets_others_lead_and_says_why() {
+fn a_node_whose_checkpoints_hang_transfers_its_leadership_and_logs_why() {
     let Some((cluster, disks)) = start(3) else { return };
     let node = &cluster.nodes[0];
     let leads = || node.metric("flotilla_raft_groups{role=\"leader\"}");
     wait_until("it leads some ranges", || leads() >= 2.0);
     let mut writer = Writer::new(&cluster.nodes[1]);
-    disks.set(node, Wrong::Syncs, -1);
+    disks.set(node, InjectedFault::Syncs, -1);
     let says = |words| std::fs::read_to_string(&node.log).expect("a log").contains(words);
     wait_until("it says that it is behind", || {
         writer.round();
@@ -84,7 +84,7 @@ fn a_node_whose_checkpoints_hang_lets_others_lead_and_says_why() {
         reasons.contains("node 1 has a disk that does not finish its writes"),
         "{reasons}"
     );
-    disks.set(node, Wrong::Syncs, 0);
+    disks.set(node, InjectedFault::Syncs, 0);
     wait_until("it leads again", || leads() > 0.0);
     writer.finds_all_through(node);
 }
@@ -97,10 +97,10 @@ fn a_sync_that_fails_ends_the_node_and_loses_nothing() {
     let node = &mut cluster.nodes[0];
     let mut writer = Writer::new(node);
     assert!(writer.round());
-    disks.set(node, Wrong::Syncs, 1);
+    disks.set(node, InjectedFault::Syncs, 1);
     wait_until("a checkpoint is tried", || !writer.round());
-    assert_eq!(node.bury().code(), Some(70));
-    disks.set(node, Wrong::Syncs, 0);
+    assert_eq!(node.wait_for_exit().code(), Some(70));
+    disks.set(node, InjectedFault::Syncs, 0);
     node.spawn();
     node.wait_ready();
     writer.finds_all_through(node);

@@ -30,7 +30,7 @@ fn check(data: &Path, more: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_stop_copies_nothing_and_the_log_is_found_where_the_option_says() {
+fn a_stop_copies_nothing_and_the_log_is_found_in_its_configured_directory() {
     let elsewhere = tempfile::tempdir().expect("a directory");
     let log_dir = ["--storage-log-dir", elsewhere.path().to_str().expect("UTF-8")];
     let mut cluster = Cluster::start(1, 1, &[&log_dir[..], &["--storage-ring-bytes=256MiB"]].concat());
@@ -55,13 +55,17 @@ fn a_stop_copies_nothing_and_the_log_is_found_where_the_option_says() {
 
     node.forget(log_dir[0]);
     node.spawn();
-    assert_eq!(node.bury().code(), Some(71));
+    assert_eq!(node.wait_for_exit().code(), Some(71));
     let said = std::fs::read_to_string(&node.log).expect("a log");
     assert!(said.contains("is storage.log_dir right"), "{said}");
 
     std::fs::copy(elsewhere.path().join("log"), data.join("log")).expect("a plain file");
     node.spawn();
-    assert_eq!(node.bury().code(), Some(71), "the marker prevents a start");
+    assert_eq!(
+        node.wait_for_exit().code(),
+        Some(71),
+        "the marker prevents a start"
+    );
     std::fs::remove_file(data.join("damaged")).expect("the node left a marker");
     node.spawn();
     node.wait_ready();

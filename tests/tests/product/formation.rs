@@ -164,13 +164,13 @@ fn all_move(cluster: &mut Cluster) {
         .collect();
     for (node, ports) in cluster.nodes.iter_mut().zip(ports) {
         node.move_to(ports);
-        node.tell(&["--join", &places.join(",")]);
+        node.add_flags(&["--join", &places.join(",")]);
         node.spawn();
     }
 }
 
 #[test]
-fn a_node_that_does_not_know_the_meta_groups_leader_hears_of_it_from_the_others() {
+fn a_node_learns_of_an_unknown_meta_leader_from_its_peers() {
     let mut cluster = formed();
     wait_until("every range has three voters", || is_replicated(&cluster, 0));
     cluster.nodes[2].kill();
@@ -231,7 +231,7 @@ fn node_of_another_cluster(dir: &Path, first: u16, member: &mut Node) {
     assert_eq!(ask(dir, &loner, "init").expect("it begins")[0]["isNew"], true);
     assert_eq!(member.stop().code(), Some(0));
     member.forget("--join");
-    member.tell(&["--join", &format!("127.0.0.1:{}", loner.quic_port)]);
+    member.add_flags(&["--join", &format!("127.0.0.1:{}", loner.quic_port)]);
     member.spawn();
     wait_until("a member stays with those that it knows", || {
         let log = std::fs::read_to_string(&member.log).expect("a log");
@@ -239,7 +239,7 @@ fn node_of_another_cluster(dir: &Path, first: u16, member: &mut Node) {
     });
     member.wait_ready();
     assert_eq!(loner.stop().code(), Some(0));
-    loner.tell(&["--join", &format!("127.0.0.1:{first}")]);
+    loner.add_flags(&["--join", &format!("127.0.0.1:{first}")]);
     refused(
         &mut loner,
         72,
@@ -252,7 +252,7 @@ fn node_of_another_cluster(dir: &Path, first: u16, member: &mut Node) {
 }
 
 #[test]
-fn who_does_not_belong_is_refused_with_the_reason() {
+fn a_node_with_a_wrong_identity_or_disk_is_rejected_with_the_reason() {
     let mut cluster = formed();
     let dir = cluster.dir.path().to_owned();
     let first = cluster.nodes[0].quic_port;
@@ -279,7 +279,7 @@ fn who_does_not_belong_is_refused_with_the_reason() {
     let mut twin = Node::joining(2, free_ports(1)[0], &dir, first);
     twin.forget("--data-dir");
     let directory = other.path().join("data-2");
-    twin.tell(&["--data-dir", directory.to_str().expect("UTF-8")]);
+    twin.add_flags(&["--data-dir", directory.to_str().expect("UTF-8")]);
     refused(
         &mut twin,
         72,

@@ -20,7 +20,7 @@ struct Rig {
 
 impl Rig {
     fn start(flags: &[&str]) -> Rig {
-        let (cluster, links) = Cluster::start_behind_links(NODES, 1, |node| node.tell(flags), 1);
+        let (cluster, links) = Cluster::start_behind_links(NODES, 1, |node| node.add_flags(flags), 1);
         order(&cluster, 0, "balance pause");
         wait_until("the moves that began before the pause have ended", || {
             let operations = items(&cluster, 0, "ops ls");
@@ -186,5 +186,5 @@ fn a_node_that_is_cut_from_the_leader_serves_through_a_relay() {
         rig.cut(rig.gateway, other);
     }
     write(&mut rig.connect(rig.gateway), "key", "through two relays");
-    assert!(rig.links.harmed() > 0);
+    assert!(rig.links.affected_packets() > 0);
 }

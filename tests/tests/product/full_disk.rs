@@ -356,16 +356,16 @@ fn fill_behind(load: &Load, node: &mut Node, round: usize, balloon: &Path) -> bo
         });
         inflate(balloon);
     });
-    node.strike();
-    let status = node.bury();
+    node.send_kill();
+    let status = node.wait_for_exit();
     let is_ours = status.signal() == Some(9);
     assert!(is_ours || status.code() == Some(70), "round {round}: {status}");
     !is_ours
 }
 
 #[test]
-fn a_disk_that_somebody_else_fills_costs_no_acknowledged_write() {
-    if !may_mount("a_disk_that_somebody_else_fills_costs_no_acknowledged_write") {
+fn a_disk_that_another_process_fills_loses_no_acknowledged_write() {
+    if !may_mount("a_disk_that_another_process_fills_loses_no_acknowledged_write") {
         return;
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -480,14 +480,14 @@ fn deletes_free_a_follower_that_is_stuck_on_a_full_disk() {
 }
 
 #[test]
-fn a_move_that_does_not_fit_says_so_and_ends_when_there_is_space() {
-    if !may_mount("a_move_that_does_not_fit_says_so_and_ends_when_there_is_space") {
+fn a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space() {
+    if !may_mount("a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space") {
         return;
     }
     let mut cluster = Cluster::unformed(2, 1);
     let disk = Disk::mount(cluster.dir.path().join("data-2"), "32m");
-    cluster.nodes.iter_mut().for_each(|node| node.tell(&SMALL));
-    cluster.nodes[0].tell(&["--split-bytes=0"]);
+    cluster.nodes.iter_mut().for_each(|node| node.add_flags(&SMALL));
+    cluster.nodes[0].add_flags(&["--split-bytes=0"]);
     cluster.nodes[0].spawn();
     let say = |cluster: &Cluster, words: &str| {
         let words: Vec<&str> = words.split(' ').collect();

@@ -1,6 +1,6 @@
 //! Tests leadership transfers to a real process that stores its log but cannot apply it.
 
-use flotilla_tests::cluster::{Cluster, Node, Preload, Wrong, ask, wait_until};
+use flotilla_tests::cluster::{Cluster, InjectedFault, Node, Preload, ask, wait_until};
 use serde_json::Value;
 use std::process::Output;
 
@@ -44,7 +44,7 @@ fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
     let mut cluster = Cluster::start_prepared(3, 1, |node| {
         disks.equip(node);
         // Long timeouts keep a busy machine from causing an election, which node 1 could win.
-        node.tell(&["--raft-election-timeout-min=4s", "--raft-election-timeout-max=6s"]);
+        node.add_flags(&["--raft-election-timeout-min=4s", "--raft-election-timeout-max=6s"]);
     });
     wait_until("balancing is paused", || {
         run(&cluster, "balance pause").status.success()
@@ -62,9 +62,9 @@ fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
     cluster.nodes[0].spawn();
     cluster.nodes[0].wait_ready();
     let behind = &cluster.nodes[0];
-    disks.set(behind, Wrong::Loads, 1);
+    disks.set(behind, InjectedFault::Loads, 1);
     wait_until("the value is changed", || append(&cluster.nodes[2], 1));
-    wait_until("the read hangs", || disks.met(behind, Wrong::Loads) > 0);
+    wait_until("the read hangs", || disks.met(behind, InjectedFault::Loads) > 0);
     cluster
 }
 
@@ -81,7 +81,7 @@ fn leadership_goes_to_a_replica_only_after_it_has_applied_its_log() {
     });
     wait_until("the range accepts writes", || append(&cluster.nodes[2], 1));
 
-    disks.set(&cluster.nodes[0], Wrong::Loads, 0);
+    disks.set(&cluster.nodes[0], InjectedFault::Loads, 0);
     wait_until("node 1 leads", || {
         transfer(&cluster);
         leader(&cluster) == Some(1)

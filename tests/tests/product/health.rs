@@ -72,7 +72,7 @@ fn a_node_that_waits_for_a_snapshot_is_not_ready_and_no_other_node_may_stop() {
 fn a_one_way_cut_is_reported_by_a_third_node_at_once_and_a_killed_node_too() {
     let zone = |node: &mut flotilla_tests::cluster::Node| {
         let zone = if node.id == 3 { "zone=b" } else { "zone=a" };
-        node.tell(&["--labels", zone]);
+        node.add_flags(&["--labels", zone]);
     };
     let (mut cluster, links) = Cluster::start_behind_links(3, 3, zone, 1);
     let (code, status) = wait_for_status(

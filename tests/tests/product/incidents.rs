@@ -6,14 +6,14 @@ use redis::{Commands, Connection};
 use serde_json::Value;
 
 /// Returns everything that a command prints when it runs against `node`, whatever its exit code.
-fn said(cluster: &Cluster, node: usize, line: &str) -> String {
+fn output_of(cluster: &Cluster, node: usize, line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
     let output = ask(cluster.dir.path(), &cluster.nodes[node], &words);
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 fn items(cluster: &Cluster, node: usize, line: &str) -> Vec<Value> {
-    let text = said(cluster, node, &format!("{line} -o json"));
+    let text = output_of(cluster, node, &format!("{line} -o json"));
     let list: Value = serde_json::from_str(text.lines().next().unwrap_or_default()).expect(&text);
     list["items"].as_array().cloned().unwrap_or_default()
 }
@@ -40,9 +40,9 @@ fn freeze(node: &Node) {
     wait_until("it stands still", || node.is_frozen());
 }
 
-fn wait_until_well(cluster: &Cluster) {
+fn wait_until_healthy(cluster: &Cluster) {
     wait_until("nothing is wrong", || {
-        let status = said(cluster, 0, "status");
+        let status = output_of(cluster, 0, "status");
         status.starts_with("cluster") && status.contains("any one node may stop")
     });
 }
@@ -56,13 +56,13 @@ fn stages(slow: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn a_slow_request_is_told_with_the_stage_that_held_it_up() {
+fn a_slow_request_is_logged_with_the_stage_that_delayed_it() {
     // Every request counts as slow, and an isolated leader stays in office for longer than the request
     // timeout.
     let flags = "--log-slow 1us --log-keys false --limits-request-timeout 4s --raft-election-timeout-min 20s --raft-election-timeout-max 30s";
     let cluster = Cluster::start(3, 1, &flags.split(' ').collect::<Vec<_>>());
-    said(&cluster, 0, "balance pause");
-    wait_until_well(&cluster);
+    output_of(&cluster, 0, "balance pause");
+    wait_until_healthy(&cluster);
     let leader = items(&cluster, 0, "range ls")[0]["leader"].as_u64().unwrap() as usize - 1;
     let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
     connect(&cluster.nodes[other], "shop")
@@ -124,7 +124,7 @@ fn a_slow_request_is_told_with_the_stage_that_held_it_up() {
 }
 
 #[test]
-fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
+fn no_range_waits_for_a_silent_successor_and_status_does_not_count_on_it() {
     // With these timeouts, a range that waits for an election does so for longer than a write may take.
     let flags = [
         "--raft-election-timeout-min",
@@ -133,8 +133,8 @@ fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
         "30s",
     ];
     let cluster = Cluster::start(3, 1, &flags);
-    said(&cluster, 0, "balance pause");
-    wait_until_well(&cluster);
+    output_of(&cluster, 0, "balance pause");
+    wait_until_healthy(&cluster);
     let leader = items(&cluster, 0, "range ls")[0]["leader"].as_u64().unwrap() as usize - 1;
     let members = items(&cluster, leader, "meta members");
     let is_idle = |member: &&Value| member["leads"] != true && member["node"] != leader + 1;
@@ -142,8 +142,8 @@ fn no_range_waits_for_an_heir_that_is_silent_and_status_does_not_count_on_it() {
     let mut client = connect(&cluster.nodes[leader], "shop");
     freeze(&cluster.nodes[successor - 1]);
     let status = std::thread::scope(|scope| {
-        let status = scope.spawn(|| said(&cluster, leader, "status"));
-        said(
+        let status = scope.spawn(|| output_of(&cluster, leader, "status"));
+        output_of(
             &cluster,
             leader,
             &format!("range transfer-leader 2 --to {successor}"),
@@ -198,9 +198,9 @@ fn the_hottest_key_tag_and_client_are_named() {
 }
 
 #[test]
-fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
+fn status_and_the_log_are_quiet_until_a_node_fails_and_then_report_it_first() {
     let mut cluster = Cluster::start(3, 6, &["--log-slow", "0s", "--resp-password", "open-sesame"]);
-    wait_until_well(&cluster);
+    wait_until_healthy(&cluster);
     let first = log(&cluster.nodes[0]);
     assert!(
         first
@@ -209,7 +209,7 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
             .is_some_and(|line| line.contains("commit=") && line.contains("log.slow=0s")),
         "{first}"
     );
-    let options = said(&cluster, 0, "node options");
+    let options = output_of(&cluster, 0, "node options");
     assert!(
         options
             .lines()
@@ -239,7 +239,7 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
     cluster.nodes[2].kill();
     wait_until("status says it", || {
         let expected = "problem   too few replicas in 6 of 6 ranges\nproblem   node 3 cannot be reached\n";
-        said(&cluster, 0, "status").starts_with(expected)
+        output_of(&cluster, 0, "status").starts_with(expected)
     });
     let stats = items(&cluster, 0, "node stats");
     assert_eq!(
@@ -251,7 +251,7 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
     });
     cluster.nodes[1].kill();
     wait_until("status says what is worst", || {
-        said(&cluster, 0, "status").starts_with("problem   no majority in 6 of 6 ranges\n")
+        output_of(&cluster, 0, "status").starts_with("problem   no majority in 6 of 6 ranges\n")
     });
     wait_until("the log says it", || {
         log(&cluster.nodes[0])[before..].contains("ranges have no leader")
@@ -261,7 +261,7 @@ fn status_and_the_log_are_quiet_until_a_node_dies_and_then_say_so_first() {
 #[test]
 fn the_level_of_one_log_is_changed_while_it_runs() {
     let cluster = Cluster::start(3, 2, &[]);
-    wait_until_well(&cluster);
+    wait_until_healthy(&cluster);
     let levels = |line| {
         items(&cluster, 0, line)
             .iter()
@@ -274,9 +274,9 @@ fn the_level_of_one_log_is_changed_while_it_runs() {
     wait_until("the others have not", || {
         levels("node log-level") == r#""info""debug""info""#
     });
-    said(&cluster, 0, "range split --at cut");
+    output_of(&cluster, 0, "range split --at cut");
     wait_until("it says more", || log(&cluster.nodes[1]).contains("DEBUG"));
     assert!(!log(&cluster.nodes[0]).contains("DEBUG"));
-    assert!(said(&cluster, 0, "node log-level loud").contains("`loud` is not a level"));
-    assert!(said(&cluster, 0, "node log-level info --node 9").contains("there is no node 9"));
+    assert!(output_of(&cluster, 0, "node log-level loud").contains("`loud` is not a level"));
+    assert!(output_of(&cluster, 0, "node log-level info --node 9").contains("there is no node 9"));
 }

@@ -45,7 +45,7 @@ fn init_on_every_node_at_once_founds_one_cluster() {
     let all: Vec<String> = cluster.nodes.iter().map(address).collect();
     for node in &mut cluster.nodes {
         node.forget("--join");
-        node.tell(&["--join", &all.join(",")]);
+        node.add_flags(&["--join", &all.join(",")]);
         node.spawn();
     }
     for node in &cluster.nodes {
@@ -94,7 +94,7 @@ fn init_on_every_node_at_once_founds_one_cluster() {
 fn init_waits_for_a_silent_majority_and_may_be_repeated_on_another_node() {
     let mut cluster = Cluster::unformed(2, 1);
     let second = address(&cluster.nodes[1]);
-    cluster.nodes[0].tell(&["--join", &second]);
+    cluster.nodes[0].add_flags(&["--join", &second]);
     cluster.nodes.iter_mut().for_each(Node::spawn);
     for node in &cluster.nodes {
         wait_until("the node waits", || get(node.http_port, "/livez").is_ok());
@@ -131,7 +131,7 @@ fn init_founds_no_cluster_while_the_resolver_cannot_be_reached() {
         return eprintln!("NOT RUN: a process cannot have a resolver of its own");
     }
     let node = &mut cluster.nodes[0];
-    node.tell(&["--join", "second.test:7000,third.test:7000"]);
+    node.add_flags(&["--join", "second.test:7000,third.test:7000"]);
     node.limit(&format!(
         r#"exec unshare -rm sh -ec '{mount}; exec "$0" "$@"' "$0" "$@""#
     ));
@@ -167,7 +167,7 @@ fn a_node_tries_every_address_of_a_name_and_resolves_it_again() {
     let port = joiner.quic_port;
     founder.forget("--listen-quic");
     let listen = format!("127.0.0.200:{port}");
-    founder.tell(&[
+    founder.add_flags(&[
         "--listen-quic",
         &listen,
         "--initial-cluster",
@@ -175,7 +175,7 @@ fn a_node_tries_every_address_of_a_name_and_resolves_it_again() {
     ]);
     founder.spawn();
     joiner.forget("--join");
-    joiner.tell(&["--join", &format!("store:{port}")]);
+    joiner.add_flags(&["--join", &format!("store:{port}")]);
     joiner.limit(&format!(
         r#"exec unshare -rm sh -ec '{mount}; exec "$0" "$@"' "$0" "$@""#
     ));
@@ -190,7 +190,7 @@ fn a_node_tries_every_address_of_a_name_and_resolves_it_again() {
 fn a_node_that_advertises_the_address_of_another_is_refused() {
     let mut cluster = founded(3, 2);
     let taken = address(&cluster.nodes[1]);
-    cluster.nodes[2].tell(&["--advertise", &taken]);
+    cluster.nodes[2].add_flags(&["--advertise", &taken]);
     assert_eq!(exit_code(&mut cluster.nodes[2]), Some(75));
     let refusal = format!("node 3 advertises {taken}, but node 2 answers at that address");
     assert!(log(&cluster.nodes[2]).contains(&refusal));
@@ -210,7 +210,7 @@ fn a_node_that_advertises_the_address_of_another_is_refused() {
 
     // Finally, restart a member with the address of another member, which must make it exit.
     let taken = address(&cluster.nodes[0]);
-    cluster.nodes[1].tell(&["--advertise", &taken]);
+    cluster.nodes[1].add_flags(&["--advertise", &taken]);
     assert_eq!(exit_code(&mut cluster.nodes[1]), Some(75));
     assert!(log(&cluster.nodes[1]).contains("but node 1 answers at that address"));
 }
@@ -238,8 +238,8 @@ fn a_password_with_a_line_break_is_reported_from_every_source() {
     let mut cluster = Cluster::unformed(3, 1);
     let file = cluster.dir.path().join("flotilla.toml");
     std::fs::write(&file, "resp.password = \"\"\"\nhunter2\n\"\"\"\n").expect("a configuration file");
-    cluster.nodes[0].tell(&["--config", file.to_str().expect("UTF-8")]);
-    cluster.nodes[1].tell(&["--resp-password", "hunter2\r\n"]);
+    cluster.nodes[0].add_flags(&["--config", file.to_str().expect("UTF-8")]);
+    cluster.nodes[1].add_flags(&["--resp-password", "hunter2\r\n"]);
     cluster.nodes[2].set("FLOTILLA_RESP_PASSWORD", Path::new("hunter2\n"));
     cluster.nodes.iter_mut().for_each(Node::spawn);
     for node in &cluster.nodes {

@@ -20,7 +20,7 @@ fn ping(port: u16) -> (TcpStream, String) {
 }
 
 #[test]
-fn clients_beyond_the_open_files_hear_so_and_the_rest_goes_on() {
+fn clients_beyond_the_file_limit_get_an_error_and_the_node_keeps_serving() {
     // The limit on open files is too low for 500 clients, even after the node has raised it to the hard
     // limit.
     let cluster = Cluster::start_prepared(1, 4, |node| node.limit("ulimit -S -n 300; ulimit -H -n 600"));
@@ -62,7 +62,7 @@ fn stuck(at: &Path) -> File {
 }
 
 #[test]
-fn a_log_that_nobody_reads_holds_no_node_up() {
+fn an_unread_log_pipe_does_not_block_the_node() {
     let pipes = RefCell::new(Vec::new());
     let mut cluster = Cluster::start_prepared(1, 4, |node| pipes.borrow_mut().push(stuck(&node.log)));
     let node = &mut cluster.nodes[0];

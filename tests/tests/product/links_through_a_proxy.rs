@@ -156,7 +156,7 @@ impl Pair {
 
     /// Sends frames in both directions on both lanes until one of each arrives. Frames sent while no link is
     /// up are lost.
-    fn wait_heard(&self) {
+    fn wait_for_frames(&self) {
         for (from, to) in [(&self.one, &self.two), (&self.two, &self.one)] {
             for lane in LANES {
                 let frame = Bytes::from(format!("{lane:?} is back"));
@@ -219,7 +219,7 @@ fn a_link_comes_back_after_a_cut() {
     pair.wait_up("the link after a cut");
     let took = healed.elapsed();
     assert!(took < Duration::from_secs(5), "{took:?}");
-    pair.wait_heard();
+    pair.wait_for_frames();
     let counts = pair.proxy.counts();
     assert!(counts.up.cut > 0 && counts.down.cut > 0, "INVALID: {counts:?}");
 }
@@ -239,18 +239,18 @@ fn cut_one_way(direction: Direction) {
     pair.wait_up("the link after a cut one way");
     let took = healed.elapsed();
     assert!(took < Duration::from_secs(5), "{took:?}");
-    pair.wait_heard();
+    pair.wait_for_frames();
     let cut = pair.proxy.counts().of(direction).cut;
     assert!(cut > 0, "INVALID: nothing was cut");
 }
 
 #[test]
-fn a_link_whose_dialer_is_not_heard_goes_down_on_both_sides_and_comes_back() {
+fn a_link_cut_from_the_dialer_goes_down_on_both_sides_and_recovers() {
     cut_one_way(Direction::Up);
 }
 
 #[test]
-fn a_link_whose_dialer_does_not_hear_goes_down_on_both_sides_and_comes_back() {
+fn a_link_cut_towards_the_dialer_goes_down_on_both_sides_and_recovers() {
     cut_one_way(Direction::Down);
 }
 

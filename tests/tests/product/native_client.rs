@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-type Checked = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 /// Starts three nodes, with range boundaries in the middle of the keys that the tests use.
 fn cluster(binary: Option<&PathBuf>) -> Cluster {
@@ -42,7 +42,7 @@ fn options(cluster: &Cluster, nodes: usize, exactly_once: bool) -> ClientOptions
 }
 
 #[test]
-fn long_run_nodes_of_the_first_release_serve_old_calls_and_reject_newer_ones() -> Checked {
+fn long_run_nodes_of_the_first_release_serve_old_calls_and_reject_newer_ones() -> TestResult {
     let released = std::env::var_os("FLOTILLA_TESTS_RELEASED_BINARY").map(PathBuf::from);
     let released = released.ok_or("set FLOTILLA_TESTS_RELEASED_BINARY to the binary of 0.1.0")?;
     let cluster = cluster(Some(&released));
@@ -53,7 +53,7 @@ fn long_run_nodes_of_the_first_release_serve_old_calls_and_reject_newer_ones() -
 }
 
 #[test]
-fn every_call_works_through_a_node_that_was_restarted() -> Checked {
+fn every_call_works_through_a_node_that_was_restarted() -> TestResult {
     let mut cluster = cluster(None);
     let client = Client::connect(options(&cluster, 1, false))?;
     scans(&client)?;
@@ -70,13 +70,13 @@ fn every_call_works_through_a_node_that_was_restarted() -> Checked {
 }
 
 #[test]
-fn every_call_works_through_a_pool_that_writes_exactly_once() -> Checked {
+fn every_call_works_through_a_pool_that_writes_exactly_once() -> TestResult {
     let cluster = cluster(None);
     every_call(&Client::connect_pool(options(&cluster, 3, true), 3)?)
 }
 
 #[test]
-fn counters_miss_nothing_and_count_nothing_twice_while_nodes_are_killed() -> Checked {
+fn counters_miss_nothing_and_count_nothing_twice_while_nodes_are_killed() -> TestResult {
     let mut cluster = Cluster::start(3, 1, &[]);
     let options = options(&cluster, 3, true);
     let client = Client::connect(options.clone())?;
@@ -108,7 +108,7 @@ fn counters_miss_nothing_and_count_nothing_twice_while_nodes_are_killed() -> Che
     Ok(())
 }
 
-fn every_call(client: &Client) -> Checked {
+fn every_call(client: &Client) -> TestResult {
     expiry(client)?;
     counters(client)?;
     several_keys(client)?;
@@ -116,7 +116,7 @@ fn every_call(client: &Client) -> Checked {
     scans(client)
 }
 
-fn newer_calls_are_refused(client: &Client) -> Checked {
+fn newer_calls_are_refused(client: &Client) -> TestResult {
     client.put(b"old", b"1")?;
     let before = client.get(b"old")?;
     let errors = [
@@ -147,7 +147,7 @@ fn lives_about(client: &Client, key: &[u8], time: Duration) -> bool {
     matches!(client.ttl(key), Ok(Ttl::Left(left)) if left <= time && left + WAIT_TIMEOUT > time)
 }
 
-fn expiry(client: &Client) -> Checked {
+fn expiry(client: &Client) -> TestResult {
     assert_eq!(
         (client.ttl(b"k")?, client.expire(b"k", HOUR)?),
         (Ttl::Absent, false)
@@ -177,7 +177,7 @@ fn expiry(client: &Client) -> Checked {
     Ok(())
 }
 
-fn counters(client: &Client) -> Checked {
+fn counters(client: &Client) -> TestResult {
     assert_eq!([client.increment(b"n", 5)?, client.increment(b"n", -7)?], [5, -2]);
     assert_eq!(client.increment_with_ttl(b"n", 1, HOUR)?, -1);
     assert_eq!(client.ttl(b"n")?, Ttl::Forever);
@@ -196,7 +196,7 @@ fn counters(client: &Client) -> Checked {
     Ok(())
 }
 
-fn several_keys(client: &Client) -> Checked {
+fn several_keys(client: &Client) -> TestResult {
     let key = |number: usize| match number % 3 {
         0 => format!("{{tag:{}}}{number}", number % 7),
         _ => format!("many:{number:04}"),
@@ -215,7 +215,7 @@ fn several_keys(client: &Client) -> Checked {
     Ok(())
 }
 
-fn failures_of_some_keys(client: &Client) -> Checked {
+fn failures_of_some_keys(client: &Client) -> TestResult {
     let large = vec![0; (1 << 20) + 1];
     let pairs = [("{f}b", &large[..]), ("alone", b"v"), ("{f}a", b"v")];
     let incomplete = client.put_many(&pairs).expect_err("a value is too large");
@@ -225,7 +225,7 @@ fn failures_of_some_keys(client: &Client) -> Checked {
     Ok(())
 }
 
-fn scans(client: &Client) -> Checked {
+fn scans(client: &Client) -> TestResult {
     let pair = |number| {
         (
             Bytes::from(format!("row:{number:04}")),

@@ -31,7 +31,7 @@ fn frame(version: Version, request: Request<'_>) -> Vec<u8> {
 }
 
 #[test]
-fn the_vectors_are_what_the_encoder_writes() {
+fn the_documented_vectors_match_the_encoder() {
     let page = page();
     let byte = |hex| u8::from_str_radix(hex, 16).unwrap();
     let vectors = quoted(page.split_once("## Test vectors").unwrap().1);

@@ -9,7 +9,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
 
-type Checked = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     let nodes = cluster.nodes.iter();
@@ -43,7 +43,7 @@ fn contents(client: &blocking::Client) -> Result<Vec<String>, Error> {
 }
 
 #[test]
-fn transactions_span_ranges_in_any_database_and_take_effect_once() -> Checked {
+fn transactions_span_ranges_in_any_database_and_take_effect_once() -> TestResult {
     let cluster = Cluster::start(3, 1, &[]);
     let split = r"range split --at m,z,\db2:m,\db2:z";
     wait_until("the splits", || command(&cluster, split).status.success());
@@ -66,7 +66,7 @@ fn transactions_span_ranges_in_any_database_and_take_effect_once() -> Checked {
     lost_response(&cluster, &client)
 }
 
-fn transfer(client: &blocking::Client) -> Checked {
+fn transfer(client: &blocking::Client) -> TestResult {
     client.batch(&[Write::Put(b"alice", b"100"), Write::Put(b"mallory", b"text")])?;
     let version = client.get(b"alice")?.expect("it was just written").version;
     let transfer = Transaction::new()
@@ -100,7 +100,7 @@ fn transfer(client: &blocking::Client) -> Checked {
     Ok(())
 }
 
-fn command_line(cluster: &Cluster) -> Checked {
+fn command_line(cluster: &Cluster) -> TestResult {
     let stdout = |line: &str| String::from_utf8_lossy(&command(cluster, line).stdout).into_owned();
     let moved = stdout("kv txn --db 2 if-value alice 70 put alice 75 incr zoe -5");
     assert!(moved.ends_with("25\ncommitted\n"), "{moved}");
@@ -144,7 +144,7 @@ fn command_line(cluster: &Cluster) -> Checked {
 
 /// Drops the response to a transaction until its client has lost the connection, so that it must retry. A round
 /// counts only if the transaction had taken effect by then, which a stalled machine can prevent.
-fn lost_response(cluster: &Cluster, observer: &blocking::Client) -> Checked {
+fn lost_response(cluster: &Cluster, observer: &blocking::Client) -> TestResult {
     let proxy = Proxy::start(addresses(cluster)[0], 1);
     let runtime = tokio::runtime::Runtime::new()?;
     let client = runtime.block_on(Client::connect(options(cluster, &[proxy.address()])))?;

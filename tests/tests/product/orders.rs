@@ -42,7 +42,7 @@ fn items(cluster: &Cluster, node: usize, line: &str) -> Option<Vec<Value>> {
 
 /// Repeats an admin request until it is accepted. Nodes refuse such requests until they have been in contact
 /// with each other.
-fn insist(cluster: &Cluster, node: usize, line: &str) {
+fn retry_until_accepted(cluster: &Cluster, node: usize, line: &str) {
     wait_until(line, || items(cluster, node, line).is_some());
 }
 
@@ -75,9 +75,9 @@ fn at_once(cluster: &Cluster, lines: [&str; 2]) -> [i32; 2] {
 fn simultaneous_orders_take_effect_one_after_the_other() {
     let cluster = Cluster::start(3, 4, &[]);
     for node in 0..3 {
-        insist(&cluster, node, "node drain 1 --dry-run");
+        retry_until_accepted(&cluster, node, "node drain 1 --dry-run");
     }
-    insist(&cluster, 0, "balance pause");
+    retry_until_accepted(&cluster, 0, "balance pause");
     for round in 0..10 {
         let mut codes = [4, 4];
         wait_until("one of two drains is accepted", || {
@@ -86,7 +86,7 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
         });
         assert_ne!(codes, [0, 0], "both nodes were drained in round {round}");
         let winner = if codes[0] == 0 { 2 } else { 3 };
-        insist(&cluster, 0, &format!("node undrain {winner}"));
+        retry_until_accepted(&cluster, 0, &format!("node undrain {winner}"));
 
         let (ranges, is_paused) = (100 + round, round % 2 == 1);
         let toggle = if is_paused {
@@ -102,7 +102,7 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
             "{rules}"
         );
     }
-    insist(&cluster, 0, "node drain 2");
+    retry_until_accepted(&cluster, 0, "node drain 2");
     for line in ["node drain 3", "node decommission 3"] {
         let refused = output(&cluster, 0, line);
         assert_eq!(refused.status.code(), Some(4), "{refused:?}");
@@ -112,7 +112,7 @@ fn simultaneous_orders_take_effect_one_after_the_other() {
 #[test]
 fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_end() {
     let mut cluster = Cluster::start(4, 4, &["--placement-dead-after", "2s"]);
-    insist(&cluster, 0, "balance pause");
+    retry_until_accepted(&cluster, 0, "balance pause");
     // Put the meta group's leader into maintenance, so that the record of the maintenance must survive a
     // change of leader.
     let mut id = 0;
@@ -124,7 +124,7 @@ fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_
         id > 0
     });
     let (at, other) = (id as usize - 1, id as usize % 4);
-    insist(&cluster, other, &format!("node drain {id} --for 2h"));
+    retry_until_accepted(&cluster, other, &format!("node drain {id} --for 2h"));
     let replicas = row(&cluster, other, id).expect("its row")["replicas"].clone();
     assert_ne!(replicas, 0);
     wait_until("`status` counts down by the meta group's clock", || {
@@ -147,7 +147,7 @@ fn a_node_in_maintenance_keeps_its_replicas_under_another_meta_leader_until_the_
     assert_eq!(row(&cluster, other, id).expect("its row")["replicas"], replicas);
     let refused = output(&cluster, other, &format!("node replace {id} --yes"));
     assert_eq!(refused.status.code(), Some(4), "{refused:?}");
-    insist(&cluster, other, &format!("node drain {id} --for 1s"));
+    retry_until_accepted(&cluster, other, &format!("node drain {id} --for 1s"));
     wait_until("the maintenance ends, and the replicas are replaced", || {
         row(&cluster, other, id).is_some_and(|row| row["state"] == "joined" && row["replicas"] == 0)
     });
@@ -185,7 +185,7 @@ fn decline_to_replace_node_4(cluster: &Cluster) {
 fn replace_asks_about_a_member_that_has_not_joined() {
     let mut cluster = Cluster::unstarted(4, 4);
     cluster.nodes[..3].iter_mut().for_each(|node| node.spawn());
-    insist(&cluster, 0, "node replace 4 --dry-run");
+    retry_until_accepted(&cluster, 0, "node replace 4 --dry-run");
     decline_to_replace_node_4(&cluster);
     assert_eq!(row(&cluster, 0, 4).expect("its row")["state"], "expected");
 }
@@ -196,9 +196,9 @@ fn replace_asks_on_a_terminal_and_meta_members_needs_no_leader() {
     wait_until("node 4 has joined", || {
         row(&cluster, 0, 4).is_some_and(|row| row["state"] == "joined")
     });
-    insist(&cluster, 0, "node decommission 4 --dry-run");
+    retry_until_accepted(&cluster, 0, "node decommission 4 --dry-run");
     cluster.nodes[3].kill();
-    insist(&cluster, 0, "node replace 4 --dry-run");
+    retry_until_accepted(&cluster, 0, "node replace 4 --dry-run");
     decline_to_replace_node_4(&cluster);
     assert_eq!(row(&cluster, 0, 4).expect("its row")["state"], "joined");
     let scripted = ask(
@@ -290,7 +290,7 @@ fn arguments(command: &str, usage: &str) -> &'static [&'static str] {
 #[test]
 fn with_json_every_command_prints_one_document() {
     let cluster = Cluster::start(1, 4, &[]);
-    insist(&cluster, 0, "range transfer-leader 2 --to 1");
+    retry_until_accepted(&cluster, 0, "range transfer-leader 2 --to 1");
     let commands = commands("");
     assert!(commands.len() > 40, "{commands:?}");
     let mut wrong = Vec::new();

@@ -14,7 +14,7 @@ const RANGES: usize = 8;
 const DEAD_AFTER: [&str; 2] = ["--placement-dead-after", "8s"];
 
 /// Runs a command against `node`, and returns the items of its JSON output if it succeeds.
-fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
+fn items_of(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
     let words: Vec<&str> = line.split_whitespace().chain(["-o", "json"]).collect();
     let output = ask(cluster.dir.path(), &cluster.nodes[node], &words);
     if !output.status.success() {
@@ -28,19 +28,19 @@ fn said(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String
 /// Sends an admin request, and retries two temporary refusals. Right after a start, nodes refuse moves until
 /// they have been in contact. A range with a running operation accepts no other until it has finished.
 fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, String> {
-    let mut said = said(cluster, node, line);
+    let mut said = items_of(cluster, node, line);
     while matches!(&said, Err(why) if why.contains("responded recently") || why.contains("has joined the cluster yet") || why.contains("is under way in"))
     {
         // pace: Pause before the retry, because nodes exchange heartbeats only once a second.
         std::thread::sleep(Duration::from_millis(200));
-        said = self::said(cluster, node, line);
+        said = self::items_of(cluster, node, line);
     }
     said
 }
 
 /// Returns the nodes and the leader of each range, as `node` reports them.
 fn homes(cluster: &Cluster, node: usize) -> BTreeMap<u64, (BTreeSet<u64>, Option<u64>)> {
-    let ranges = said(cluster, node, "range ls").unwrap_or_default();
+    let ranges = items_of(cluster, node, "range ls").unwrap_or_default();
     let ids = |nodes: &Value| -> Vec<u64> {
         let nodes = nodes.as_array().into_iter().flatten();
         nodes.filter_map(Value::as_u64).collect()
@@ -123,7 +123,7 @@ fn a_lost_node_is_replaced_by_itself() {
     let on_others = |homes: &BTreeSet<u64>| homes.len() == 3 && homes.is_subset(&others);
     wait_until("every range has three replicas without node 3", || {
         let ranges = homes(&cluster, 0);
-        let meta = said(&cluster, 0, "meta members").unwrap_or_default();
+        let meta = items_of(&cluster, 0, "meta members").unwrap_or_default();
         let meta: BTreeSet<u64> = meta.iter().filter_map(|member| member["node"].as_u64()).collect();
         ranges.len() == RANGES && ranges.values().all(|(nodes, _)| on_others(nodes)) && on_others(&meta)
     });
@@ -143,7 +143,7 @@ fn a_node_leaves_for_good_when_its_replicas_are_elsewhere() {
     let why = order(&cluster, 0, "node decommission 9").expect_err("there is none");
     assert!(why.contains("there is no node 9"), "{why}");
     wait_until("all nodes that must take its replicas were heard", || {
-        said(&cluster, 0, "node decommission 2 --dry-run").is_ok()
+        items_of(&cluster, 0, "node decommission 2 --dry-run").is_ok()
     });
     order(&cluster, 0, "node decommission 2 --wait=60s").expect("it leaves");
     order(&cluster, 0, "node decommission 2 --wait=60s").expect("an order may be repeated");
@@ -153,16 +153,22 @@ fn a_node_leaves_for_good_when_its_replicas_are_elsewhere() {
     let (rounds, _) = counter.finish();
     assert!(rounds > 10, "{rounds} rounds");
     assert!(cluster.nodes[1].stop().success());
-    wait_until("the others miss nobody", || said(&cluster, 0, "status").is_ok());
+    wait_until("the others miss nobody", || {
+        items_of(&cluster, 0, "status").is_ok()
+    });
     let why = order(&cluster, 0, "node decommission 3").expect_err("three replicas need three nodes");
     assert!(why.contains("add a node first"), "{why}");
     let journal =
-        Value::from(said(&cluster, 0, "meta status --decisions 100").expect("it answers")).to_string();
+        Value::from(items_of(&cluster, 0, "meta status --decisions 100").expect("it answers")).to_string();
     for entry in ["it has deleted its copies", "node 3: decommission"] {
         assert!(journal.contains(entry), "{entry}: {journal}");
     }
     cluster.nodes[1].spawn();
-    assert_eq!(cluster.nodes[1].bury().code(), Some(72), "it cannot come back");
+    assert_eq!(
+        cluster.nodes[1].wait_for_exit().code(),
+        Some(72),
+        "it cannot come back"
+    );
 }
 
 #[test]

@@ -261,11 +261,11 @@ fn start(secrets: &Path) -> Cluster {
             node.log.with_extension("security").display()
         );
         // A threshold of 0 would turn the slow log off.
-        node.tell(&["--log-level=trace", "--log-slow=1us", "--http-login", &log]);
-        node.tell(&["--storage-ring-bytes=16MiB", "--storage-memtable-bytes=4MiB"]);
+        node.add_flags(&["--log-level=trace", "--log-slow=1us", "--http-login", &log]);
+        node.add_flags(&["--storage-ring-bytes=16MiB", "--storage-memtable-bytes=4MiB"]);
         match node.id {
-            1 => node.tell(&["--resp-password", PASSWORD]),
-            2 => node.tell(&["--config", config.to_str().expect("temporary paths are text")]),
+            1 => node.add_flags(&["--resp-password", PASSWORD]),
+            2 => node.add_flags(&["--config", config.to_str().expect("temporary paths are text")]),
             _ => node.set("FLOTILLA_RESP_PASSWORD", &PathBuf::from(PASSWORD)),
         }
     })

@@ -27,8 +27,8 @@ impl Pods {
         let join = format!("{},{UNRESOLVED}", addresses.join(","));
         let node = |at: usize| {
             let mut node = Node::alone(at, ports[at], dir.path(), more);
-            node.tell(&["--join", &join, "--advertise", &addresses[at], "--ranges", "4"]);
-            node.tell(&["--storage-ring-bytes=64MiB", "--storage-memtable-bytes=8MiB"]);
+            node.add_flags(&["--join", &join, "--advertise", &addresses[at], "--ranges", "4"]);
+            node.add_flags(&["--storage-ring-bytes=64MiB", "--storage-memtable-bytes=8MiB"]);
             for flag in ["--node-id", "--certs-cert", "--certs-key"] {
                 node.forget(flag);
             }
@@ -235,7 +235,7 @@ fn a_shared_certificate_of_another_issuer_works_and_is_reloaded_without_a_signal
 #[test]
 fn an_automatic_id_is_the_one_that_the_directory_already_has() {
     let mut pods = Pods::prepare(1, &[]).with_certificates();
-    pods.nodes[0].tell(&["--node-id", "7"]);
+    pods.nodes[0].add_flags(&["--node-id", "7"]);
     pods.nodes[0].spawn();
     assert!(pods.founds(&[0]));
     assert!(pods.nodes[0].stop().success());
@@ -243,7 +243,7 @@ fn an_automatic_id_is_the_one_that_the_directory_already_has() {
     let file = pods.data(0).join("node-id");
     std::fs::write(&file, "seven").expect("written");
     pods.nodes[0].spawn();
-    assert_eq!(pods.nodes[0].bury().code(), Some(75));
+    assert_eq!(pods.nodes[0].wait_for_exit().code(), Some(75));
     std::fs::remove_file(file).expect("removed");
     pods.nodes[0].spawn();
     pods.wait_settled(0);

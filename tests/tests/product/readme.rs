@@ -123,7 +123,7 @@ fn run(example: &Example, folder: &Path) {
 }
 
 #[test]
-fn the_commands_of_the_readme_and_the_guide_do_what_they_say() {
+fn the_commands_of_the_readme_and_the_guide_work_as_documented() {
     let readme = std::fs::read_to_string(root().join("README.md")).expect("there is a README");
     assert!(
         readme.contains(FIRST_COMMAND) && readme.contains(TEST_COMMAND),

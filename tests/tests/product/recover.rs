@@ -172,9 +172,9 @@ fn apply(dir: &Path, plan: &Path, id: usize) {
 
 /// Kills these nodes at once, and removes their data directories.
 fn lose(cluster: &mut Cluster, ids: &[usize]) {
-    ids.iter().for_each(|id| cluster.nodes[id - 1].strike());
+    ids.iter().for_each(|id| cluster.nodes[id - 1].send_kill());
     for id in ids {
-        cluster.nodes[id - 1].bury();
+        cluster.nodes[id - 1].wait_for_exit();
         let data = cluster.dir.path().join(format!("data-{id}"));
         std::fs::remove_dir_all(data).expect("it is there");
     }
@@ -187,7 +187,7 @@ fn verdicts(plan: &Value, verdict: &str) -> Vec<u64> {
 }
 
 #[test]
-fn one_node_of_three_goes_on_with_everything_and_the_cluster_grows_again() {
+fn one_node_of_three_recovers_all_data_and_the_cluster_grows_again() {
     const RANGES: usize = 4;
     let mut cluster = Cluster::start(3, RANGES, &["--split-bytes", "0"]);
     let dir = cluster.dir.path().to_owned();
@@ -306,7 +306,7 @@ fn only_ranges_that_lost_their_majority_are_touched() {
 }
 
 #[test]
-fn of_two_nodes_that_are_left_the_one_with_more_goes_on_and_the_other_begins_anew() {
+fn of_two_remaining_nodes_the_newer_log_survives_and_the_other_is_rebuilt() {
     const RANGES: usize = 2;
     let mut cluster = Cluster::start(5, RANGES, &["--split-bytes", "0"]);
     let dir = cluster.dir.path().to_owned();

@@ -183,7 +183,7 @@ assert replies[1]['redis_version'] == '7.0.15' and replies[2:] == [0, 1], replie
 ";
 
 #[test]
-fn tools_see_what_there_is() {
+fn introspection_commands_work_with_real_tools() {
     let gateway = gateway(None);
     let port = gateway.address.port().to_string();
     run("/usr/bin/python3", &["-", &port], QUESTIONS);

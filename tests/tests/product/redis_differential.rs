@@ -54,7 +54,7 @@ pub(crate) fn seed() -> u64 {
 #[test]
 fn random_commands_get_the_replies_that_redis_gives() {
     let seed = seed();
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);
@@ -98,7 +98,7 @@ const AFTER_EXPIRY: [&str; 13] = [
 
 #[test]
 fn keys_expire_as_in_redis() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut pair = Pair::connect(&redis, &ours);
     pair.both(&[words(&["FLUSHALL"])]);
     let (soon, later) = (deadline_in(1500).to_string(), deadline_in(900_000).to_string());
@@ -162,7 +162,7 @@ fn keys_expire_as_in_redis() {
 
 #[test]
 fn broken_input_ends_the_connection_as_in_redis() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let inputs: [&[u8]; 15] = [
         b"*x\r\n",
         b"*1\r\n:1\r\n",
@@ -203,7 +203,7 @@ fn broken_input_ends_the_connection_as_in_redis() {
 #[test]
 fn redis_benchmark_runs_clean() {
     const REQUESTS: u32 = 100_000;
-    let ours = Ours::start();
+    let ours = TestedGateway::start();
     let before = cpu_ticks();
     let output = Command::new("redis-benchmark")
         .args([
@@ -275,7 +275,7 @@ const QUESTIONS: &str = "
 
 #[test]
 fn questions_about_the_server_are_answered_as_in_redis() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);
@@ -309,7 +309,7 @@ fn commands_are_described_as_in_redis() {
     /// The last three fields of a command's info, which Flotilla leaves empty: tips, key specifications and
     /// subcommands.
     const LEFT_OUT: &[u8] = b"*0\r\n*0\r\n*0\r\n";
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut pair = Pair::connect(&redis, &ours);
     pair.ours.send(&[words(&["COMMAND", "LIST"])]);
     let names = elements(&pair.ours.reply());
@@ -355,7 +355,7 @@ const CONVERSATION: &str = "
 
 #[test]
 fn transactions_answer_as_in_redis() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     for protocol in ["2", "3"] {
         let mut pairs = [Pair::connect(&redis, &ours), Pair::connect(&redis, &ours)];
         pairs[0].both(&[words(&["FLUSHALL"])]);
@@ -435,20 +435,20 @@ impl Drop for Redis {
 }
 
 /// The gateway under test: one over five in-memory ranges, or the one that `FLOTILLA_RESP` names.
-pub(crate) struct Ours {
+pub(crate) struct TestedGateway {
     address: SocketAddr,
     _gateway: Option<Gateway>,
 }
 
-impl Ours {
-    pub(crate) fn start() -> Ours {
+impl TestedGateway {
+    pub(crate) fn start() -> TestedGateway {
         if let Ok(address) = std::env::var("FLOTILLA_RESP") {
             let address = address
                 .to_socket_addrs()
                 .expect("host:port")
                 .next()
                 .expect("an address");
-            return Ours {
+            return TestedGateway {
                 address,
                 _gateway: None,
             };
@@ -460,15 +460,15 @@ impl Ours {
             ..RespOptions::default()
         };
         let gateway = Gateway::start(service, options).expect("a free port");
-        Ours {
+        TestedGateway {
             address: gateway.address,
             _gateway: Some(gateway),
         }
     }
 
     /// Returns the gateway of a node that listens on the loopback port `port`.
-    pub(crate) fn at(port: u16) -> Ours {
-        Ours {
+    pub(crate) fn at(port: u16) -> TestedGateway {
+        TestedGateway {
             address: SocketAddr::from(([127, 0, 0, 1], port)),
             _gateway: None,
         }
@@ -512,7 +512,7 @@ struct Exception {
 }
 
 impl Pair {
-    pub(crate) fn connect(redis: &Redis, ours: &Ours) -> Pair {
+    pub(crate) fn connect(redis: &Redis, ours: &TestedGateway) -> Pair {
         let Exceptions { exception } =
             toml::from_str(include_str!("../../redis_exceptions.toml")).expect("a list of exceptions");
         assert!(
@@ -845,11 +845,11 @@ impl Generator {
     /// Returns the next command, which is occasionally malformed.
     fn command(&mut self) -> Words {
         let command = self.valid_command();
-        self.spoil(command)
+        self.mutate(command)
     }
 
     /// Returns `command`, occasionally with a changed, missing or additional word.
-    fn spoil(&mut self, mut command: Words) -> Words {
+    fn mutate(&mut self, mut command: Words) -> Words {
         match self.below(60) {
             0 => drop(command.pop()),
             1 => command.push(self.value()),

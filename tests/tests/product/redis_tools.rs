@@ -127,7 +127,7 @@ print("redis-py", redis.__version__, "works")
 "#;
 
 #[test]
-fn the_tools_people_have_work_on_a_cluster() {
+fn common_redis_tools_work_on_a_cluster() {
     // The tools do not retry a write whose leader was replaced, so a stall of the machine must not cause an
     // election.
     let flags = [

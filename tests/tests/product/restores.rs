@@ -9,7 +9,7 @@ use flotilla_client::protocol::spans::{FenceState, SpanRequest};
 use flotilla_tests::cluster::wait_until;
 use redis::Commands;
 use serde_json::json;
-use tools::{Backup, Running, Site, VERSION_MAX, now_ms, record};
+use tools::{BackgroundCommand, Backup, Site, VERSION_MAX, now_ms, record};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -21,7 +21,7 @@ fn carts(mark: &str) -> Vec<Record> {
 }
 
 /// Starts a restore of [`carts`] that would take a minute, and waits until a span has the given state.
-fn start_slowly(site: &Site, line: &str, state: FenceState) -> Running {
+fn start_slowly(site: &Site, line: &str, state: FenceState) -> BackgroundCommand {
     let rate = if state == FenceState::Raised { "1" } else { "1KB" };
     let running = site.spawn(&format!("{line} --rate {rate}"));
     wait_until("the restore gets that far", || {

@@ -54,7 +54,7 @@ fn damage(path: &Path, value: &[u8]) -> usize {
 }
 
 #[test]
-fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
+fn the_scrubber_stops_a_node_whose_unread_data_is_damaged() {
     let more = [
         "--storage-ring-bytes=16MiB",
         "--storage-memtable-bytes=1MiB",
@@ -98,7 +98,7 @@ fn a_file_that_decays_ends_the_node_though_nobody_reads_it() {
     let reason = std::fs::read_to_string(&marker).expect("the node left a marker");
     assert!(reason.contains("the store is damaged"), "{reason}");
     node.spawn();
-    assert_eq!(node.bury().code(), Some(71));
+    assert_eq!(node.wait_for_exit().code(), Some(71));
     let log = std::fs::read_to_string(&node.log).expect("the node's log");
     assert!(log.contains(&format!("delete {}", marker.display())), "{log}");
     assert_eq!(std::fs::read_to_string(&marker).ok(), Some(reason));

@@ -20,7 +20,7 @@ fn events(path: &Path, kind: &str) -> Vec<Value> {
 /// Starts the node, and returns its log once it has exited with the code for a wrong configuration.
 fn refusal(node: &mut Node) -> String {
     node.spawn();
-    assert_eq!(node.bury().code(), Some(75), "{}", read(&node.log));
+    assert_eq!(node.wait_for_exit().code(), Some(75), "{}", read(&node.log));
     read(&node.log)
 }
 

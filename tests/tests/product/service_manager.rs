@@ -27,7 +27,7 @@ fn a_node_reports_its_life_cycle_and_serves_during_its_stop_delay() {
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     node.set("NOTIFY_SOCKET", &dir.join("notify"));
     node.set("WATCHDOG_USEC", Path::new("4000000"));
-    node.tell(&["--stop-delay=5s"]);
+    node.add_flags(&["--stop-delay=5s"]);
     node.spawn();
     assert!(receive(&socket, "READY=1").contains("STATUS=waiting"));
     assert_eq!(get(node.http_port, "/livez").unwrap().0, 200);
@@ -48,7 +48,7 @@ fn a_node_reports_its_life_cycle_and_serves_during_its_stop_delay() {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port)).unwrap();
     let mut connection = client.get_connection().unwrap();
     redis::cmd("SET").arg("k").arg("v").exec(&mut connection).unwrap();
-    assert!(node.bury().success());
+    assert!(node.wait_for_exit().success());
     assert!(signalled.elapsed() >= Duration::from_secs(5));
 }
 

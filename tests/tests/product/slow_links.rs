@@ -56,13 +56,13 @@ impl Scenario {
             // the slow node from dropping appends while it waits for its disk.
             let roomy = 16 + (self.missing_bytes() >> 20) * 5 / 4;
             let memtable = if self.by_snapshot { 1 } else { roomy };
-            node.tell(&[
+            node.add_flags(&[
                 &format!("--storage-ring-bytes={}MiB", 3 * roomy),
                 &format!("--storage-memtable-bytes={memtable}MiB"),
                 "--limits-value-bytes-max=4MiB",
             ]);
             if self.by_snapshot {
-                node.tell(&["--storage-kept-log-bytes=64KiB"]);
+                node.add_flags(&["--storage-kept-log-bytes=64KiB"]);
             }
         };
         let (mut cluster, links) = Cluster::start_behind_links(3, self.ranges, flags, 1);

@@ -114,7 +114,7 @@ fn count(cluster: &Cluster, series: &str) -> f64 {
 }
 
 #[test]
-fn a_loaded_cluster_splits_by_size_and_by_load_and_says_why_it_does_not() {
+fn a_loaded_cluster_splits_by_size_and_by_load_and_explains_skipped_splits() {
     let limits = ["--split-bytes", "1MiB", "--split-requests", "20"];
     let cluster = Cluster::start(3, RANGES, &limits);
     pause_balancing(&cluster);

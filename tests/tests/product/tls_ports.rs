@@ -39,7 +39,7 @@ impl Server {
         ]);
         let node = &mut cluster.nodes[0];
         node.forget("--listen-resp");
-        node.tell(&[
+        node.add_flags(&[
             "--listen-resp=none",
             &format!("--listen-resp-tls=127.0.0.1:{port}"),
         ]);
@@ -107,9 +107,9 @@ impl Server {
 }
 
 /// A process that is killed when the test ends.
-struct Running(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Running {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -230,7 +230,7 @@ fn changed_files_are_loaded_without_a_signal() {
     .init();
     let old = "--tls --cacert other/ca.crt";
     let mut cli = server.cli(old);
-    let mut open = Running(cli.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut open = KillOnDrop(cli.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let mut replies = BufReader::new(open.0.stdout.take().unwrap()).lines();
     let mut client_id = || {
         writeln!(open.0.stdin.as_ref().unwrap(), "client id").unwrap();
@@ -305,7 +305,7 @@ fn https_serves_probes_and_prometheus_despite_silent_clients() {
     let mut prometheus = Command::new("prometheus");
     prometheus.args(["--config.file=prometheus.yml", "--storage.tsdb.path=samples"]);
     prometheus.arg(format!("--web.listen-address=127.0.0.1:{api}"));
-    let _running = Running(
+    let _running = KillOnDrop(
         prometheus
             .current_dir(server.dir())
             .stderr(Stdio::null())

@@ -220,7 +220,10 @@ fn strict_access_refuses_unnamed_certificates_and_a_node_is_the_way_back() {
 #[test]
 fn init_strict_waits_for_a_node_whose_version_is_not_known_yet() {
     let mut cluster = Cluster::unstarted(3, 1);
-    cluster.nodes.iter_mut().for_each(|node| node.tell(&[SMALL_LOG]));
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.add_flags(&[SMALL_LOG]));
     cluster.nodes[..2].iter_mut().for_each(Node::spawn);
     let (cli, unknown) = (Cli::new(&cluster, 0), "not all nodes are known to run");
     wait_until("the edit is rejected", || {
@@ -241,7 +244,7 @@ fn init_strict_waits_for_a_node_whose_version_is_not_known_yet() {
 fn init_makes_access_strict_once() {
     for first in ["init --strict", "init"] {
         let mut cluster = Cluster::unformed(1, 1);
-        cluster.nodes[0].tell(&[SMALL_LOG]);
+        cluster.nodes[0].add_flags(&[SMALL_LOG]);
         cluster.nodes[0].spawn();
         let cli = Cli::new(&cluster, 0);
         let again = "init --if-new --strict --timeout 60s";

@@ -11,7 +11,7 @@ use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, ask, wait_until};
 use std::process::Output;
 use std::time::Duration;
 
-type Checked = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 fn options(cluster: &Cluster) -> ClientOptions {
     let path = |name: &str| cluster.dir.path().join(name);
@@ -99,7 +99,7 @@ fn saved(cursor: &Cursor) -> Cursor {
 }
 
 #[test]
-fn a_watch_delivers_each_kind_of_change_and_names_each_problem() -> Checked {
+fn a_watch_delivers_each_kind_of_change_and_names_each_problem() -> TestResult {
     let cluster = start(3, r"k:m,\db2:m");
     let client = Client::connect_pool(options(&cluster), 3)?;
     only_feeds_can_be_watched(&client)?;
@@ -109,7 +109,7 @@ fn a_watch_delivers_each_kind_of_change_and_names_each_problem() -> Checked {
     compaction(&client)
 }
 
-fn only_feeds_can_be_watched(client: &Client) -> Checked {
+fn only_feeds_can_be_watched(client: &Client) -> TestResult {
     let options = FeedOptions::default();
     assert_eq!(error_of(client, b"k:", WatchStart::Now), Some(WatchError::NoFeed));
     assert!(client.add_feed("keys", b"k:", &options)?);
@@ -140,7 +140,7 @@ fn only_feeds_can_be_watched(client: &Client) -> Checked {
     Ok(())
 }
 
-fn kinds_of_changes(client: &Client) -> Checked {
+fn kinds_of_changes(client: &Client) -> TestResult {
     client.put(b"k:before", b"0")?;
     let mut watch = client.watch(b"k:", WatchStart::Now)?;
     client.put(b"k;outside", b"0")?;
@@ -172,7 +172,7 @@ fn kinds_of_changes(client: &Client) -> Checked {
 }
 
 /// Watches all keys of database 0, which lie on both sides of the other databases, and all keys of database 2.
-fn databases(cluster: &Cluster, first: &Client) -> Checked {
+fn databases(cluster: &Cluster, first: &Client) -> TestResult {
     let second = first.with_database(2);
     first.add_feed("first", b"", &FeedOptions::default())?;
     second.add_feed("second", b"", &FeedOptions::default())?;
@@ -200,7 +200,7 @@ fn databases(cluster: &Cluster, first: &Client) -> Checked {
 }
 
 /// Starts a new watch from the saved cursor after each event, within a list and within one batch of writes.
-fn resuming_after_each_event(client: &Client) -> Checked {
+fn resuming_after_each_event(client: &Client) -> TestResult {
     let keys = [b"k:a", b"k:b", b"k:z"];
     let put_all = |value| {
         client.batch(&keys.map(|key| Write::Put(key, value)))?;
@@ -227,7 +227,7 @@ fn resuming_after_each_event(client: &Client) -> Checked {
     Ok(())
 }
 
-fn compaction(client: &Client) -> Checked {
+fn compaction(client: &Client) -> TestResult {
     // A range keeps changes for the most generous of its feeds.
     client.remove_feed("keys")?;
     let (mut by_age, mut by_size) = (FeedOptions::default(), FeedOptions::default());

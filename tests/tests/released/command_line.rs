@@ -88,7 +88,7 @@ fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
 }
 
 #[test]
-fn every_command_takes_what_it_took() {
+fn every_command_accepts_its_released_arguments() {
     let (mut command, mut help, mut missing) = ("", Vec::new(), Vec::new());
     for line in sections("Command line") {
         if line.starts_with('`') {

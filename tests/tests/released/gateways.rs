@@ -201,7 +201,7 @@ fn missing_fields(release: Release, connection: &mut redis::Connection) -> Vec<S
     missing
 }
 
-fn serves_what_it_served(release: Release) {
+fn serves_released_surface(release: Release) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(folder.path(), &[]);
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/", dev.resp_port)).expect("an address");
@@ -230,11 +230,11 @@ fn serves_what_it_served(release: Release) {
 }
 
 #[test]
-fn a_running_cluster_serves_what_c145072_served() {
-    serves_what_it_served(C145072);
+fn a_running_cluster_serves_the_surface_of_c145072() {
+    serves_released_surface(C145072);
 }
 
 #[test]
-fn a_running_cluster_serves_what_e9c6b76_served() {
-    serves_what_it_served(E9C6B76);
+fn a_running_cluster_serves_the_surface_of_e9c6b76() {
+    serves_released_surface(E9C6B76);
 }

@@ -75,7 +75,7 @@ fn has_columns(output: &Output, columns: &str) -> bool {
 }
 
 /// Runs one command, and returns the items listed for it that its output lacks.
-fn look(folder: &Path, command: &str, exit: &str, promises: &[&str]) -> Vec<String> {
+fn missing_items(folder: &Path, command: &str, exit: &str, promises: &[&str]) -> Vec<String> {
     let output = run(folder, command);
     let code = output.status.code().expect("it ends by itself");
     if code.to_string() != exit {
@@ -129,10 +129,10 @@ pub(super) fn missing_output(release: Release, folder: &Path) -> Vec<String> {
         let exit = exit.trim_start_matches(": exit ");
         let promises: Vec<&str> = block[1..].iter().map(|line| &line[2..]).collect();
         let (begin, may_repeat) = (Instant::now(), !command.starts_with("kv"));
-        let mut lost = look(folder, command, exit, &promises);
+        let mut lost = missing_items(folder, command, exit, &promises);
         while !lost.is_empty() && may_repeat && begin.elapsed() < WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(200)); // pace: polling, bounded by WAIT_TIMEOUT
-            lost = look(folder, command, exit, &promises);
+            lost = missing_items(folder, command, exit, &promises);
         }
         missing.extend(lost);
     }

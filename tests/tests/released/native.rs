@@ -80,7 +80,7 @@ fn nodes_speak_the_version_that_the_nodes_of_both_releases_speak() {
 }
 
 #[test]
-fn names_in_certificates_are_what_they_were() {
+fn names_in_certificates_are_unchanged() {
     let now = [
         ("ANY_NODE", transport_quic::ANY_NODE),
         ("CLUSTER_PREFIX", transport_quic::CLUSTER_PREFIX),

@@ -51,8 +51,8 @@ fn a_node_sends_and_receives_a_bounded_number_of_streams_at_once() {
         let ca = Ca::new();
         let (one, two) = pair(&ca).await;
         let three = Node::start(ca.node(3));
-        three.meet(&two);
-        two.meet(&three);
+        three.add_peer(&two);
+        two.add_peer(&three);
         within(three.transport.up(NodeId(2))).await;
         let (recorder, _seen) = takes_bulk(&two);
         recorder.hold(true);
@@ -77,7 +77,7 @@ fn a_node_sends_and_receives_a_bounded_number_of_streams_at_once() {
 }
 
 #[test]
-fn a_stream_of_a_node_that_dies_or_to_one_is_forgotten_and_its_fate_unknown() {
+fn a_stream_is_dropped_with_an_unknown_outcome_if_either_node_stops() {
     run(async {
         for receiver_dies in [true, false] {
             let (one, two) = pair(&Ca::new()).await;
@@ -134,8 +134,8 @@ fn all_streams_of_a_node_together_keep_to_its_rate() {
             ..Node::config(ca.node(1))
         });
         let two = Node::start(ca.node(2));
-        two.meet(&slow);
-        slow.meet(&two);
+        two.add_peer(&slow);
+        slow.add_peer(&two);
         within(slow.transport.up(NodeId(2))).await;
         let (_recorder, _seen) = takes_bulk(&two);
         let begun = Instant::now();
@@ -256,7 +256,7 @@ fn a_stream_finds_a_node_that_has_moved_and_dialed() {
         let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         two.transport
             .set_peer(NodeId(1), nobody.local_addr().unwrap().to_string());
-        one.meet(&two);
+        one.add_peer(&two);
         within(two.transport.up(NodeId(1))).await;
         let _taker = takes_bulk(&one);
         let sent = outcome(send(&two, 1, 1000).1).await;

@@ -15,16 +15,16 @@ const LANES: [Lane; 2] = [Lane::Control, Lane::Entries];
 /// The interval after which an end marker is resent, in case a full lane dropped it.
 const AGAIN: Duration = Duration::from_millis(20);
 
-struct Linked {
+struct LinkedPair {
     nodes: [Node; 2],
     arrived: [VecDeque<(NodeId, Bytes)>; 2],
     ends: u64,
 }
 
-impl Linked {
-    fn new() -> Linked {
+impl LinkedPair {
+    fn new() -> LinkedPair {
         let (one, two) = run(pair(&Ca::new()));
-        Linked {
+        LinkedPair {
             nodes: [one, two],
             arrived: Default::default(),
             ends: 0,
@@ -63,7 +63,7 @@ async fn collect(nodes: &mut [Node; 2], to: usize, ends: [Bytes; 2]) -> Vec<(Nod
     frames
 }
 
-impl NetworkHarness for Linked {
+impl NetworkHarness for LinkedPair {
     type Network = Arc<Transport>;
 
     fn ends(&self) -> [(NodeId, &Arc<Transport>); 2] {
@@ -87,10 +87,10 @@ impl NetworkHarness for Linked {
 
 #[test]
 fn the_transport_passes_the_network_suite() {
-    network_suite(Linked::new);
+    network_suite(LinkedPair::new);
 }
 
 #[test]
 fn the_transport_passes_the_suite_of_bulk_streams() {
-    bulk_suite(Linked::new);
+    bulk_suite(LinkedPair::new);
 }

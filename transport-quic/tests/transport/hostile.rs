@@ -96,7 +96,7 @@ fn a_client_that_opens_a_lane_is_closed() {
 }
 
 #[test]
-fn strangers_without_a_certificate_or_protocol_are_refused() {
+fn callers_without_a_valid_certificate_or_protocol_are_rejected() {
     run(async {
         let ca = Ca::new();
         let node = Node::start(ca.node(1));

@@ -65,7 +65,7 @@ fn three_nodes_link_once_per_pair_and_the_lower_id_dials() {
         let ca = Ca::new();
         let nodes: Vec<Node> = (1..=3).map(|id| Node::start(ca.node(id))).collect();
         for (a, b) in [(0, 1), (0, 2), (1, 2), (1, 0), (2, 0), (2, 1)] {
-            nodes[a].meet(&nodes[b]);
+            nodes[a].add_peer(&nodes[b]);
         }
         for (node, id) in nodes.iter().zip(1..) {
             for peer in (1..=3).filter(|peer| *peer != id) {
@@ -89,7 +89,7 @@ fn the_higher_id_dials_when_the_lower_one_does_not() {
         let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
         // No process listens on this address, so node 1 cannot dial node 2, but knows it as a member.
         one.transport.set_peer(NodeId(2), "127.0.0.1:9".to_owned());
-        two.meet(&one);
+        two.add_peer(&one);
         one.state(2, |s| {
             *s == LinkState::Up {
                 dialer: NodeId(2),
@@ -108,7 +108,7 @@ fn a_killed_and_restarted_peer_is_noticed_and_linked_within_a_second() {
         let address = two.kill();
         let restarted = Instant::now();
         let two = Node::start_at(ca.node(2), address, 2, [7; 32]);
-        two.meet(&one);
+        two.add_peer(&one);
         // Send a packet that the restarted node answers with a stateless reset. In production, Raft would
         // send one within milliseconds.
         one.send(2, Lane::Control, vec![Bytes::from_static(b"anybody there?")]);
@@ -133,7 +133,7 @@ fn a_restarted_lower_id_replaces_its_old_link() {
         let (one, mut two) = pair(&ca).await;
         let address = one.kill();
         let one = Node::start_at(ca.node(1), address, 2, [8; 32]);
-        one.meet(&two);
+        one.add_peer(&two);
         assert_eq!(
             two.link().await,
             LinkState::Up {
@@ -156,7 +156,7 @@ fn a_restarted_lower_id_replaces_its_old_link() {
 }
 
 #[test]
-fn a_full_lane_drops_and_counts_and_the_other_lane_goes_on() {
+fn a_full_lane_counts_its_dropped_frames_and_the_other_lane_continues() {
     run(async {
         let (one, mut two) = pair(&Ca::new()).await;
         two.recorder.shut_gate();
@@ -185,8 +185,8 @@ fn frames_without_a_link_are_counted_not_kept() {
         one.transport.set_peer(NodeId(2), "127.0.0.1:9".to_owned());
         one.send(2, Lane::Entries, vec![Bytes::from_static(b"lost")]);
         assert_eq!(one.transport.links()[0].entries.unlinked, 1);
-        one.meet(&two);
-        two.meet(&one);
+        one.add_peer(&two);
+        two.add_peer(&one);
         within(one.transport.up(NodeId(2))).await;
         one.send(2, Lane::Entries, vec![Bytes::from_static(b"sent")]);
         assert_eq!(two.frame().await.1, "sent");
@@ -194,7 +194,7 @@ fn frames_without_a_link_are_counted_not_kept() {
 }
 
 #[test]
-fn a_shutdown_is_heard_at_once() {
+fn the_peer_detects_a_shutdown_at_once() {
     run(async {
         let (mut one, two) = pair(&Ca::new()).await;
         let begun = Instant::now();
@@ -218,8 +218,8 @@ fn an_error_of_the_socket_that_passes_does_not_end_a_nodes_network() {
         second.send(b"anybody there?").unwrap(); // node 2's first read reports "connection refused"
         let two = Node::start_on(second, ca.node(2));
         let one = Node::start_at(ca.node(1), at, 1, [7; 32]);
-        one.meet(&two);
-        two.meet(&one);
+        one.add_peer(&two);
+        two.add_peer(&one);
         within(two.transport.up(NodeId(1))).await;
         assert_eq!(two.call(1, Bytes::from_static(b"ask")).await.unwrap(), "ask");
         assert_eq!(two.transport.fault(), None);
@@ -227,7 +227,7 @@ fn an_error_of_the_socket_that_passes_does_not_end_a_nodes_network() {
 }
 
 #[test]
-fn a_port_that_gives_nothing_but_errors_is_given_up_and_told_of() {
+fn a_port_that_only_returns_errors_is_abandoned_and_reported() {
     run(async {
         // Reading datagrams from a TCP listener fails. An incoming connection makes it readable, which
         // triggers the read.

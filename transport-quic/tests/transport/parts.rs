@@ -335,7 +335,7 @@ impl Node {
     }
 
     /// Adds `other` as a peer of this node.
-    pub(crate) fn meet(&self, other: &Node) {
+    pub(crate) fn add_peer(&self, other: &Node) {
         self.transport
             .set_peer(other.transport.node(), other.address().to_string());
     }
@@ -452,8 +452,8 @@ impl Drop for Node {
 /// Starts nodes 1 and 2, and waits until the link between them is up.
 pub(crate) async fn pair(ca: &Ca) -> (Node, Node) {
     let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
-    two.meet(&one);
-    one.meet(&two);
+    two.add_peer(&one);
+    one.add_peer(&two);
     within(one.transport.up(NodeId(2))).await;
     within(two.transport.up(NodeId(1))).await;
     (one, two)

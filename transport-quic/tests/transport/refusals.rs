@@ -12,7 +12,7 @@ use transport_quic::{
 };
 
 /// The reports that both sides must produce for a refused connection.
-struct Expected {
+struct ExpectedReports {
     reason: Refusal,
     /// The text expected in the dialer's link state and log.
     dialer: &'static str,
@@ -24,19 +24,19 @@ struct Expected {
 
 /// Starts two nodes and lets the first dial the second, which knows it as a member. Waits until both report
 /// the `expected` refusal.
-async fn refused(first: Credentials, second: Credentials, expected: &Expected) {
+async fn refused(first: Credentials, second: Credentials, expected: &ExpectedReports) {
     let (dialer, acceptor) = (Node::start(first), Node::start(second));
     let id = acceptor.transport.node();
     // No process listens on this address, so the acceptor's own dial attempts never connect.
     acceptor
         .transport
         .set_peer(dialer.transport.node(), "127.0.0.1:9".to_owned());
-    dialer.meet(&acceptor);
+    dialer.add_peer(&acceptor);
     both_know(&dialer, &acceptor, id.0, expected).await;
     assert!(!dialer.transport.is_up(id) && !acceptor.transport.is_up(dialer.transport.node()));
 }
 
-async fn both_know(dialer: &Node, acceptor: &Node, dialed: u64, expected: &Expected) {
+async fn both_know(dialer: &Node, acceptor: &Node, dialed: u64, expected: &ExpectedReports) {
     let (there, here) = if expected.by_dialer {
         (By::Us, By::OtherSide)
     } else {
@@ -61,7 +61,7 @@ fn a_certificate_of_another_ca_is_refused_by_the_dialer() {
     run(async {
         // Test a CA with a different name, and a CA with the same name but a different key.
         for name in ["another CA", "a test CA"] {
-            let expected = Expected {
+            let expected = ExpectedReports {
                 reason: Refusal::WrongCa,
                 dialer: "refused here: the other side's certificate was issued by another CA",
                 acceptor: "refused by the other side: this node's certificate was issued by another CA",
@@ -79,7 +79,7 @@ fn a_certificate_of_another_ca_is_refused_by_the_acceptor() {
             let (ours, other) = (Ca::new(), Ca::named(name));
             let mut credentials = ours.node(1);
             credentials.roots.push(other.certificate.clone());
-            let expected = Expected {
+            let expected = ExpectedReports {
                 reason: Refusal::WrongCa,
                 dialer: "refused by the other side: this node's certificate was issued by another CA",
                 acceptor: "refused here: the other side's certificate was issued by another CA",
@@ -96,7 +96,7 @@ fn another_cluster_under_the_same_ca_is_refused() {
         let ca = Ca::new();
         let mut credentials = ca.node(1);
         credentials.cluster = ClusterId([6; 16]);
-        let expected = Expected {
+        let expected = ExpectedReports {
             reason: Refusal::WrongCluster,
             dialer: "closed by the peer: the hello is for cluster 06060606060606060606060606060606, but this \
                      is cluster 05050505050505050505050505050505",
@@ -114,7 +114,7 @@ fn a_node_that_claims_another_id_than_its_certificate_is_refused() {
         let ca = Ca::new();
         let mut credentials = ca.node(1);
         credentials.name = CertifiedName::Node(NodeId(3));
-        let expected = Expected {
+        let expected = ExpectedReports {
             reason: Refusal::WrongNode,
             dialer: "closed by the peer: the hello names node 3, but the certificate names node 1",
             acceptor: "the hello names node 3, but the certificate names node 1",
@@ -131,7 +131,7 @@ fn another_node_than_the_one_configured_at_an_address_is_refused() {
         let (one, three) = (Node::start(ca.node(1)), Node::start(ca.node(3)));
         three.transport.set_peer(NodeId(1), "127.0.0.1:9".to_owned());
         one.transport.set_peer(NodeId(2), three.address().to_string());
-        let expected = Expected {
+        let expected = ExpectedReports {
             reason: Refusal::WrongNode,
             dialer: "refused here: the other side's certificate names another node (invalid peer certificate: \
                      certificate not valid for name \"node-2\"",
@@ -140,7 +140,7 @@ fn another_node_than_the_one_configured_at_an_address_is_refused() {
         };
         // Match only the part of the dialer's message before the quoted node name, because the log escapes
         // quotes.
-        let expected = Expected {
+        let expected = ExpectedReports {
             dialer: &expected.dialer[..80],
             ..expected
         };
@@ -153,8 +153,8 @@ fn a_node_that_is_no_member_is_refused() {
     run(async {
         let ca = Ca::new();
         let (one, two) = (Node::start(ca.node(1)), Node::start(ca.node(2)));
-        one.meet(&two);
-        let expected = Expected {
+        one.add_peer(&two);
+        let expected = ExpectedReports {
             reason: Refusal::NotAMember,
             dialer: "closed by the peer: node 1 is not a member known to node 2",
             acceptor: "node 1 is not a member known to node 2",
@@ -192,7 +192,7 @@ fn a_certificate_that_has_expired_or_is_not_valid_yet_is_refused_by_either_side(
                     (bad, ca.node(2))
                 };
                 let (dialer, acceptor) = if by_dialer { (here, there) } else { (there, here) };
-                let expected = Expected {
+                let expected = ExpectedReports {
                     reason,
                     dialer,
                     acceptor,
@@ -210,13 +210,13 @@ fn an_older_process_of_a_node_is_refused_and_stays_refused() {
         let ca = Ca::new();
         let (one, two) = pair(&ca).await;
         let stale = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 0, [9; 32]);
-        let expected = Expected {
+        let expected = ExpectedReports {
             reason: Refusal::DuplicateNode,
             dialer: "node 1 connected with incarnation 0, but was seen with 1",
             acceptor: "node 1 connected with incarnation 0, but was seen with 1",
             by_dialer: false,
         };
-        stale.meet(&two);
+        stale.add_peer(&two);
         both_know(&stale, &two, 2, &expected).await;
         assert!(two.transport.is_up(NodeId(1)), "the living link stays");
         // The older process is also refused after the newer one has exited, because a disk that was rolled
@@ -243,13 +243,13 @@ fn an_older_process_of_a_node_is_refused_and_stays_refused() {
 }
 
 #[test]
-fn two_processes_with_one_identity_are_told_apart_and_the_second_is_refused() {
+fn the_second_of_two_processes_with_one_identity_is_rejected() {
     run(async {
         let ca = Ca::new();
         let (one, two) = pair(&ca).await;
         let twin = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 1, [7; 32]);
-        twin.meet(&two);
-        let expected = Expected {
+        twin.add_peer(&two);
+        let expected = ExpectedReports {
             reason: Refusal::DuplicateNode,
             dialer: "closed by the peer: node 1 is running twice: another process with the same identity",
             acceptor: "node 1 is running twice: another process with the same identity and incarnation is \
@@ -267,7 +267,7 @@ fn two_processes_with_one_identity_are_told_apart_and_the_second_is_refused() {
 }
 
 #[test]
-fn a_node_that_introduces_itself_as_another_is_refused_whoever_dials() {
+fn a_node_with_another_disk_is_rejected_as_dialer_and_as_acceptor() {
     run(async {
         let ca = Ca::new();
         let stranger = |id| {
@@ -279,8 +279,8 @@ fn a_node_that_introduces_itself_as_another_is_refused_whoever_dials() {
         let (dialer, acceptor) = (stranger(1), Node::start(ca.node(2)));
         let unreachable = "127.0.0.1:9".to_owned();
         acceptor.transport.set_peer(NodeId(1), unreachable.clone());
-        dialer.meet(&acceptor);
-        let expected = Expected {
+        dialer.add_peer(&acceptor);
+        let expected = ExpectedReports {
             reason: Refusal::NotAdmitted,
             dialer: "closed by the peer: node 1 has another disk",
             acceptor: "node 1 has another disk since start 1",
@@ -290,7 +290,7 @@ fn a_node_that_introduces_itself_as_another_is_refused_whoever_dials() {
 
         let (dialer, acceptor) = (Node::start(ca.node(1)), stranger(2));
         acceptor.transport.set_peer(NodeId(1), unreachable);
-        dialer.meet(&acceptor);
+        dialer.add_peer(&acceptor);
         dialer
             .down_because(2, "refused here: node 2 has another disk")
             .await;
@@ -305,7 +305,7 @@ fn a_copy_of_a_running_node_is_refused_and_the_original_stays_linked() {
         let ca = Ca::new();
         let (one, two) = pair(&ca).await;
         let copy = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 2, [7; 32]);
-        copy.meet(&two);
+        copy.add_peer(&two);
         copy.down_because(2, MUST_END).await;
         two.counts(By::Us, Refusal::DuplicateNode).await;
         assert!(one.transport.is_up(NodeId(2)) && two.transport.is_up(NodeId(1)));
@@ -314,13 +314,13 @@ fn a_copy_of_a_running_node_is_refused_and_the_original_stays_linked() {
         drop(copy);
         within(one.transport.shutdown()).await;
         let next = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 3, [7; 32]);
-        next.meet(&two);
+        next.add_peer(&two);
         within(next.transport.up(NodeId(2))).await;
     });
 }
 
 #[test]
-fn a_copy_that_calls_a_restarted_node_first_is_refused_while_the_original_lives_where_it_is_known() {
+fn a_copy_that_dials_first_is_rejected_while_the_original_runs_at_its_address() {
     run(async {
         let ca = Ca::new();
         let (one, two) = pair(&ca).await;
@@ -328,7 +328,7 @@ fn a_copy_that_calls_a_restarted_node_first_is_refused_while_the_original_lives_
         let copy = Node::start_at(ca.node(1), "127.0.0.1:0".parse().unwrap(), 2, [7; 32]);
         copy.transport.set_peer(NodeId(2), address.to_string());
         let two = Node::start_at(ca.node(2), address, 2, [7; 32]);
-        two.meet(&one);
+        two.add_peer(&one);
         copy.down_because(2, MUST_END).await;
         one.state(2, |state| matches!(state, LinkState::Up { incarnation: 2, .. }))
             .await;

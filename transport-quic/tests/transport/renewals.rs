@@ -73,8 +73,8 @@ fn old_links_are_dialed_anew() {
             })
         };
         let (mut one, mut two) = (start(1), start(2));
-        two.meet(&one);
-        one.meet(&two);
+        two.add_peer(&one);
+        one.add_peer(&two);
         within(one.transport.up(NodeId(2))).await;
         within(two.transport.up(NodeId(1))).await;
         traffic_until_renewed(&mut one, &mut two, 3).await;
@@ -137,7 +137,7 @@ fn a_ca_is_replaced_without_a_link_going_down() {
         }
         let late = Node::start(old.node(3));
         two.transport.set_peer(NodeId(3), "127.0.0.1:9".to_owned());
-        late.meet(&two);
+        late.add_peer(&two);
         late.counts(By::Us, Refusal::WrongCa).await;
         two.counts(By::OtherSide, Refusal::WrongCa).await;
     });
@@ -148,8 +148,8 @@ fn new_certificates_end_the_pause_after_refusals() {
     run(async {
         let (ours, theirs) = (Ca::named("ours"), Ca::named("theirs"));
         let (one, two) = (Node::start(ours.node(1)), Node::start(theirs.node(2)));
-        two.meet(&one);
-        one.meet(&two);
+        two.add_peer(&one);
+        one.add_peer(&two);
         one.counts(By::Us, Refusal::WrongCa).await;
         one.transport.renew(&theirs.node(1)).unwrap();
         within(one.transport.up(NodeId(2))).await;
@@ -157,7 +157,7 @@ fn new_certificates_end_the_pause_after_refusals() {
 }
 
 #[test]
-fn a_removed_node_is_told_and_stays_away_until_it_is_added_again() {
+fn a_removed_node_is_notified_and_rejected_until_it_is_added_again() {
     run(async {
         let ca = Ca::new();
         let (one, two) = pair(&ca).await;
@@ -166,7 +166,7 @@ fn a_removed_node_is_told_and_stays_away_until_it_is_added_again() {
         assert!(two.transport.links().is_empty());
         one.counts(By::OtherSide, Refusal::NotAMember).await;
         assert!(!one.transport.is_up(NodeId(2)) && !two.transport.is_up(NodeId(1)));
-        two.meet(&one);
+        two.add_peer(&one);
         within(one.transport.up(NodeId(2))).await;
         within(two.transport.up(NodeId(1))).await;
     });

@@ -11,7 +11,7 @@ fn dial(dialer: &Node, acceptor: &Node) {
     acceptor
         .transport
         .set_peer(dialer.transport.node(), "no address".to_owned());
-    dialer.meet(acceptor);
+    dialer.add_peer(acceptor);
 }
 
 #[test]

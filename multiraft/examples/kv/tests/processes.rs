@@ -150,7 +150,7 @@ fn until<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
 }
 
 #[test]
-fn three_processes_outlive_kills_large_writes_and_a_lost_disk() {
+fn three_processes_survive_kills_large_writes_and_a_lost_disk() {
     let _alone = ALONE.lock();
     let mut cluster = Cluster::new();
     let found = |cluster: &mut Cluster, id| cluster.start(id, &[1, 2, 3], &["--found"]);
@@ -204,7 +204,7 @@ fn three_processes_outlive_kills_large_writes_and_a_lost_disk() {
 }
 
 #[test]
-fn a_lone_founder_that_lost_its_disk_hears_of_its_group_in_time() {
+fn a_lone_founder_that_lost_its_disk_exits_before_it_serves() {
     let _alone = ALONE.lock();
     let mut cluster = Cluster::new();
     cluster.start(1, &[], &["--found"]);
@@ -250,7 +250,7 @@ fn a_survivor_continues_by_force_and_its_export_founds_a_new_cluster() {
 }
 
 #[test]
-fn wrong_files_are_told_at_the_start() {
+fn wrong_certificates_and_missing_files_fail_the_start() {
     let (mut cluster, other) = (Cluster::new(), Cluster::new());
     let file = |cluster: &Cluster, name: &str| cluster.dir.path().join(name);
     let mut refused = |id, from: std::path::PathBuf, to, words| {
@@ -307,7 +307,7 @@ fn wrong_files_are_told_at_the_start() {
 }
 
 #[test]
-fn a_node_that_is_not_linked_yet_forgets_nobody() {
+fn a_node_without_links_rejects_the_removal_of_a_node() {
     let _alone = ALONE.lock();
     let mut cluster = Cluster::new();
     cluster.start(1, &[], &["--found"]);

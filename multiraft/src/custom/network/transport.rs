@@ -32,10 +32,10 @@ pub trait Transport: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Bytes, Cause>> + Send;
 }
 
-type Sending = Pin<Box<dyn Future<Output = Result<Bytes, Cause>> + Send>>;
+type SendFuture = Pin<Box<dyn Future<Output = Result<Bytes, Cause>> + Send>>;
 
 /// A [`Transport`] whose type is erased, and whose futures can be spawned.
-pub(super) type AnyTransport = Arc<dyn Fn(NodeId, Arc<str>, Bytes) -> Sending + Send + Sync>;
+pub(super) type AnyTransport = Arc<dyn Fn(NodeId, Arc<str>, Bytes) -> SendFuture + Send + Sync>;
 
 pub(super) fn erase(transport: impl Transport) -> AnyTransport {
     let transport = Arc::new(transport);

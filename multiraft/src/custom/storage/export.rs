@@ -10,7 +10,7 @@
 use super::backend::Backend;
 use super::cursor::{Cursor, Slice};
 use super::format;
-use super::jobs::{Frozen, Keyspace};
+use super::jobs::{FrozenChanges, Keyspace};
 use super::store::{Change, Pair};
 use crate::parts::FatalError;
 use std::ops::Bound;
@@ -37,7 +37,7 @@ impl Export {
     }
 
     /// Returns `true` if storing `frozen` changes the rows that this export reads.
-    pub(super) fn is_affected_by(&self, frozen: &Frozen) -> bool {
+    pub(super) fn is_affected_by(&self, frozen: &FrozenChanges) -> bool {
         self.rows
             .as_ref()
             .is_some_and(|rows| rows.id == frozen.keyspace.id)
@@ -48,7 +48,7 @@ impl Export {
     pub(super) fn preserve(
         &self,
         backend: &Backend,
-        frozen: &Frozen,
+        frozen: &FrozenChanges,
         from: &[u8],
         changes: &mut Vec<Change>,
     ) -> Result<Option<Vec<u8>>, FatalError> {

@@ -34,7 +34,7 @@ pub(super) enum LaterJob {
     /// `Preserve` jobs that the open exports need, followed by `WriteCheckpoint`.
     Checkpoint(Vec<CutPart>),
     /// Collects an export's pre-images for the frozen rows from the given key onwards.
-    Preserve(u64, Arc<Frozen>, Vec<u8>),
+    Preserve(u64, Arc<FrozenChanges>, Vec<u8>),
     /// Writes a checkpoint together with the collected pre-images.
     WriteCheckpoint(Vec<CutPart>),
     /// Starts an export that keeps its pre-images in the given keyspace, whose ID also identifies the export.
@@ -72,7 +72,7 @@ impl Drop for Keyspace {
 pub(super) type RowChanges = BTreeMap<Vec<u8>, Option<Bytes>>;
 
 /// The changes of one group that were frozen for a checkpoint.
-pub(super) struct Frozen {
+pub(super) struct FrozenChanges {
     pub(super) keyspace: Arc<Keyspace>,
     pub(super) changes: RowChanges,
     /// Whether the checkpoint has stored the changes. It skips a replica that was replaced or removed.
@@ -82,7 +82,7 @@ pub(super) struct Frozen {
 /// One worker's part of a checkpoint.
 #[derive(Default)]
 pub(super) struct CutPart {
-    pub(super) frozen: BTreeMap<GroupId, Arc<Frozen>>,
+    pub(super) frozen: BTreeMap<GroupId, Arc<FrozenChanges>>,
     /// The log positions of the groups, or `None` until the worker has frozen.
     pub(super) rows: Option<Vec<GroupRow>>,
 }

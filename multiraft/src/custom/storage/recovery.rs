@@ -16,7 +16,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::Sender;
 
 /// The contents of a store that was just opened.
-pub(super) struct Recovered {
+pub(super) struct RecoveredStore {
     pub(super) header: Header,
     pub(super) roster: Vec<u8>,
     pub(super) batches: u64,
@@ -27,7 +27,7 @@ pub(super) struct Recovered {
     pub(super) next_keyspace: u64,
 }
 
-pub(super) fn open(backend: &Backend, owner: Owner, jobs: &Sender<Job>) -> Result<Recovered, Cause> {
+pub(super) fn open(backend: &Backend, owner: Owner, jobs: &Sender<Job>) -> Result<RecoveredStore, Cause> {
     let mut header = match cursor::get(backend, format::HEADER)? {
         Some(contents) => check_header(&contents, owner)?,
         None => create(backend, owner)?,
@@ -58,7 +58,7 @@ pub(super) fn open(backend: &Backend, owner: Owner, jobs: &Sender<Job>) -> Resul
     }
     changes.push(format::delete_keyspaces(next_keyspace, u64::MAX));
     backend.write(changes)?;
-    Ok(Recovered {
+    Ok(RecoveredStore {
         header,
         roster,
         batches: counts.batches,

@@ -6,7 +6,7 @@
 
 use super::cursor::{self, Cursor, without_prefix};
 use super::format;
-use super::jobs::{Frozen, Keyspace, RowChanges};
+use super::jobs::{FrozenChanges, Keyspace, RowChanges};
 use super::shared::Shared;
 use crate::parts::{FatalError, Rows, Visit};
 use crate::storage::CutId;
@@ -24,7 +24,7 @@ pub(super) struct WorkerRows {
     shared: Arc<Shared>,
     worker: usize,
     changed: BTreeMap<GroupId, RowChanges>,
-    frozen: BTreeMap<GroupId, Arc<Frozen>>,
+    frozen: BTreeMap<GroupId, Arc<FrozenChanges>>,
     /// The keyspace that each group reads. After an install, it lags behind the writer's until the worker
     /// switches its state machine to the snapshot.
     keyspaces: BTreeMap<GroupId, Arc<Keyspace>>,
@@ -152,7 +152,7 @@ impl Rows for WorkerRows {
                 .keyspaces
                 .entry(group)
                 .or_insert_with(|| self.shared.new_keyspace());
-            let frozen = Frozen {
+            let frozen = FrozenChanges {
                 keyspace: Arc::clone(keyspace),
                 changes,
                 is_stored: AtomicBool::new(false),

@@ -2,7 +2,7 @@
 
 use super::backend::Backend;
 use super::jobs::{CutPart, Job, Keyspace};
-use super::recovery::Recovered;
+use super::recovery::RecoveredStore;
 use crate::parts::{FatalError, FatalHandler};
 use crate::storage::CutId;
 use crate::types::{GroupId, ReplicaId};
@@ -46,7 +46,7 @@ impl Shared {
         jobs: Sender<Job>,
         on_fatal: FatalHandler,
         workers: usize,
-        found: &Recovered,
+        found: &RecoveredStore,
     ) -> Shared {
         Shared {
             backend,

@@ -90,7 +90,7 @@ pub(super) struct Staging(pub(super) Arc<Shared>);
 
 impl SnapshotStaging for Staging {
     fn stage(&self) -> Result<Box<dyn SnapshotWriter>, String> {
-        Ok(Box::new(Incoming {
+        Ok(Box::new(IncomingSnapshot {
             shared: Arc::clone(&self.0),
             keyspace: self.0.new_keyspace(),
             decoder: Decoder::default(),
@@ -101,7 +101,7 @@ impl SnapshotStaging for Staging {
 }
 
 /// The receiving end of a snapshot. Dropping it drops its keyspace, which deletes the staged rows.
-struct Incoming {
+struct IncomingSnapshot {
     shared: Arc<Shared>,
     keyspace: Arc<Keyspace>,
     decoder: Decoder,
@@ -109,7 +109,7 @@ struct Incoming {
     unwritten_bytes: usize,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     fn flush(&mut self) -> Result<(), String> {
         self.unwritten_bytes = 0;
         let changes = std::mem::take(&mut self.unwritten);
@@ -117,7 +117,7 @@ impl Incoming {
     }
 }
 
-impl SnapshotWriter for Incoming {
+impl SnapshotWriter for IncomingSnapshot {
     fn piece(&mut self, piece: Bytes) -> Result<(), String> {
         for (key, value) in self.decoder.decode(&piece)? {
             self.unwritten
@@ -137,7 +137,7 @@ impl SnapshotWriter for Incoming {
     }
 }
 
-impl Staged for Incoming {
+impl Staged for IncomingSnapshot {
     fn hand_over(self: Box<Self>) -> StagingId {
         let id = StagingId(self.keyspace.id);
         self.shared.send(Job::HandOver(self.keyspace));
@@ -145,7 +145,7 @@ impl Staged for Incoming {
     }
 }
 
-impl fmt::Debug for Incoming {
+impl fmt::Debug for IncomingSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a snapshot in keyspace {}", self.keyspace.id)
     }

@@ -190,9 +190,9 @@ fn the_memory_store_passes_the_store_storage_rows_and_survival_suites() {
 #[test]
 #[should_panic(expected = "exclude its end")]
 fn the_suite_rejects_a_scan_that_includes_its_end() {
-    struct Inclusive(MemStore);
+    struct InclusiveStore(MemStore);
 
-    impl Store for Inclusive {
+    impl Store for InclusiveStore {
         async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Cause> {
             self.0.get(key).await
         }
@@ -206,5 +206,5 @@ fn the_suite_rejects_a_scan_that_includes_its_end() {
         }
     }
 
-    store_suite(|_| Inclusive(MemStore::new()));
+    store_suite(|_| InclusiveStore(MemStore::new()));
 }

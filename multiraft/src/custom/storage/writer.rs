@@ -14,7 +14,7 @@ use super::export::Export;
 use super::format::{self, Counts, Record};
 use super::garbage::Garbage;
 use super::group::Group;
-use super::jobs::{CutPart, Frozen, Job, Keyspace, LaterJob};
+use super::jobs::{CutPart, FrozenChanges, Job, Keyspace, LaterJob};
 use super::shared::Shared;
 use super::store::Change;
 use crate::parts::FatalError;
@@ -357,7 +357,7 @@ impl Writer {
     }
 
     /// Adds one group's part of a checkpoint to `changes`.
-    fn add_row(&mut self, row: GroupRow, frozen: Option<&Frozen>, changes: &mut Vec<Change>) {
+    fn add_row(&mut self, row: GroupRow, frozen: Option<&FrozenChanges>, changes: &mut Vec<Change>) {
         if row.applied.index == Index(0) && row.membership.nodes.is_empty() {
             // An uninitialized replica has no state. Any frozen rows belong to its removed predecessor.
             return;

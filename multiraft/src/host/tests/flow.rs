@@ -93,7 +93,7 @@ fn third_holds(status: &Metrics, index: Index) -> bool {
 }
 
 #[test]
-fn writes_go_on_while_a_slow_disk_reads_for_a_member_that_lags() {
+fn writes_continue_while_a_slow_disk_reads_for_a_lagging_member() {
     let scene = Scene::start(Options {
         tail_bytes_max: 100,
         append_bytes_max: 200,
@@ -129,7 +129,7 @@ fn writes_go_on_while_a_slow_disk_reads_for_a_member_that_lags() {
 }
 
 #[test]
-fn a_leader_without_its_quorum_takes_what_fits_and_refuses_the_rest_at_once() {
+fn a_leader_without_a_quorum_rejects_writes_beyond_the_uncommitted_limit() {
     let scene = Scene::start(Options {
         uncommitted_bytes_max: 1000,
         ..Options::default()
@@ -165,7 +165,7 @@ fn a_leader_without_its_quorum_takes_what_fits_and_refuses_the_rest_at_once() {
 }
 
 #[test]
-fn a_checkpoint_and_a_truncation_by_hand() {
+fn checkpoints_and_truncations_can_be_requested() {
     let scene = Scene::start(Options::default());
     runtime().block_on(async {
         let raft = scene.leader().await;

@@ -9,9 +9,9 @@ use crate::types::{Entry, Index, Stamp};
 const GROUP: GroupId = GroupId(1);
 
 /// A state machine that wraps `Tally` and calls a closure before every query.
-struct Busy<F>(Tally, F);
+struct HookedMachine<F>(Tally, F);
 
-impl<F: Fn()> StateMachine for Busy<F> {
+impl<F: Fn()> StateMachine for HookedMachine<F> {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         self.0.apply(group, entries, answers);
     }
@@ -37,9 +37,9 @@ impl<F: Fn()> StateMachine for Busy<F> {
 }
 
 /// A storage wrapper that syncs the disk on the worker's thread after each turn.
-struct Late<S>(S, MemDisk);
+struct LateSyncStorage<S>(S, MemDisk);
 
-impl<S: RaftStorage> RaftStorage for Late<S> {
+impl<S: RaftStorage> RaftStorage for LateSyncStorage<S> {
     fn submit(&mut self, batch: LogBatch) {
         self.0.submit(batch);
     }
@@ -88,8 +88,8 @@ fn lone(runtime: Option<&Handle>, query: impl Fn() + Send + 'static) -> Host {
     })));
     let parts = vec![WorkerParts {
         restored: disk.restore(),
-        storage: Late(disk.storage(0), disk.clone()),
-        machine: Busy(Tally::new(disk), query),
+        storage: LateSyncStorage(disk.storage(0), disk.clone()),
+        machine: HookedMachine(Tally::new(disk), query),
     }];
     let options = WorkerOptions::default();
     match runtime {
@@ -145,7 +145,7 @@ fn other_tasks_run_between_a_workers_turns() {
 }
 
 #[test]
-fn a_programs_own_panic_is_its_own() {
+fn a_panic_of_the_host_program_does_not_stop_the_workers() {
     let caught = std::panic::catch_unwind(|| {
         let runtime = runtime();
         let _host = lone(Some(runtime.handle()), || ());

@@ -4,9 +4,9 @@ use super::*;
 use tokio::sync::watch;
 
 /// An observer that publishes the counters of a host with one worker.
-struct Published(watch::Sender<Counters>);
+struct CounterObserver(watch::Sender<Counters>);
 
-impl Observer for Published {
+impl Observer for CounterObserver {
     fn on_turn(&self, _worker: usize, _turn: &Turn, counters: &Counters) {
         self.0.send_replace(counters.clone());
     }
@@ -24,7 +24,14 @@ fn start_observed(
     };
     options.replica.rests = rests;
     let (sender, counters) = watch::channel(Counters::default());
-    let host = start_with(network, node, 1, groups, &options, Arc::new(Published(sender)));
+    let host = start_with(
+        network,
+        node,
+        1,
+        groups,
+        &options,
+        Arc::new(CounterObserver(sender)),
+    );
     (host, counters)
 }
 

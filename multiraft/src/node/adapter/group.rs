@@ -32,7 +32,7 @@ const PIECE_PREFIX: u8 = b's';
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The parts of the adapter that a group works with.
-pub(super) struct Surroundings<'a> {
+pub(super) struct GroupContext<'a> {
     pub(super) rows: &'a mut dyn Rows,
     pub(super) fatal: &'a FatalHandler,
     /// The index up to which the program's database already reflects the log, if there is such a database.
@@ -171,7 +171,7 @@ impl<M: Machine> Group<M> {
         self.applied.index.0 + self.import.map_or(0, |import| import.index)
     }
 
-    fn context<'a>(&self, around: &'a mut Surroundings<'_>) -> Context<'a> {
+    fn context<'a>(&self, around: &'a mut GroupContext<'_>) -> Context<'a> {
         Context {
             rows: &mut *around.rows,
             fatal: around.fatal,
@@ -184,7 +184,7 @@ impl<M: Machine> Group<M> {
     }
 
     /// Evaluates an encoded query. Also returns whether the answer depends on the clock.
-    pub(super) fn query(&self, query: &[u8], mut around: Surroundings<'_>) -> (Bytes, bool) {
+    pub(super) fn query(&self, query: &[u8], mut around: GroupContext<'_>) -> (Bytes, bool) {
         if self.is_importing() {
             return (self.not_imported(), false);
         }
@@ -195,7 +195,7 @@ impl<M: Machine> Group<M> {
     }
 
     /// Applies the payload of the entry `self.applied`, and returns its response. An error is fatal.
-    pub(super) fn apply(&mut self, payload: &[u8], around: &mut Surroundings<'_>) -> Result<Bytes, Cause> {
+    pub(super) fn apply(&mut self, payload: &[u8], around: &mut GroupContext<'_>) -> Result<Bytes, Cause> {
         Ok(match Action::parse(payload)? {
             Action::Command(_) | Action::OpenSession if self.is_importing() => self.not_imported(),
             // The client reacts by opening a new session, and then learns the reason.
@@ -216,7 +216,7 @@ impl<M: Machine> Group<M> {
         })
     }
 
-    fn execute(&mut self, command: &[u8], around: &mut Surroundings<'_>) -> Result<Bytes, Error> {
+    fn execute(&mut self, command: &[u8], around: &mut GroupContext<'_>) -> Result<Bytes, Error> {
         if around
             .database
             .is_some_and(|reflected| self.applied.index.0 <= reflected)
@@ -238,7 +238,7 @@ impl<M: Machine> Group<M> {
         &mut self,
         sequence: Sequence,
         command: &[u8],
-        around: &mut Surroundings<'_>,
+        around: &mut GroupContext<'_>,
     ) -> Result<Bytes, Error> {
         match self.sessions.admit(sequence) {
             Admission::Respond(response) => Ok(response),

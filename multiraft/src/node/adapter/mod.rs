@@ -21,20 +21,20 @@ use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, Instant, NodeId, Payload, ReplicaId, Stamp};
 use bytes::Bytes;
 use exports::{ExportRequests, ExportedRows, Page};
-use group::{Group, Surroundings};
+use group::{Group, GroupContext};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::mpsc::Sender;
 
 /// A factory that creates a group's machine in its initial state.
-pub(super) type Make<M> = Arc<dyn Fn(GroupId) -> M + Send + Sync>;
+pub(super) type MachineFactory<M> = Arc<dyn Fn(GroupId) -> M + Send + Sync>;
 
 /// The groups that have state on this node, with their descriptors.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Living(Arc<Mutex<BTreeMap<GroupId, Bytes>>>);
+pub(super) struct HostedGroups(Arc<Mutex<BTreeMap<GroupId, Bytes>>>);
 
-impl Living {
+impl HostedGroups {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<GroupId, Bytes>> {
         lock(&self.0)
     }
@@ -52,8 +52,8 @@ impl PeerList {
 
 /// The state that all adapters of a node share with the node.
 #[derive(Clone, Default)]
-pub(super) struct Common {
-    pub(super) living: Living,
+pub(super) struct AdapterShared {
+    pub(super) living: HostedGroups,
     pub(super) peers: PeerList,
     pub(super) fatal: FatalHandler,
     pub(super) databases: Option<Arc<Databases>>,
@@ -64,11 +64,11 @@ pub(super) struct Common {
 /// The builder creates adapters itself. The type is public for applications that assemble their own workers.
 pub struct Adapter<M> {
     rows: ExportedRows,
-    make: Make<M>,
+    make: MachineFactory<M>,
     groups: BTreeMap<GroupId, Group<M>>,
     /// The groups that have applied entries since the last checkpoint cut.
     changed: BTreeSet<GroupId>,
-    common: Common,
+    common: AdapterShared,
     pub(super) export_requests: Arc<ExportRequests>,
 }
 
@@ -76,10 +76,10 @@ impl<M: Machine> Adapter<M> {
     /// Creates an adapter over one worker's `rows`. `make` must return a group's machine in its initial
     /// state.
     pub fn new(rows: Box<dyn Rows>, make: impl Fn(GroupId) -> M + Send + Sync + 'static) -> Adapter<M> {
-        Adapter::sharing(rows, Arc::new(make), Common::default())
+        Adapter::sharing(rows, Arc::new(make), AdapterShared::default())
     }
 
-    pub(super) fn sharing(rows: Box<dyn Rows>, make: Make<M>, common: Common) -> Adapter<M> {
+    pub(super) fn sharing(rows: Box<dyn Rows>, make: MachineFactory<M>, common: AdapterShared) -> Adapter<M> {
         Adapter {
             rows: ExportedRows::new(rows),
             make,
@@ -209,7 +209,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
             .as_ref()
             .map(|databases| databases.position(id));
         let mut position = position.as_deref().map(lock);
-        let mut around = Surroundings {
+        let mut around = GroupContext {
             rows: &mut self.rows,
             fatal: &self.common.fatal,
             database: position.as_deref().copied().flatten(),
@@ -242,7 +242,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
             return Queried::Answer(Bytes::new());
         }
         let group = &self.groups[&id];
-        let around = Surroundings {
+        let around = GroupContext {
             rows: &mut self.rows,
             fatal: &self.common.fatal,
             database: None,

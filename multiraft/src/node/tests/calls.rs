@@ -16,7 +16,7 @@ async fn any_node_takes_writes_and_reads_also_without_a_replica() {
     assert_eq!(lease.unwrap().words, ["from 2", "from 3", "from 4"]);
     assert_eq!(cluster.raft(4).status().await, None);
     let nowhere = cluster.nodes[&1].raft(GroupId(9)).with_timeout(BRIEFLY);
-    says(nowhere.read(None).await, "was it founded?");
+    assert_error(nowhere.read(None).await, "was it founded?");
 }
 
 #[tokio::test]
@@ -41,14 +41,14 @@ async fn memory_and_rows_survive_a_cut_log_and_a_restart_of_all() {
 }
 
 #[tokio::test]
-async fn calls_wait_through_an_election_and_say_when_there_is_no_majority() {
+async fn calls_wait_through_an_election_and_report_a_missing_majority() {
     let mut cluster = Cluster::founded(3).await;
     cluster.raft(2).transfer_leadership(NodeId(3)).await.unwrap();
     let outlives = cluster.raft(3);
     cluster.stop(3);
-    says(outlives.write(note("late")).await, "the node has stopped");
+    assert_error(outlives.write(note("late")).await, "the node has stopped");
     cluster.note(1, "second").await;
-    says(
+    assert_error(
         cluster
             .raft(1)
             .with_timeout(BRIEFLY)
@@ -60,7 +60,7 @@ async fn calls_wait_through_an_election_and_say_when_there_is_no_majority() {
     cluster
         .until(1, |status| status.is_some_and(|status| status.leader.is_none()))
         .await;
-    says(
+    assert_error(
         cluster.raft(1).with_timeout(BRIEFLY).write(note("never")).await,
         "no leader is known",
     );
@@ -86,7 +86,7 @@ async fn a_write_whose_answer_is_lost_is_not_sent_again() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_or_kept_is_refused_and_ends_nobody() {
+async fn undecodable_or_oversized_commands_are_rejected_and_stop_no_node() {
     let cluster = Cluster::founded(3).await;
     let most = cluster.nodes[&2].command_bytes_max();
     let large = cluster.raft(2).write(note(&"x".repeat(most))).await;
@@ -94,7 +94,7 @@ async fn what_cannot_be_read_or_kept_is_refused_and_ends_nobody() {
         matches!(large, Err(Error::TooLarge { most: told, .. }) if told == most),
         "{large:?}"
     );
-    says(
+    assert_error(
         cluster.raft(2).write(Command::Broken { _field: 1 }).await,
         "missing field",
     );
@@ -129,7 +129,7 @@ async fn a_query_sees_time_pass_in_an_idle_group() {
 }
 
 #[tokio::test]
-async fn many_groups_rest_on_several_workers_and_each_has_its_own_state() {
+async fn many_groups_quiesce_on_several_workers_and_each_has_its_own_state() {
     let mut cluster = Cluster::of(0);
     (cluster.options.workers, cluster.options.raft.rests) = (3, true);
     (1..=3).for_each(|id| cluster.start(id));
@@ -161,7 +161,7 @@ async fn status_and_metrics_are_json() {
 }
 
 #[test]
-fn all_faults_of_the_options_are_told_at_once() {
+fn all_invalid_options_are_reported_at_once() {
     let mut options = Options::default();
     (options.workers, options.raft.heartbeat_interval) = (0, Duration::MAX);
     let builder = Builder::new(NodeId(0), MemDisk::default(), MemNetwork::new(), |_| {

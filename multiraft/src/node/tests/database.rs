@@ -101,7 +101,7 @@ fn raft(node: &Node<Appender>) -> Raft<Appender> {
 }
 
 #[tokio::test]
-async fn each_command_applies_once_whatever_the_database_keeps_in_a_crash() {
+async fn each_command_applies_once_whether_or_not_a_crash_loses_unsynced_data() {
     let (site, network) = (Site::new(1), MemNetwork::new());
     let mut node = site.start(&network).unwrap();
     raft(&node).found(ids([1])).await.unwrap();
@@ -121,8 +121,8 @@ async fn each_command_applies_once_whatever_the_database_keeps_in_a_crash() {
             Vec::from_iter(0..2 * round + 2)
         );
     }
-    says(raft(&node).export("unused").await, "in the program's database");
-    says(
+    assert_error(raft(&node).export("unused").await, "in the program's database");
+    assert_error(
         node.raft(GroupId(2)).found(ids([1])).await,
         "has already applied entry",
     );
@@ -134,7 +134,7 @@ async fn each_command_applies_once_whatever_the_database_keeps_in_a_crash() {
         "{handle:?} keeps the database open"
     );
     site.numbers.with(|current, _| current.0 = 1).unwrap();
-    says(site.start(&network), "the database ends at entry 1");
+    assert_error(site.start(&network), "the database ends at entry 1");
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn a_group_is_not_forced_to_reuse_indexes_that_a_database_has_applied() {
     drop(nodes);
     sites[0].numbers.with(|current, _| current.0 = 100).unwrap();
     let node = sites[0].start(&network).unwrap();
-    says(
+    assert_error(
         raft(&node).force_remove(ids([2])).await,
         "ahead of every surviving log",
     );
@@ -220,7 +220,7 @@ fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
 
     let blocked = site.numbers.0.lock().unwrap();
     let waiting = reader.next().unwrap().unwrap();
-    says(log.snapshot(GROUP).next(), "in progress");
+    assert_error(log.snapshot(GROUP).next(), "in progress");
     drop(blocked);
     writer.piece(waiting.clone()).unwrap();
     let preamble = std::iter::repeat_with(|| reader.next().unwrap().unwrap()).find(|piece| *piece != waiting);

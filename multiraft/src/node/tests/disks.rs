@@ -6,11 +6,11 @@ use super::*;
 async fn all_founders_may_call_at_once_and_wait_for_the_last() {
     let mut cluster = Cluster::of(2);
     let all = ids([1, 2, 3]);
-    says(
+    assert_error(
         cluster.raft(1).with_timeout(BRIEFLY).found(all).await,
         "n3 cannot be reached",
     );
-    says(cluster.raft(1).found(ids([2, 3])).await, "not among the founders");
+    assert_error(cluster.raft(1).found(ids([2, 3])).await, "not among the founders");
     assert_eq!(cluster.nodes[&2].groups(), []);
     cluster.start(3);
     let [one, two, three] = [1, 2, 3].map(|id| cluster.raft(id));
@@ -20,24 +20,24 @@ async fn all_founders_may_call_at_once_and_wait_for_the_last() {
 }
 
 #[tokio::test]
-async fn lists_that_differ_make_no_second_group() {
+async fn different_founder_lists_create_no_second_group() {
     let cluster = Cluster::founded(4).await;
-    says(
+    assert_error(
         cluster.raft(4).found(ids([1, 2, 3, 4])).await,
         "exists, founded by n1, n2, n3",
     );
-    says(
+    assert_error(
         cluster.raft(4).found(ids([4])).await,
         "exists, founded by n1, n2, n3",
     );
 
     let [one, three] = [1, 3].map(|id| cluster.nodes[&id].raft(GroupId(2)).with_timeout(BRIEFLY));
-    says(one.found(ids([1, 2, 9])).await, "n9 cannot be reached");
-    says(three.found(ids([2, 3])).await, "the same list");
+    assert_error(one.found(ids([1, 2, 9])).await, "n9 cannot be reached");
+    assert_error(three.found(ids([2, 3])).await, "the same list");
 }
 
 #[tokio::test]
-async fn an_emptied_disk_founds_nothing_and_is_told_to_stop() {
+async fn a_node_with_an_emptied_disk_founds_no_group_and_is_stopped() {
     let mut cluster = Cluster::founded(3).await;
     cluster.nodes.clear();
     // Wipe two disks, which together would form a majority.
@@ -51,12 +51,12 @@ async fn an_emptied_disk_founds_nothing_and_is_told_to_stop() {
             .with_timeout(BRIEFLY)
             .found(founders.to_vec())
             .await;
-        says(founded, "n1 cannot be reached");
+        assert_error(founded, "n1 cannot be reached");
     }
     cluster.start(1);
     for id in [2, 3] {
         assert!(cluster.stopped(id).await.contains("emptied or replaced"));
-        says(
+        assert_error(
             cluster.raft(id).found(ids([1, 2, 3])).await,
             "the node has stopped",
         );
@@ -75,14 +75,14 @@ async fn an_older_copy_is_refused_for_good_and_the_right_disk_is_not() {
     let right = cluster.disks.insert(3, old).unwrap();
     cluster.start(3);
     assert!(cluster.stopped(3).await.contains("older copy"));
-    says(cluster.try_start(3), "refused before");
+    assert_error(cluster.try_start(3), "refused before");
     cluster.disks.insert(3, right);
     cluster.start(3);
     assert_eq!(cluster.words(3).await, ["first", "second"]);
 }
 
 #[tokio::test]
-async fn a_node_that_never_met_a_disk_knows_it_from_the_others() {
+async fn a_node_learns_the_disks_of_unlinked_nodes_from_its_peers() {
     let mut cluster = Cluster::founded(3).await;
     cluster.stop(3);
     cluster.start(4);
@@ -94,7 +94,7 @@ async fn a_node_that_never_met_a_disk_knows_it_from_the_others() {
 }
 
 #[tokio::test]
-async fn a_node_that_missed_a_start_hears_of_it_from_the_others() {
+async fn a_node_that_missed_a_start_learns_of_it_from_its_peers() {
     let mut cluster = Cluster::founded(3).await;
     (2..=3).for_each(|id| cluster.stop(id));
     let old = cluster.disks[&3].copy();
@@ -115,16 +115,16 @@ async fn a_node_that_missed_a_start_hears_of_it_from_the_others() {
 }
 
 #[tokio::test]
-async fn of_two_lists_that_share_no_node_one_founds() {
+async fn only_one_of_two_disjoint_founder_lists_founds_the_group() {
     let cluster = Cluster::of(2);
     let (one, two) = (cluster.raft(1), cluster.raft(2));
     let (first, second) = tokio::join!(one.found(ids([1])), two.found(ids([2])));
     assert!(first.is_ok() != second.is_ok(), "{first:?} {second:?}");
-    says(first.and(second), "exists");
+    assert_error(first.and(second), "exists");
 }
 
 #[tokio::test]
-async fn starts_that_nobody_sees_do_not_hide_an_older_copy() {
+async fn unobserved_starts_do_not_hide_an_older_copy() {
     let mut cluster = Cluster::founded(3).await;
     cluster.stop(3);
     let old = cluster.disks[&3].copy();
@@ -137,7 +137,7 @@ async fn starts_that_nobody_sees_do_not_hide_an_older_copy() {
 }
 
 #[tokio::test]
-async fn a_copy_from_the_last_start_is_rejected_once_a_peer_has_heard_of_later_writes() {
+async fn a_copy_from_the_last_start_is_rejected_once_a_peer_knows_of_later_writes() {
     let mut cluster = Cluster::founded(3).await;
     cluster.words(3).await;
     let old = cluster.disks[&3].copy();
@@ -148,7 +148,7 @@ async fn a_copy_from_the_last_start_is_rejected_once_a_peer_has_heard_of_later_w
     while one.roster.known().heard.get(&NodeId(3)) < Some(&written) {
         one.send_heartbeat(NodeId(3));
         cluster.members(3).await;
-        one.roster.keep_heard();
+        one.roster.persist_positions();
     }
     // Node 1 remembers the position across its own restart.
     cluster.nodes.clear();

@@ -27,12 +27,12 @@ async fn an_export_during_writes_founds_a_group_with_the_state_of_one_moment() {
         index = raft.export(&path) => index.unwrap(),
         () = writing => unreachable!("it never ends"),
     };
-    says(old.raft(4).export(&path).await, "no replica");
-    says(
+    assert_error(old.raft(4).export(&path).await, "no replica");
+    assert_error(
         old.raft(1).export(path.join("below a file")).await,
         "cannot write",
     );
-    says(
+    assert_error(
         old.raft(1).found_from(ids([1, 2, 3]), &path).await,
         "already applied commands",
     );
@@ -76,7 +76,7 @@ async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
         (&[], "not an export"),
     ] {
         fs::write(&path, bytes).unwrap();
-        says(cluster.raft(1).found_from(ids([1]), &path).await, why);
+        assert_error(cluster.raft(1).found_from(ids([1]), &path).await, why);
     }
     assert_eq!(cluster.nodes[&1].groups(), []);
 
@@ -95,9 +95,9 @@ async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
     cluster.raft(1).compact().await.unwrap();
     cluster.start(1);
     let raft = cluster.raft(1);
-    says(raft.write(note("early")).await, "is not complete");
-    says(raft.session().write(note("early")).await, "is not complete");
-    says(raft.read(None).await, "is not complete");
+    assert_error(raft.write(note("early")).await, "is not complete");
+    assert_error(raft.session().write(note("early")).await, "is not complete");
+    assert_error(raft.read(None).await, "is not complete");
 
     fs::write(&path, &intact).unwrap();
     raft.found_from(ids([1]), &path).await.unwrap();
@@ -105,7 +105,7 @@ async fn a_damaged_file_changes_nothing_and_an_interrupted_import_continues() {
     assert_eq!(cluster.words(1).await, ["empty", "large", "new"]);
     raft.export_local(&path).await.unwrap();
     assert!(fs::read(&path).unwrap().iter().filter(|byte| **byte == 7).count() >= large.len());
-    says(raft.found_from(ids([1]), &path).await, "another export");
+    assert_error(raft.found_from(ids([1]), &path).await, "another export");
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn a_replica_that_is_cut_off_exports_only_on_explicit_request() {
     cluster.network.set_cut(NodeId(3), NodeId(4), false);
     cluster.network.set_cut(NodeId(4), NodeId(3), false);
     let raft = cluster.raft(3);
-    says(
+    assert_error(
         raft.with_timeout(2 * BRIEFLY).export(&path).await,
         "may lack recent writes",
     );

@@ -6,13 +6,13 @@ use super::*;
 async fn a_node_is_learner_voter_learner_and_gone_and_every_step_can_be_repeated() {
     let cluster = Cluster::founded(4).await;
     let (raft, four) = (cluster.raft(2), NodeId(4));
-    says(raft.promote(four).await, "add it first");
+    assert_error(raft.promote(four).await, "add it first");
     for _ in 0..2 {
         raft.add_learner(four).await.unwrap();
         assert_eq!(cluster.members(1).await, [vec![1, 2, 3], vec![4]]);
     }
     assert_eq!(cluster.words(4).await, ["first"]);
-    says(raft.transfer_leadership(four).await, "not a voter");
+    assert_error(raft.transfer_leadership(four).await, "not a voter");
     for _ in 0..2 {
         raft.promote(four).await.unwrap();
         raft.add_learner(four).await.unwrap();
@@ -48,13 +48,13 @@ async fn a_leader_removes_itself_stays_out_at_its_next_start_and_can_be_added_ag
 async fn a_group_of_one_grows_by_joins_and_keeps_its_last_voter() {
     let mut cluster = Cluster::of(1);
     cluster.raft(1).found(ids([1])).await.unwrap();
-    says(cluster.raft(1).remove(NodeId(1)).await, "voter");
-    says(
+    assert_error(cluster.raft(1).remove(NodeId(1)).await, "voter");
+    assert_error(
         cluster.raft(1).with_timeout(BRIEFLY).add_voter(NodeId(2)).await,
         "never connected",
     );
     (2..=3).for_each(|id| cluster.start(id));
-    says(
+    assert_error(
         cluster.nodes[&2].forget(NodeId(1)).await,
         "remove or replace it first",
     );
@@ -69,12 +69,12 @@ async fn a_group_of_one_grows_by_joins_and_keeps_its_last_voter() {
 async fn a_dead_node_is_replaced_and_forgotten_and_stops_if_it_comes_back() {
     let mut cluster = Cluster::founded(4).await;
     cluster.stop(3);
-    says(
+    assert_error(
         cluster.nodes[&4].forget(NodeId(3)).await,
         "remove or replace it first",
     );
-    says(cluster.nodes[&4].forget(NodeId(33)).await, "not known");
-    says(
+    assert_error(cluster.nodes[&4].forget(NodeId(33)).await, "not known");
+    assert_error(
         cluster.raft(4).replace(NodeId(33), NodeId(4)).await,
         "n33 is not a member",
     );
@@ -136,7 +136,7 @@ async fn any_set_of_voters_is_reached_in_one_joint_change() {
     use crate::node::Removed;
     let mut cluster = Cluster::founded(6).await;
     let raft = cluster.raft(1);
-    says(raft.set_voters([], Removed::Leave).await, "at least one voter");
+    assert_error(raft.set_voters([], Removed::Leave).await, "at least one voter");
     // Node 1 stays a member, so it sees every membership. None may have a mixture of the two sets.
     let mut watch = raft.watch();
     let watching = async {
@@ -162,7 +162,7 @@ async fn any_set_of_voters_is_reached_in_one_joint_change() {
     raft.set_voters(ids([1, 2, 6]), Removed::Leave).await.unwrap();
     cluster.stop(6);
     cluster.note(1, "second").await;
-    says(
+    assert_error(
         raft.with_timeout(BRIEFLY)
             .set_voters(ids([1, 6]), Removed::Leave)
             .await,

@@ -18,9 +18,9 @@ async fn five() -> Cluster {
 async fn the_newest_surviving_log_continues_and_lost_nodes_stay_out() {
     let mut cluster = five().await;
     let (lost, raft) = (ids([3, 4, 5]), cluster.raft(1).with_timeout(BRIEFLY));
-    says(raft.force_remove(lost).await, "n3 is running");
+    assert_error(raft.force_remove(lost).await, "n3 is running");
     (3..=5).for_each(|id| cluster.stop(id));
-    says(raft.force_remove(lost).await, "n2 does not respond");
+    assert_error(raft.force_remove(lost).await, "n2 does not respond");
     cluster.stop(1);
     (1..=2).rev().for_each(|id| cluster.start(id));
 
@@ -86,7 +86,7 @@ async fn a_session_does_not_continue_after_its_writes_were_lost() {
         .unwrap()
         .unwrap();
     for session in [&known, &unknown] {
-        says(session.write(note("after a gap")).await, "a forced removal");
+        assert_error(session.write(note("after a gap")).await, "a forced removal");
     }
     assert_eq!(cluster.words(3).await, ["first", "kept"]);
 }

@@ -55,7 +55,7 @@ async fn no_write_takes_effect_after_one_that_failed() {
         ),
         "{answers:?}"
     );
-    says(session.write(note("c")).await, "an earlier write");
+    assert_error(session.write(note("c")).await, "an earlier write");
     assert_eq!(cluster.words(2).await, ["a", "first"]);
 
     let session = cluster.raft(1).with_timeout(BRIEFLY).session();
@@ -93,7 +93,7 @@ async fn sessions_wait_for_the_last_old_node_and_then_keep_old_nodes_out() {
     let mut old: Introduction = decode(&roster.introduction()).unwrap();
     old.level = 0;
     roster.admit(NodeId(8), &encode_plain(&old)).unwrap();
-    says(
+    assert_error(
         cluster.raft(1).session().write(note("a")).await,
         "n8 was last seen",
     );

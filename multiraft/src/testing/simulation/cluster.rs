@@ -3,7 +3,7 @@
 //! Turns, message deliveries and disk syncs happen only when the simulation requests them.
 
 use super::node::Node;
-use super::referee::{Referee, Watched};
+use super::referee::{CheckedMachine, Referee};
 use super::{Dice, GROUP};
 use crate::node::{Adapter, Machine};
 use crate::testing::survival_suite::Program;
@@ -39,9 +39,9 @@ impl Clock for Time {
     }
 }
 
-struct Clerk(Sender<(u64, Outcome)>);
+struct OutcomeSender(Sender<(u64, Outcome)>);
 
-impl AnswerSink for Clerk {
+impl AnswerSink for OutcomeSender {
     fn answer(&self, number: u64, outcome: Outcome) {
         let _ = self.0.send((number, outcome));
     }
@@ -55,7 +55,7 @@ pub(super) struct Cluster<'a, M> {
     referee: &'a RefCell<Referee<'a, M>>,
     nodes: Vec<Node<'a, M>>,
     time: Time,
-    clerk: Arc<Clerk>,
+    clerk: Arc<OutcomeSender>,
     outcomes: Receiver<(u64, Outcome)>,
     /// The number of the last proposed command.
     number: u64,
@@ -79,7 +79,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
             referee,
             nodes: Vec::new(),
             time: Time(0),
-            clerk: Arc::new(Clerk(clerk)),
+            clerk: Arc::new(OutcomeSender(clerk)),
             outcomes,
             number: 0,
             commands: BTreeMap::new(),
@@ -105,7 +105,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
     }
 
     fn start(&mut self, node: usize, disk: MemDisk) -> Node<'a, M> {
-        let machine = Watched {
+        let machine = CheckedMachine {
             machine: (self.program.machine)(Box::new(MemRows::new(disk.clone()))),
             node: id(node),
             loaded: None,

@@ -1,6 +1,6 @@
 //! A simulated node, which consists of a worker, an in-memory disk and queues of outgoing messages.
 
-use super::referee::Watched;
+use super::referee::CheckedMachine;
 use crate::node::Machine;
 use crate::testing::{MemDisk, MemStorage};
 use crate::{
@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 /// One process of a simulated node, from its start until it crashes.
 pub(super) struct Node<'a, M> {
     pub(super) disk: MemDisk,
-    pub(super) worker: Worker<MemStorage, Wire, Watched<'a, M>>,
+    pub(super) worker: Worker<MemStorage, Wire, CheckedMachine<'a, M>>,
     pub(super) inbox: Inbox,
     pub(super) sender: InboxSender,
     pub(super) frames: Receiver<Outgoing>,
@@ -24,7 +24,7 @@ pub(super) struct Node<'a, M> {
 impl<'a, M: Machine> Node<'a, M> {
     pub(super) fn start(
         disk: MemDisk,
-        machine: Watched<'a, M>,
+        machine: CheckedMachine<'a, M>,
         options: WorkerOptions,
         now: Instant,
     ) -> Self {

@@ -67,7 +67,7 @@ impl<'a, M: Machine> Referee<'a, M> {
     fn answer_to(&mut self, entry: &Entry) -> Bytes {
         if entry.id.index == self.committed().next() {
             let answer = apply(&mut self.undisturbed, entry);
-            let found = look(&mut self.undisturbed, &self.program.queries);
+            let found = evaluate(&mut self.undisturbed, &self.program.queries);
             self.log.push((entry.clone(), answer, found));
         }
         let (logged, answer, _) = &self.log[entry.id.index.0 as usize - 1];
@@ -83,14 +83,14 @@ impl<'a, M: Machine> Referee<'a, M> {
         (0..REPLAYS).all(|_| {
             let mut again = fresh(self.program);
             self.log.iter().all(|(entry, answer, found)| {
-                apply(&mut again, entry) == *answer && look(&mut again, &self.program.queries) == *found
+                apply(&mut again, entry) == *answer && evaluate(&mut again, &self.program.queries) == *found
             })
         })
     }
 }
 
 /// A wrapper around a replica's machine that compares all its answers and states with the reference machine.
-pub(super) struct Watched<'a, M> {
+pub(super) struct CheckedMachine<'a, M> {
     pub(super) machine: Adapter<M>,
     pub(super) node: NodeId,
     /// The source from which the state was last loaded (a checkpoint or a snapshot), for failure messages.
@@ -98,11 +98,11 @@ pub(super) struct Watched<'a, M> {
     pub(super) referee: &'a RefCell<Referee<'a, M>>,
 }
 
-impl<M: Machine> Watched<'_, M> {
+impl<M: Machine> CheckedMachine<'_, M> {
     fn compare(&mut self, index: Index) {
         self.referee.borrow_mut().counts.compared += 1;
         let referee = self.referee.borrow();
-        let found = look(&mut self.machine, &referee.program.queries);
+        let found = evaluate(&mut self.machine, &referee.program.queries);
         let (_, _, right) = &referee.log[index.0 as usize - 1];
         for (number, pair) in found.iter().zip(right).enumerate() {
             if let (Queried::Answer(found), Queried::Answer(right)) = pair
@@ -136,7 +136,7 @@ impl<M: Machine> Watched<'_, M> {
     }
 }
 
-impl<M: Machine> StateMachine for Watched<'_, M> {
+impl<M: Machine> StateMachine for CheckedMachine<'_, M> {
     fn apply(&mut self, _group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         for entry in entries {
             let right = self.referee.borrow_mut().answer_to(entry);
@@ -195,7 +195,7 @@ fn apply(machine: &mut impl StateMachine, entry: &Entry) -> Bytes {
 }
 
 /// Evaluates `queries` at the group's own clock, so that none of them needs the clock to advance.
-fn look(machine: &mut impl StateMachine, queries: &[Bytes]) -> Vec<Queried> {
+fn evaluate(machine: &mut impl StateMachine, queries: &[Bytes]) -> Vec<Queried> {
     let clock = machine.clock(GROUP);
     queries
         .iter()

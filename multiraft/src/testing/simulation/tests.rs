@@ -137,7 +137,7 @@ fn every_seed_finds_every_bug_and_names_its_cause() {
 }
 
 #[test]
-fn a_run_that_saw_nothing_fails() {
+fn a_run_without_observations_fails() {
     assert!(failure(|| with(Bug::None).run([])).contains("proves nothing"));
 }
 

@@ -157,9 +157,9 @@ fn queries_that_show_nothing_are_refused() {
 }
 
 /// A faulty `Rows` wrapper that ignores deletions.
-struct Hoard(Box<dyn Rows>);
+struct NonDeletingRows(Box<dyn Rows>);
 
-impl Rows for Hoard {
+impl Rows for NonDeletingRows {
     fn get(&self, group: GroupId, key: &[u8]) -> Option<Bytes> {
         self.0.get(group, key)
     }
@@ -190,7 +190,7 @@ impl Rows for Hoard {
 #[test]
 fn a_piece_that_is_left_of_a_larger_state_is_caught() {
     let sound = Program::typed(|_| Ledger::new(false), |number| number, [()]);
-    let machine = Box::new(move |rows| (sound.machine)(Box::new(Hoard(rows))));
+    let machine = Box::new(move |rows| (sound.machine)(Box::new(NonDeletingRows(rows))));
     let words = failure(|| run_all(&Program { machine, ..sound }));
     assert!(words.contains("cannot be loaded"), "{words}");
 }

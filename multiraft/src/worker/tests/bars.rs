@@ -19,7 +19,7 @@ impl Trio {
 }
 
 #[test]
-fn x1_a_barred_leader_answers_who_waits_and_the_others_go_on_without_it() {
+fn x1_a_barred_leader_answers_pending_requests_and_the_group_continues() {
     let mut trio = Trio::led_by_first(1);
     let before = trio.propose(0, GROUP, Tally::add(1));
     trio.settle();
@@ -49,7 +49,7 @@ fn x1_a_barred_leader_answers_who_waits_and_the_others_go_on_without_it() {
 }
 
 #[test]
-fn x2_it_is_barred_after_a_restart_once_a_checkpoint_says_so() {
+fn x2_a_bar_survives_a_restart_once_it_is_checkpointed() {
     let mut trio = Trio::led_by_first(1);
     trio.propose(0, GROUP, Tally::add(1));
     trio.settle();
@@ -80,7 +80,7 @@ fn x3_a_barred_replica_that_was_removed_ends_and_another_one_takes_its_place() {
             group: GROUP,
             changes: vec![change],
             ticket: Ticket {
-                sink: Arc::<Clerk>::default(),
+                sink: Arc::<OutcomeSink>::default(),
                 number: 0,
             },
         })

@@ -6,7 +6,7 @@
 //!
 //! Set `FLOTILLA_CHAOS_SEED=n` to run seed `n`, or `FLOTILLA_CHAOS_SEEDS=n` to run `n` seeds.
 
-use super::snapshots::Fate;
+use super::snapshots::StreamFault;
 use super::*;
 use crate::bulk::{BulkOutcome, BulkSource};
 use crate::receiving::{Incoming, Question, Snapshots};
@@ -235,7 +235,9 @@ impl Chaos {
                 self.trio.nodes[node].disk.commit_checkpoint();
             }
             2..=3 if self.trio.bulks(node) > 0 => {
-                let fate = self.dice.of(&[Fate::Arrive, Fate::Arrive, Fate::LoseTheRest]);
+                let fate =
+                    self.dice
+                        .of(&[StreamFault::Arrive, StreamFault::Arrive, StreamFault::LoseTheRest]);
                 self.trio.carry_along(node, fate);
             }
             2..=3 => self.trio.hanging = self.some(node),
@@ -278,7 +280,7 @@ impl Chaos {
             self.trio.pass(Duration::from_millis(100));
             for node in 0..NODES {
                 while self.trio.bulks(node) > 0 {
-                    self.trio.carry_along(node, Fate::Arrive);
+                    self.trio.carry_along(node, StreamFault::Arrive);
                 }
             }
         }
@@ -290,7 +292,7 @@ impl Chaos {
 
 /// Transfers snapshots on the test's own thread, so that a seed always reproduces the same run.
 impl Trio {
-    fn carry_along(&mut self, node: usize, fate: Fate) {
+    fn carry_along(&mut self, node: usize, fate: StreamFault) {
         let bulk = self.nodes[node].wire.bulks.lock().unwrap().remove(0);
         let to = &self.nodes[bulk.to.0 as usize - 1];
         let sender = to.sender.clone();
@@ -308,13 +310,18 @@ impl Trio {
         self.settle();
     }
 
-    fn feed(&mut self, mut to: Incoming, from: &mut dyn BulkSource, fate: Fate) -> Result<Bytes, String> {
+    fn feed(
+        &mut self,
+        mut to: Incoming,
+        from: &mut dyn BulkSource,
+        fate: StreamFault,
+    ) -> Result<Bytes, String> {
         while let Some(piece) = from.next()? {
             if let Some(question) = to.take(piece)? {
                 self.answer_to(&question)?;
                 to.welcome()?;
             }
-            if fate == Fate::LoseTheRest {
+            if fate == StreamFault::LoseTheRest {
                 return Err("cut".to_owned());
             }
         }
@@ -372,7 +379,7 @@ fn run_seed(seed: u64, run: fn(u64) -> Counters) -> Counters {
 }
 
 #[test]
-fn nobody_ends_because_another_nodes_disk_went_back() {
+fn no_worker_stops_because_the_disk_of_a_peer_was_rolled_back() {
     let lapses: u64 = seeds(SEEDS / 3)
         .map(|seed| run_seed(seed, run_forgetfully).lapses)
         .sum();
@@ -380,7 +387,7 @@ fn nobody_ends_because_another_nodes_disk_went_back() {
 }
 
 #[test]
-fn whatever_happens_nobody_panics_and_everybody_is_answered() {
+fn random_faults_cause_no_panic_and_every_request_is_answered() {
     let seeds = seeds(SEEDS);
     let mut totals = [0; 5];
     for seed in seeds.clone().chain(FOUND) {

@@ -15,7 +15,7 @@ impl Trio {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_hands_over_and_everyone_is_answered() {
+fn a_leader_whose_disk_hangs_hands_over_and_answers_all_requests() {
     let mut trio = Trio::led_by_first(1);
     trio.hanging = vec![0];
     let write = trio.propose(0, GROUP, Tally::add(1));
@@ -49,7 +49,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_everyone_is_answered() {
 }
 
 #[test]
-fn a_disk_that_moves_for_others_does_not_hang() {
+fn a_disk_that_completes_writes_of_other_groups_does_not_count_as_hung() {
     let mut trio = Trio::led_by_first(20);
     trio.hanging = vec![0];
     // The disk completes one batch per second, each for a different group, so the last groups wait for twenty
@@ -66,7 +66,7 @@ fn a_disk_that_moves_for_others_does_not_hang() {
 }
 
 #[test]
-fn a_disk_with_hundreds_of_leaders_hands_them_over_bit_by_bit_and_to_everybody() {
+fn hundreds_of_leaders_on_a_hanging_disk_move_gradually_to_all_peers() {
     let groups = 400;
     let mut trio = Trio::led_by_first(groups);
     trio.hanging = vec![0];
@@ -96,7 +96,7 @@ fn a_disk_with_hundreds_of_leaders_hands_them_over_bit_by_bit_and_to_everybody()
 }
 
 #[test]
-fn groups_at_rest_stay_until_they_are_asked_and_then_hand_over_at_once() {
+fn quiescent_groups_hand_over_at_their_first_request() {
     let mut options = WorkerOptions::default();
     options.replica.rests = true;
     let mut trio = Trio::with_options(2, options);

@@ -1,7 +1,7 @@
 //! Tests the creation and destruction of replicas through notices from other nodes (rules R1 to R9 of
 //! `worker::lifecycle`).
 
-use super::snapshots::Fate;
+use super::snapshots::StreamFault;
 use super::*;
 use crate::limits::STATELESS_PATIENCE;
 use crate::storage::Split;
@@ -70,19 +70,19 @@ fn heartbeat(to: ReplicaId) -> Message1 {
 type Message1 = (ReplicaId, ReplicaId, u64, Message);
 
 impl Trio {
-    fn lives(&self, node: usize) -> Option<ReplicaId> {
+    fn replica_on(&self, node: usize) -> Option<ReplicaId> {
         self.nodes[node].worker.status(GROUP).map(|status| status.id)
     }
 
     /// Delivers `notice` from node 1 to node 3, and runs a turn there.
-    fn tell(&mut self, notice: Notice) {
+    fn deliver_notice(&mut self, notice: Notice) {
         let (from, notices) = (NodeId(1), vec![notice]);
         self.nodes[2].sender.push(Event::Notices { from, notices });
         self.turn(2);
     }
 
     /// Delivers a Raft message to node 3 from the node that hosts its sender.
-    fn hear(&mut self, message: Message1) {
+    fn deliver_message(&mut self, message: Message1) {
         let (from, to, term, message) = message;
         let node = NodeId(from.0 % 10);
         let envelope = Envelope {
@@ -100,7 +100,7 @@ impl Trio {
     }
 
     /// Takes the notices and messages that node 3 has sent since the last call.
-    fn said(&mut self) -> (Vec<Notice>, Vec<Message>) {
+    fn take_sent(&mut self) -> (Vec<Notice>, Vec<Message>) {
         let frames = std::mem::take(&mut *self.nodes[2].wire.frames.lock().unwrap());
         let contents = frames
             .iter()
@@ -148,7 +148,7 @@ impl Trio {
     }
 
     fn assert_ended(&self, replica: ReplicaId) {
-        assert_eq!(self.lives(2), None);
+        assert_eq!(self.replica_on(2), None);
         assert!(
             self.nodes[2].disk.restore().is_empty(),
             "nothing is left on its disk"
@@ -162,7 +162,7 @@ fn r2_r3_a_member_is_made_by_a_message_and_gets_its_state_by_a_snapshot_even_of_
     let mut trio = founded();
     trio.order(&[MemberChange::Add(id(3), NodeId(3))]);
     trio.pass(Duration::from_millis(300));
-    assert_eq!(trio.lives(2), Some(id(3)));
+    assert_eq!(trio.replica_on(2), Some(id(3)));
     assert_eq!(
         trio.status(2, GROUP).last,
         EntryId::ZERO,
@@ -189,7 +189,7 @@ impl Trio {
         for _ in 0..150 {
             self.pass(Duration::from_millis(10));
             if self.bulks(0) > 0 {
-                let stream = self.carry(0, Fate::Arrive);
+                let stream = self.carry(0, StreamFault::Arrive);
                 self.settle_with(stream);
             }
         }
@@ -197,17 +197,17 @@ impl Trio {
 }
 
 #[test]
-fn r2_nothing_is_made_where_the_machine_says_no_and_nothing_by_a_bare_message() {
+fn r2_a_replica_is_created_only_by_a_contact_that_the_machine_accepts() {
     let mut trio = founded();
-    trio.hear(vote(id(1), id(3)));
-    trio.hear(heartbeat(id(3)));
-    assert_eq!(trio.lives(2), None);
+    trio.deliver_message(vote(id(1), id(3)));
+    trio.deliver_message(heartbeat(id(3)));
+    assert_eq!(trio.replica_on(2), None);
     let absent = Saying::Absent { lowest: ReplicaId(0) };
-    let (notices, _) = trio.said();
+    let (notices, _) = trio.take_sent();
     assert!(notices.iter().all(|notice| notice.saying == absent) && notices.len() == 2);
     trio.nodes[2].worker.machine.refuse_newcomers();
-    trio.tell(contact(id(3)));
-    assert_eq!(trio.lives(2), None);
+    trio.deliver_notice(contact(id(3)));
+    assert_eq!(trio.replica_on(2), None);
     assert_eq!(trio.counters(2).creations_refused, 1);
     assert_eq!(trio.nodes[2].disk.queued(), 0);
 }
@@ -216,32 +216,32 @@ fn r2_nothing_is_made_where_the_machine_says_no_and_nothing_by_a_bare_message() 
 fn r3_a_replica_without_state_votes_once_its_vote_is_durable() {
     let mut trio = founded();
     trio.cut_off = vec![2];
-    trio.tell(contact(id(3)));
-    trio.hear(vote(id(1), id(3)));
-    assert_eq!(trio.said().1, []);
+    trio.deliver_notice(contact(id(3)));
+    trio.deliver_message(vote(id(1), id(3)));
+    assert_eq!(trio.take_sent().1, []);
     trio.nodes[2].disk.sync();
-    assert_eq!(trio.said().1, [Message::VoteReply { granted: true }]);
+    assert_eq!(trio.take_sent().1, [Message::VoteReply { granted: true }]);
 }
 
 #[test]
-fn r4_a_replica_without_state_rests_when_nobody_speaks_to_it_and_never_votes_twice() {
+fn r4_an_idle_uninitialized_replica_becomes_dormant_and_never_votes_twice() {
     let mut trio = founded();
     trio.cut_off = vec![2];
-    trio.tell(contact(id(3)));
-    trio.hear(vote(id(1), id(3)));
+    trio.deliver_notice(contact(id(3)));
+    trio.deliver_message(vote(id(1), id(3)));
     trio.settle();
     trio.clock.now.set(trio.clock.now.get() + 61_000_000_000);
     trio.turn(2);
-    assert_eq!(trio.lives(2), None, "it rests");
-    trio.said();
+    assert_eq!(trio.replica_on(2), None, "it rests");
+    trio.take_sent();
     for life in 0..2 {
-        trio.hear(vote(id(2), id(3)));
-        assert_eq!(trio.lives(2), Some(id(3)), "it is spoken to again: {life}");
+        trio.deliver_message(vote(id(2), id(3)));
+        assert_eq!(trio.replica_on(2), Some(id(3)), "it is spoken to again: {life}");
         trio.settle_alone();
-        assert_eq!(trio.said().1, [Message::VoteReply { granted: false }]);
+        assert_eq!(trio.take_sent().1, [Message::VoteReply { granted: false }]);
         trio.crash(2);
         trio.turn(2);
-        assert_eq!(trio.lives(2), None, "a start wakes nobody");
+        assert_eq!(trio.replica_on(2), None, "a start wakes nobody");
     }
 }
 
@@ -253,11 +253,11 @@ impl Trio {
 }
 
 #[test]
-fn r3_a_birth_takes_the_place_of_one_without_state_and_keeps_its_vote() {
+fn r3_a_creation_replaces_an_uninitialized_replica_and_keeps_its_vote() {
     let mut trio = founded();
     trio.cut_off = vec![2];
-    trio.tell(contact(id(3)));
-    trio.hear(vote(id(1), id(3)));
+    trio.deliver_notice(contact(id(3)));
+    trio.deliver_message(vote(id(1), id(3)));
     trio.settle_alone();
     let order = Control::Create(Box::new(birth(GROUP, 2)));
     trio.nodes[2].sender.push(Event::Control(order));
@@ -270,12 +270,12 @@ fn r3_a_birth_takes_the_place_of_one_without_state_and_keeps_its_vote() {
 }
 
 #[test]
-fn r5_r8_who_left_is_told_by_the_leader_until_it_is_known_to_be_gone() {
+fn r5_r8_the_leader_notifies_a_removed_replica_until_it_confirms() {
     let mut trio = grown();
     trio.cut_off = vec![2];
     trio.order(&[MemberChange::Remove(id(3))]);
     trio.pass(Duration::from_secs(3));
-    assert_eq!(trio.lives(2), Some(id(3)), "it has heard of nothing");
+    assert_eq!(trio.replica_on(2), Some(id(3)), "it has heard of nothing");
     assert_eq!(trio.counters(0).removals_confirmed, 0);
     trio.cut_off.clear();
     trio.pass(Duration::from_secs(6));
@@ -288,20 +288,20 @@ fn r5_r8_who_left_is_told_by_the_leader_until_it_is_known_to_be_gone() {
 }
 
 #[test]
-fn r5_a_removal_that_is_only_appended_ends_nobody() {
+fn r5_an_uncommitted_removal_deletes_no_replica() {
     let mut trio = Trio::led_by_first(1);
     trio.cut_off = vec![1, 2];
     trio.order(&[MemberChange::Remove(id(1))]);
     trio.pass(Duration::from_millis(300));
     assert!(trio.status(0, GROUP).membership.is_joint());
-    assert_eq!(trio.lives(0), Some(id(1)));
+    assert_eq!(trio.replica_on(0), Some(id(1)));
     trio.cut_off.clear();
     trio.pass(Duration::from_secs(3));
-    assert!(trio.lives(0).is_none() || !trio.status(0, GROUP).membership.is_joint());
+    assert!(trio.replica_on(0).is_none() || !trio.status(0, GROUP).membership.is_joint());
 }
 
 #[test]
-fn r6_a_voter_that_nobody_remembers_is_told_when_it_asks_for_votes() {
+fn r6_a_forgotten_voter_learns_of_its_removal_when_it_campaigns() {
     let mut trio = Trio::led_by_first(1);
     trio.propose(0, GROUP, Tally::add(1));
     trio.settle();
@@ -315,7 +315,7 @@ fn r6_a_voter_that_nobody_remembers_is_told_when_it_asks_for_votes() {
 }
 
 #[test]
-fn r6_a_learner_that_nobody_remembers_asks() {
+fn r6_a_forgotten_learner_asks_whether_it_was_removed() {
     let mut trio = grown();
     trio.cut_off = vec![2];
     trio.order(&[MemberChange::Remove(id(3))]);
@@ -327,13 +327,13 @@ fn r6_a_learner_that_nobody_remembers_asks() {
 }
 
 #[test]
-fn r6_who_left_before_it_heard_that_it_was_added_asks() {
+fn r6_a_replica_removed_before_it_learned_of_its_addition_asks_its_peers() {
     let mut trio = founded();
     trio.checkpoint(0);
     trio.order(&[MemberChange::Add(id(3), NodeId(3))]);
     trio.pass(Duration::from_millis(300));
     trio.cut_off = vec![2];
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     trio.settle_with(stream);
     assert_eq!(trio.counters(2).snapshots_installed, 1);
     assert!(!trio.status(2, GROUP).membership.nodes.contains_key(&id(3)));
@@ -368,7 +368,7 @@ impl Trio {
 }
 
 #[test]
-fn r6_who_may_have_been_added_since_is_not_told_that_it_is_gone() {
+fn r6_a_replica_that_may_have_been_added_later_gets_no_removal_notice() {
     let mut trio = founded();
     trio.cut_off = vec![2];
     for (last, is_told) in [(EntryId::new(1, 99), false), (EntryId::new(1, 1), true)] {
@@ -394,88 +394,88 @@ fn r6_who_may_have_been_added_since_is_not_told_that_it_is_gone() {
 }
 
 #[test]
-fn r1_what_comes_late_for_one_that_ended_makes_nothing() {
+fn r1_late_messages_do_not_recreate_a_removed_replica() {
     let mut trio = grown();
     trio.order(&[MemberChange::Remove(id(3))]);
     trio.pass(Duration::from_secs(1));
     trio.assert_ended(id(3));
     trio.cut_off = vec![2];
     trio.crash(2);
-    trio.tell(contact(id(3)));
-    trio.hear(vote(id(1), id(3)));
-    assert_eq!(trio.lives(2), None);
+    trio.deliver_notice(contact(id(3)));
+    trio.deliver_message(vote(id(1), id(3)));
+    assert_eq!(trio.replica_on(2), None);
     let lowest = id(4);
-    let (notices, _) = trio.said();
+    let (notices, _) = trio.take_sent();
     let absent = |notice: &Notice| notice.saying == Saying::Absent { lowest };
     assert!(notices.len() == 2 && notices.iter().all(absent), "{notices:?}");
     assert_eq!(trio.nodes[2].disk.queued(), 0);
 
-    trio.tell(contact(id(5)));
-    assert_eq!(trio.lives(2), Some(id(5)));
-    trio.tell(contact(id(4)));
-    trio.hear(heartbeat(id(4)));
-    assert_eq!(trio.lives(2), Some(id(5)), "ids go forward");
+    trio.deliver_notice(contact(id(5)));
+    assert_eq!(trio.replica_on(2), Some(id(5)));
+    trio.deliver_notice(contact(id(4)));
+    trio.deliver_message(heartbeat(id(4)));
+    assert_eq!(trio.replica_on(2), Some(id(5)), "ids go forward");
 }
 
 #[test]
 fn r1_r7_a_later_replica_comes_after_the_end_of_the_earlier_one_is_durable() {
     let mut trio = grown();
     trio.cut_off = vec![2];
-    trio.tell(contact(id(4)));
-    trio.tell(contact(id(4)));
-    assert_eq!(trio.lives(2), None, "the tombstone is on its way");
+    trio.deliver_notice(contact(id(4)));
+    trio.deliver_notice(contact(id(4)));
+    assert_eq!(trio.replica_on(2), None, "the tombstone is on its way");
     trio.settle_alone();
     trio.assert_ended(id(3));
-    trio.tell(contact(id(4)));
-    assert_eq!(trio.lives(2), Some(id(4)));
+    trio.deliver_notice(contact(id(4)));
+    assert_eq!(trio.replica_on(2), Some(id(4)));
 }
 
 #[test]
-fn r7_absence_is_told_once_it_is_durable() {
+fn r7_absence_is_reported_once_it_is_durable() {
     let mut trio = grown();
     trio.cut_off = vec![2];
-    trio.said();
-    trio.tell(notice(id(3), Saying::Gone));
-    assert_eq!(trio.lives(2), None);
+    trio.take_sent();
+    trio.deliver_notice(notice(id(3), Saying::Gone));
+    assert_eq!(trio.replica_on(2), None);
     let absent = |(notices, _): &(Vec<Notice>, Vec<Message>)| {
         let lowest = id(4);
         notices
             .iter()
             .any(|notice| notice.saying == Saying::Absent { lowest })
     };
-    let said = trio.said();
+    let said = trio.take_sent();
     assert!(!absent(&said), "{said:?}");
     trio.nodes[2].disk.sync();
-    assert!(absent(&trio.said()));
+    assert!(absent(&trio.take_sent()));
     trio.turn(2);
     trio.assert_ended(id(3));
-    trio.tell(notice(id(3), Saying::Gone));
-    assert!(absent(&trio.said()), "and again, to whoever asks again");
+    trio.deliver_notice(notice(id(3), Saying::Gone));
+    assert!(absent(&trio.take_sent()), "and again, to whoever asks again");
 }
 
 #[test]
-fn r7_one_that_never_came_never_will() {
+fn r7_a_replica_removed_before_its_creation_is_never_created() {
     let mut trio = founded();
     trio.cut_off = vec![2];
-    trio.tell(notice(id(3), Saying::Gone));
+    trio.deliver_notice(notice(id(3), Saying::Gone));
     trio.settle_alone();
-    trio.tell(contact(id(3)));
+    trio.deliver_notice(contact(id(3)));
     trio.assert_ended(id(3));
 }
 
 #[test]
-fn r7_one_that_another_worker_may_have_is_not_buried_here() {
+fn r7_no_tombstone_is_written_for_a_replica_that_another_worker_may_host() {
     let mut trio = founded();
     trio.cut_off = vec![2];
     trio.nodes[2].worker.machine.refuse_newcomers();
-    trio.tell(notice(id(3), Saying::Gone));
+    trio.deliver_notice(notice(id(3), Saying::Gone));
     trio.settle_alone();
-    assert_eq!(trio.said().0, [], "whoever asks will ask the other worker");
+    assert_eq!(trio.take_sent().0, [], "whoever asks will ask the other worker");
     assert!(trio.nodes[2].disk.storage(0).may_bear(GROUP, id(3)));
 }
 
 #[test]
-fn r5_nobody_ends_whom_a_child_needs() {
+fn r5_a_parent_is_not_removed_while_its_child_needs_its_replay() {
     let mut trio = grown();
     trio.cut_off = vec![2];
     let child = Birth {
@@ -490,18 +490,18 @@ fn r5_nobody_ends_whom_a_child_needs() {
     trio.nodes[2].sender.push(order);
     trio.settle_alone();
     for _ in 0..2 {
-        trio.tell(notice(id(3), Saying::Gone));
+        trio.deliver_notice(notice(id(3), Saying::Gone));
         trio.settle_alone();
-        assert_eq!(trio.lives(2), Some(id(3)), "its child is made by its replay");
+        assert_eq!(trio.replica_on(2), Some(id(3)), "its child is made by its replay");
     }
     assert!(trio.nodes[2].disk.commit_checkpoint(), "it asked for one");
     trio.turn(2);
-    trio.tell(notice(id(3), Saying::Gone));
-    assert_eq!(trio.lives(2), None);
+    trio.deliver_notice(notice(id(3), Saying::Gone));
+    assert_eq!(trio.replica_on(2), None);
 }
 
 #[test]
-fn an_end_answers_everyone_who_waits_and_drops_what_comes_back() {
+fn a_removal_answers_pending_requests_and_drops_late_completions() {
     let mut trio = Trio::led_by_first(1);
     trio.cut_off = vec![1, 2];
     let proposed = trio.propose(0, GROUP, Tally::add(1));
@@ -524,23 +524,23 @@ fn an_end_answers_everyone_who_waits_and_drops_what_comes_back() {
     assert_eq!(trio.nodes[0].worker.waiting_bytes(), 0);
     assert!(trio.counters(0).stale_completions > 0, "its write was under way");
     trio.crash(0);
-    assert_eq!(trio.lives(0), None);
+    assert_eq!(trio.replica_on(0), None);
 }
 
 /// An uninitialized replica becomes dormant only once its vote is durable. Until then, its timer must not
 /// keep the worker busy.
 #[test]
-fn a_disk_that_hangs_keeps_nobody_awake() {
+fn an_uninitialized_replica_on_a_hanging_disk_does_not_keep_the_worker_busy() {
     let mut trio = founded();
     (trio.cut_off, trio.hanging) = (vec![2], vec![2]);
-    trio.tell(contact(id(3)));
-    trio.hear(vote(id(1), id(3)));
+    trio.deliver_notice(contact(id(3)));
+    trio.deliver_message(vote(id(1), id(3)));
     // `pass` panics if a timer keeps a worker busy at any step of this period.
     trio.pass(STATELESS_PATIENCE + Duration::from_secs(1));
-    assert_eq!(trio.lives(2), Some(id(3)));
+    assert_eq!(trio.replica_on(2), Some(id(3)));
     trio.hanging.clear();
     trio.pass(STATELESS_PATIENCE);
-    assert_eq!(trio.lives(2), None);
+    assert_eq!(trio.replica_on(2), None);
 }
 
 /// Removes node 3's replica while that node is partitioned, and moves the group from node 1, the only other
@@ -576,7 +576,7 @@ fn left_behind(is_voter: bool, is_barred: bool) -> Trio {
         .sender
         .push(Event::Control(Control::Create(Box::new(moved))));
     trio.pass(Duration::from_secs(1));
-    assert_eq!([trio.lives(0), trio.lives(1)], [None, Some(replica)]);
+    assert_eq!([trio.replica_on(0), trio.replica_on(1)], [None, Some(replica)]);
     trio.cut_off.clear();
     trio
 }

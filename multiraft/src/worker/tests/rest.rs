@@ -49,7 +49,7 @@ impl Trio {
 }
 
 #[test]
-fn groups_without_work_are_neither_visited_nor_heard_also_with_a_node_dead() {
+fn idle_groups_cause_no_visits_or_messages_even_with_a_node_down() {
     let mut trio = at_rest();
     let before = trio.work();
     trio.pass(20 * SECOND);
@@ -62,7 +62,7 @@ fn groups_without_work_are_neither_visited_nor_heard_also_with_a_node_dead() {
 }
 
 #[test]
-fn groups_of_a_dead_node_are_led_again_and_rest_again() {
+fn groups_of_a_failed_node_elect_leaders_and_quiesce_again() {
     let mut trio = at_rest();
     trio.cut_off.push(0);
     trio.pass(2 * SECOND);
@@ -123,7 +123,7 @@ fn the_end_of_a_whole_group_disturbs_no_other() {
 }
 
 #[test]
-fn nobody_rests_with_a_node_that_does_not() {
+fn a_group_does_not_quiesce_if_one_node_disables_quiescence() {
     let mut trio = Trio::with_options(1, options());
     trio.options.replica.rests = false;
     trio.crash(2);
@@ -155,7 +155,7 @@ fn nodes_that_all_have_quiescence_turned_off_exchange_no_beats() {
 /// A returning voter would campaign and thereby wake the quiescent leader. A learner has no vote, so it can
 /// only send `Ask`.
 #[test]
-fn a_learner_that_returns_without_beats_is_heard_by_a_leader_at_rest() {
+fn a_learner_that_returns_without_beats_wakes_a_quiescent_leader() {
     let mut trio = Trio::with_options(1, options());
     trio.lead(0, 1);
     let learner = ReplicaId(GROUP.0 * 10 + 3);

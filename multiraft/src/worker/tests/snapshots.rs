@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 
 /// The fault, if any, that the test network injects into a snapshot stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum StreamFault {
     Arrive,
     LoseTheRest,
 }
@@ -54,7 +54,7 @@ impl Trio {
     }
 
     /// Transfers the oldest stream of `node` on a new thread.
-    pub(super) fn carry(&mut self, node: usize, fate: Fate) -> JoinHandle<()> {
+    pub(super) fn carry(&mut self, node: usize, fate: StreamFault) -> JoinHandle<()> {
         let bulk = self.nodes[node].wire.bulks.lock().unwrap().remove(0);
         let to = &self.nodes[bulk.to.0 as usize - 1];
         let sender = to.sender.clone();
@@ -76,7 +76,7 @@ impl Trio {
                             if let Err(words) = receiver.piece(piece) {
                                 break BulkOutcome::Refused(words);
                             }
-                            if fate == Fate::LoseTheRest {
+                            if fate == StreamFault::LoseTheRest {
                                 break BulkOutcome::Lost("cut".to_owned());
                             }
                         }
@@ -109,7 +109,7 @@ fn a_peer_whose_log_was_cut_comes_back_by_snapshot_and_then_gets_entries() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
     assert_eq!(trio.bulks(0), 1, "one snapshot is ordered");
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     trio.settle_with(stream);
     let proposal = trio.propose(0, GROUP, Tally::add(1));
     trio.pass(Duration::from_millis(300));
@@ -130,24 +130,24 @@ fn a_peer_whose_log_was_cut_comes_back_by_snapshot_and_then_gets_entries() {
 fn a_snapshot_that_breaks_off_leaves_nothing_and_is_sent_again() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
-    let stream = trio.carry(0, Fate::LoseTheRest);
+    let stream = trio.carry(0, StreamFault::LoseTheRest);
     trio.settle_with(stream);
     assert_eq!(trio.counters(0).snapshots_failed, 1);
     assert_eq!(trio.nodes[2].disk.staged(), 0);
     trio.pass(Duration::from_millis(200));
     assert_eq!(trio.bulks(0), 0, "not at once");
     trio.pass(Duration::from_millis(800));
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     trio.settle_with(stream);
     trio.pass(Duration::from_millis(300));
     trio.assert_same(GROUP);
 }
 
 #[test]
-fn a_receiver_that_crashes_before_the_install_is_durable_is_where_it_was() {
+fn a_crash_before_the_install_is_durable_leaves_the_receiver_unchanged() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     // Run until the batch with the installation is submitted. It is never synced.
     while trio.nodes[2].disk.queued() == 0 {
         assert!(!stream.is_finished());
@@ -159,14 +159,14 @@ fn a_receiver_that_crashes_before_the_install_is_durable_is_where_it_was() {
     assert_eq!(trio.counters(0).snapshots_failed, 1, "nobody answers for it");
     assert!(trio.status(2, GROUP).last.index < trio.status(0, GROUP).truncated);
     trio.pass(Duration::from_millis(1_500));
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     trio.settle_with(stream);
     trio.pass(Duration::from_millis(300));
     trio.assert_same(GROUP);
 }
 
 #[test]
-fn a_snapshot_that_is_no_news_is_declined_before_its_bytes_travel() {
+fn a_needless_snapshot_is_declined_before_its_data_is_sent() {
     let mut trio = Trio::with_one_left_behind(1);
     trio.pass(Duration::from_millis(300));
     // Hold the first snapshot stream back, while a second snapshot brings node 2 up to date.
@@ -174,12 +174,12 @@ fn a_snapshot_that_is_no_news_is_declined_before_its_bytes_travel() {
     let order = order_of(&trio);
     trio.nodes[0].worker.shipping.order(order);
     trio.turn(0);
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     trio.settle_with(stream);
     trio.pass(Duration::from_millis(300));
     trio.assert_same(GROUP);
     trio.nodes[0].wire.bulks.lock().unwrap().push(late);
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     trio.settle_with(stream);
     assert_eq!(trio.counters(2).snapshots_declined, 1);
     assert_eq!(trio.counters(2).snapshots_installed, 1);
@@ -204,14 +204,14 @@ fn order_of(trio: &Trio) -> Order {
 }
 
 #[test]
-fn no_more_snapshots_leave_at_a_time_than_may() {
+fn the_number_of_concurrent_snapshots_is_limited() {
     let groups = 5;
     let mut trio = Trio::with_one_left_behind(groups);
     trio.pass(Duration::from_millis(300));
     assert_eq!(trio.nodes[0].worker.snapshots(), (2, 3));
     for _ in 1..=groups {
         assert!((1..=2).contains(&trio.bulks(0)));
-        let stream = trio.carry(0, Fate::Arrive);
+        let stream = trio.carry(0, StreamFault::Arrive);
         trio.settle_with(stream);
     }
     trio.pass(Duration::from_millis(300));

@@ -1,7 +1,7 @@
 //! Tests the creation of groups by splits, including crashes before and after a split (rules B1 to B5 of
 //! `worker::splits`).
 
-use super::snapshots::Fate;
+use super::snapshots::StreamFault;
 use super::*;
 use crate::wire::{Notice, Saying};
 use raft_core::{ChangeRefused, MemberChange};
@@ -22,7 +22,7 @@ impl Trio {
         [GROUP, CHILD].map(|group| self.nodes[node].worker.machine().sum(group))
     }
 
-    fn lives_on(&self, node: usize) -> bool {
+    fn hosts_child(&self, node: usize) -> bool {
         self.nodes[node].worker.status(CHILD).is_some()
     }
 
@@ -52,7 +52,7 @@ fn rich() -> Trio {
 }
 
 #[test]
-fn a_child_begins_to_exist_and_follows_its_parents_leader_at_once() {
+fn a_new_child_follows_its_parents_leader_at_once() {
     let mut trio = rich();
     let before = trio.clock.now.get();
     trio.split(0);
@@ -63,13 +63,13 @@ fn a_child_begins_to_exist_and_follows_its_parents_leader_at_once() {
 }
 
 #[test]
-fn who_is_slow_to_split_is_asked_for_its_vote_again() {
+fn a_replica_that_splits_late_is_asked_for_its_vote_again() {
     let mut trio = rich();
     trio.nodes[2].worker.machine.refuse_newcomers();
     trio.cut_off = vec![1, 2];
     trio.split(0);
     trio.settle();
-    assert!(!trio.lives_on(0), "nobody else has the entry");
+    assert!(!trio.hosts_child(0), "nobody else has the entry");
     trio.cut_off = vec![2];
     trio.pass(Duration::from_secs(1));
     trio.check_child([20, 20]);
@@ -79,7 +79,7 @@ fn who_is_slow_to_split_is_asked_for_its_vote_again() {
 }
 
 #[test]
-fn a_crash_before_the_birth_is_durable_replays_the_split() {
+fn a_crash_before_the_child_is_durable_replays_the_split() {
     let mut trio = rich();
     trio.split(0);
     trio.pass(Duration::from_millis(300));
@@ -113,7 +113,7 @@ fn a_restart_keeps_a_child_back_until_its_parent_has_split_again() {
     (0..NODES).for_each(|node| trio.crash(node));
     trio.settle();
     assert!(
-        (0..NODES).all(|node| trio.sums(node)[0] == 20 && trio.lives_on(node)),
+        (0..NODES).all(|node| trio.sums(node)[0] == 20 && trio.hosts_child(node)),
         "split again"
     );
     trio.pass(Duration::from_secs(2));
@@ -162,7 +162,7 @@ fn a_parent_that_ends_in_the_turn_of_its_split_waits_for_its_child() {
         trio.nodes[2].worker.status(GROUP).is_some(),
         "the child needs its replay"
     );
-    assert!(trio.lives_on(2));
+    assert!(trio.hosts_child(2));
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_replica_without_state_is_the_child_when_its_node_splits_and_keeps_its_vote(
 }
 
 #[test]
-fn no_child_is_born_where_its_replica_is_installing_its_first_snapshot() {
+fn a_split_creates_no_child_whose_replica_is_installing_its_first_snapshot() {
     let mut trio = rich();
     trio.split(0);
     trio.turn(0);
@@ -196,7 +196,7 @@ fn no_child_is_born_where_its_replica_is_installing_its_first_snapshot() {
         trio.pass(Duration::from_millis(10));
     }
     trio.hanging = vec![2];
-    let stream = trio.carry(0, Fate::Arrive);
+    let stream = trio.carry(0, StreamFault::Arrive);
     while trio.nodes[2].worker.groups[&CHILD].installing.is_none() {
         assert!(!stream.is_finished());
         trio.settle();
@@ -213,7 +213,7 @@ fn no_child_is_born_where_its_replica_is_installing_its_first_snapshot() {
 }
 
 #[test]
-fn who_is_told_to_go_while_a_child_needs_its_replay_goes_after_the_next_checkpoint() {
+fn the_removal_of_a_parent_waits_for_the_checkpoint_that_stores_its_child() {
     let mut trio = rich();
     trio.split(0);
     trio.settle();
@@ -239,7 +239,7 @@ fn who_is_told_to_go_while_a_child_needs_its_replay_goes_after_the_next_checkpoi
         trio.nodes[2].worker.status(GROUP).is_none(),
         "nobody said it again"
     );
-    assert!(trio.lives_on(2));
+    assert!(trio.hosts_child(2));
 }
 
 #[test]

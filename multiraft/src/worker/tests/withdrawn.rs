@@ -3,9 +3,9 @@
 use super::*;
 
 /// An answer sink that allows only proposals with an even number, and only in one term.
-struct Selective(Arc<Clerk>, Term);
+struct SelectiveSink(Arc<OutcomeSink>, Term);
 
-impl AnswerSink for Selective {
+impl AnswerSink for SelectiveSink {
     fn answer(&self, number: u64, outcome: Outcome) {
         self.0.answer(number, outcome);
     }
@@ -19,7 +19,7 @@ impl AnswerSink for Selective {
 fn a_withdrawn_proposal_is_refused_and_the_others_keep_their_order() {
     let mut trio = Trio::led_by_first(1);
     let term = trio.status(0, GROUP).hard_state.term;
-    let sink = Arc::new(Selective(Arc::clone(&trio.clerk), term));
+    let sink = Arc::new(SelectiveSink(Arc::clone(&trio.clerk), term));
     for turn in [&[101][..], &[103, 104, 105, 106]] {
         for &number in turn {
             let sink = sink.clone();

@@ -24,17 +24,17 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub struct Cluster {
     client: Client,
     options: ClientOptions,
-    direct: Arc<Mutex<BTreeMap<u64, Direct>>>,
+    direct: Arc<Mutex<BTreeMap<u64, DirectConnection>>>,
 }
 
 /// The direct connection to one node.
-struct Direct {
+struct DirectConnection {
     address: String,
     /// Empty during the dial, and `None` if the dial has failed.
     client: Arc<OnceLock<Option<Client>>>,
 }
 
-impl Direct {
+impl DirectConnection {
     fn client_if_up(&self) -> Option<&Client> {
         self.client.get()?.as_ref().filter(|client| client.is_up())
     }
@@ -73,7 +73,7 @@ impl Cluster {
         }
     }
 
-    fn dial(&self, address: String) -> Direct {
+    fn dial(&self, address: String) -> DirectConnection {
         let options = ClientOptions {
             endpoints: vec![address.clone()],
             ..self.options.clone()
@@ -83,7 +83,7 @@ impl Cluster {
         tokio::spawn(async move {
             let _ = outcome.set(Client::connect(options).await.ok());
         });
-        Direct { address, client }
+        DirectConnection { address, client }
     }
 
     /// Returns the connection for one attempt of a request. The first attempt goes to the `preferred` node if it
@@ -92,7 +92,7 @@ impl Cluster {
         let direct = self.direct();
         let first = preferred.and_then(|node| direct.get(&node)?.client_if_up());
         let given = Some(&self.client).filter(|client| client.is_up());
-        let others = direct.values().filter_map(Direct::client_if_up);
+        let others = direct.values().filter_map(DirectConnection::client_if_up);
         let mut turns = first.into_iter().chain(given).chain(others).cycle();
         turns.nth(attempt).unwrap_or(&self.client).clone()
     }
@@ -151,7 +151,7 @@ impl Cluster {
         self.retry(None, attempt).await
     }
 
-    fn direct(&self) -> MutexGuard<'_, BTreeMap<u64, Direct>> {
+    fn direct(&self) -> MutexGuard<'_, BTreeMap<u64, DirectConnection>> {
         self.direct.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,7 @@
 
 use super::change::{Change, Place, Value};
 use super::runs::{Run, RunReader, Table, TableReader, encode};
-use super::sources::{Merged, Source};
+use super::sources::{MergedSources, Source};
 use crate::Error;
 use bytes::Bytes;
 use flotilla_client::protocol::spans::KeySpan;
@@ -114,7 +114,7 @@ impl Sorter {
 
 /// Merges `sources`, which are ordered from the oldest to the newest, into a new run.
 async fn write_run(sources: Vec<Source>) -> Result<Run, Error> {
-    let (mut merged, mut run) = (Merged::new(sources).await?, Run::new()?);
+    let (mut merged, mut run) = (MergedSources::new(sources).await?, Run::new()?);
     while let Some(first) = merged.next().await? {
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         encode(&first, &mut block);
@@ -156,7 +156,10 @@ mod tests {
     }
 
     async fn read(changes: &Changes, span: &KeySpan) -> Vec<(Bytes, Option<Value>)> {
-        let (mut merged, mut found) = (Merged::new(changes.sources(span)).await.unwrap(), Vec::new());
+        let (mut merged, mut found) = (
+            MergedSources::new(changes.sources(span)).await.unwrap(),
+            Vec::new(),
+        );
         while let Some(change) = merged.next().await.unwrap() {
             found.push((change.key, change.value));
         }
@@ -236,7 +239,7 @@ mod tests {
         }
         let (changes, mut found) = (sorter.finish(), Table::new());
         for (start, end) in [(key(0), Some(key(1))), (key(1), None)] {
-            let mut merged = Merged::new(changes.sources(&KeySpan { start, end }))
+            let mut merged = MergedSources::new(changes.sources(&KeySpan { start, end }))
                 .await
                 .unwrap();
             while let Some(change) = merged.next().await.unwrap() {

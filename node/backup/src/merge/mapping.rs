@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mapping_shrinks_to_what_the_backup_covers() {
+    fn a_mapping_shrinks_to_the_scope_of_the_backup() {
         let covered = renaming(2, "", "cart:").target();
         for (asked, narrowed) in [
             (Mapping::All, Some(renaming(2, "cart:", "cart:"))),

@@ -90,7 +90,7 @@ impl SelectedRecords {
 }
 
 /// The newest change of each key and of each member in several sorted sources.
-pub(super) struct Merged {
+pub(super) struct MergedSources {
     /// The sources from the oldest to the newest, each with the value of its entry in `heads`.
     sources: Vec<(Source, Option<Value>)>,
     /// The next place of each source that has not ended, with the source's index. The top is the least place, and the
@@ -100,10 +100,10 @@ pub(super) struct Merged {
     replaced: Option<(Bytes, usize)>,
 }
 
-impl Merged {
+impl MergedSources {
     /// Starts to merge `sources`, which are ordered from the oldest to the newest.
-    pub(super) async fn new(sources: Vec<Source>) -> Result<Merged> {
-        let mut merged = Merged {
+    pub(super) async fn new(sources: Vec<Source>) -> Result<MergedSources> {
+        let mut merged = MergedSources {
             sources: sources.into_iter().map(|source| (source, None)).collect(),
             heads: BinaryHeap::new(),
             replaced: None,

@@ -41,7 +41,7 @@ async fn records_in_stored_order_come_back_sorted_by_database() {
 }
 
 #[tokio::test]
-async fn the_writer_rejects_what_a_reader_would() {
+async fn the_writer_rejects_unordered_repeated_and_oversized_keys() {
     let fixture = Fixture::new();
     for second in [
         string(0, "b", ""),

@@ -3,7 +3,7 @@
 //! A file is written under a temporary name, synced, and then renamed, so it is never visible in part. Only the
 //! owner can read new files and folders, because they hold the cluster's data.
 
-use super::{Excerpt, Existing, Object, TEMPORARY_PREFIX};
+use super::{Excerpt, Object, OverwritePolicy, TEMPORARY_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::random_tag;
 use crate::task::Task;
@@ -37,13 +37,13 @@ impl Directory {
     }
 
     /// Writes a file. Returns `false` if it exists and is to be kept.
-    pub(super) async fn put(&self, path: &str, content: Bytes, existing: Existing) -> Result<bool> {
+    pub(super) async fn put(&self, path: &str, content: Bytes, existing: OverwritePolicy) -> Result<bool> {
         let depth = path.matches('/').count();
         run("write", self.root.join(path), move |file| {
             let temporary = parent(file).join(format!("{TEMPORARY_PREFIX}{}", random_tag()));
             let written = write(&temporary, &content).and_then(|()| match existing {
-                Existing::Keep => rename_new(&temporary, file),
-                Existing::Replace => fs::rename(&temporary, file).map(|()| true),
+                OverwritePolicy::Keep => rename_new(&temporary, file),
+                OverwritePolicy::Replace => fs::rename(&temporary, file).map(|()| true),
             });
             // After a rename the name is gone. If the removal fails otherwise, `prune` deletes the file later.
             let _ = fs::remove_file(&temporary);

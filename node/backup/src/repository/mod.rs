@@ -59,7 +59,7 @@ enum Storage {
 
 /// The effect of a write on an object that already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Existing {
+enum OverwritePolicy {
     Keep,
     Replace,
 }
@@ -177,7 +177,7 @@ impl Repository {
     /// Fails with `Conflict` if the object exists. In S3, an existing object with the same content counts as
     /// success, because an earlier attempt of this call may have written it. So a lock needs unique content.
     pub async fn put_new(&self, path: &str, content: Bytes) -> Result<()> {
-        match on_storage!(self, put(path, content, Existing::Keep))? {
+        match on_storage!(self, put(path, content, OverwritePolicy::Keep))? {
             true => Ok(()),
             false => Err(Error::new(
                 ErrorKind::Conflict,
@@ -192,7 +192,7 @@ impl Repository {
     ///
     /// Fails if the storage is unreachable or rejects the write.
     pub async fn put(&self, path: &str, content: Bytes) -> Result<()> {
-        on_storage!(self, put(path, content, Existing::Replace)).map(drop)
+        on_storage!(self, put(path, content, OverwritePolicy::Replace)).map(drop)
     }
 
     /// Returns the content of a small object, or `None` if it does not exist.

@@ -32,7 +32,7 @@ pub(super) enum Phase {
 }
 
 /// A span with the name and the state of its fence.
-type Fenced = (KeySpan, String, FenceState);
+type FencedSpan = (KeySpan, String, FenceState);
 
 /// The fence of one restore, as the cluster has reported it.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Fences {
         }
     }
 
-    fn of(mut fenced: Vec<Fenced>, spans: &[KeySpan], target: &str) -> Fences {
+    fn of(mut fenced: Vec<FencedSpan>, spans: &[KeySpan], target: &str) -> Fences {
         fenced.sort_by(|(one, ..), (other, ..)| one.start.cmp(&other.start));
         let name = fenced
             .iter()
@@ -155,7 +155,7 @@ fn joined(parts: &[(KeySpan, FenceState)]) -> Vec<KeySpan> {
     spans
 }
 
-async fn describe(cluster: &Cluster, spans: &[KeySpan]) -> Result<Vec<Fenced>, SpanError> {
+async fn describe(cluster: &Cluster, spans: &[KeySpan]) -> Result<Vec<FencedSpan>, SpanError> {
     let mut fenced = Vec::new();
     for span in spans {
         let segments = cluster.retry(None, async |client| client.segments(span).await);

@@ -108,7 +108,7 @@ mod tests {
 
     /// A newer version must be able to resume or abort a restore that this one has begun.
     #[test]
-    fn the_words_never_change() {
+    fn the_text_of_a_restore_name_never_changes() {
         assert_eq!(
             name(0, b"cart:", b"old:\xff", true).to_string(),
             "backup 20261226T140200.000Z-full-5f3a9c01 into prefix \"old:\\xff\" of database 0, from prefix \"cart:\", \

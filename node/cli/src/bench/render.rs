@@ -187,7 +187,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn reports_look_like_this() {
+    fn reports_match_the_golden_file() {
         let plan = plan("put=9,get=1");
         let mut recorder = Recorder::new(&plan);
         for i in 1..=1000 {

@@ -40,7 +40,7 @@ fn replica(id: u64, role: ReplicaRole) -> ReplicaRow {
     }
 }
 
-fn seen() -> Vec<Seen> {
+fn seen() -> Vec<MemberDetails> {
     let load = LoadRow {
         range: 2,
         reads: 30_000,
@@ -49,7 +49,7 @@ fn seen() -> Vec<Seen> {
         unsplit: "82 % of its requests are for the key \"k\"".to_owned(),
         ..LoadRow::default()
     };
-    let seen = |node, replica, verdict: Option<AuditVerdict>| Seen {
+    let seen = |node, replica, verdict: Option<AuditVerdict>| MemberDetails {
         node,
         audit: verdict.map(|verdict| AuditRow {
             range: 2,
@@ -69,8 +69,8 @@ fn seen() -> Vec<Seen> {
     ]
 }
 
-fn looked(own: Result<Status, String>) -> Looked {
-    Looked {
+fn node_details(own: Result<Status, String>) -> NodeDetails {
+    NodeDetails {
         row: NodeRow {
             id: 1,
             address: "a:7400".to_owned(),
@@ -82,7 +82,7 @@ fn looked(own: Result<Status, String>) -> Looked {
 }
 
 #[test]
-fn details_look_like_this() {
+fn details_match_the_golden_file() {
     let status = Status {
         version: "0.1.0".to_owned(),
         ready: true,
@@ -91,7 +91,10 @@ fn details_look_like_this() {
     };
     let ranges = [range(2, "", Some("m")), range(3, "m", None)];
     let found = [b"a", b"m"].map(|key| (&key[..], holder(&ranges, key)));
-    let looked = [looked(Ok(status)), looked(Err("timed out".to_owned()))];
+    let looked = [
+        node_details(Ok(status)),
+        node_details(Err("timed out".to_owned())),
+    ];
     let frozen = FrozenRange {
         range: 2,
         into: 7,

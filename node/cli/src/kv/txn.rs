@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_look_like_this() {
+    fn outcomes_match_the_golden_file() {
         let plan = parse("if-absent a if-version b 3 get a get b incr c 1").unwrap();
         let mut outcome = TransactionOutcome::default();
         let value = "two\nlines".into();

@@ -127,7 +127,7 @@ mod tests {
     use crate::user::rules;
 
     #[test]
-    fn results_look_like_this() {
+    fn output_matches_the_golden_file() {
         let (mut app, mut oncall) = (User::default(), User::default());
         rules::apply(
             &mut app,

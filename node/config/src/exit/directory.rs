@@ -71,27 +71,27 @@ fn type_of(directory: &Path) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn told(error: io::Error) -> (Code, String) {
+    fn failure_for(error: io::Error) -> (Code, String) {
         let failure = refused(Path::new("/"), "open".to_owned(), &error);
         (failure.code, failure.hint.unwrap())
     }
 
     #[test]
-    fn only_a_disk_that_fails_is_called_so() {
-        let (code, hint) = told(ErrorKind::PermissionDenied.into());
+    fn only_io_failures_are_reported_as_a_failing_disk() {
+        let (code, hint) = failure_for(ErrorKind::PermissionDenied.into());
         assert!(code == Code::Configuration && hint.contains("chown"), "{hint}");
         for lacking in [Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOLCK] {
-            let (code, hint) = told(lacking.into());
+            let (code, hint) = failure_for(lacking.into());
             let kind = type_of(Path::new("/")).unwrap();
             let named = format!("the file system under / ({kind}) does not support this operation");
             assert!(code == Code::Configuration && hint.starts_with(&named), "{hint}");
         }
-        let (code, hint) = told(ErrorKind::StorageFull.into());
+        let (code, hint) = failure_for(ErrorKind::StorageFull.into());
         assert!(
             code == Code::WriteFailed && hint.contains("free up space"),
             "{hint}"
         );
-        let (code, hint) = told(Errno::IO.into());
+        let (code, hint) = failure_for(Errno::IO.into());
         assert!(code == Code::WriteFailed && hint.contains("health"), "{hint}");
     }
 }

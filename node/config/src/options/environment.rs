@@ -32,7 +32,7 @@ pub fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) 
     let named = texts.filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?.to_owned(), value)));
     let unknown = named.filter(|(name, value)| !is_known(name) && !is_of_kubernetes(name, value));
     unknown
-        .map(|(name, _)| match meant(&name) {
+        .map(|(name, _)| match suggestion(&name) {
             Some(near) => format!("{PREFIX}{name} has no effect: did you mean {near}?"),
             None => format!(
                 "{PREFIX}{name} has no effect: docs/reference/config.md lists the variables of all options"
@@ -64,7 +64,7 @@ fn is_of_kubernetes(name: &str, value: &str) -> bool {
 
 /// Suggests the variable that the user probably meant: a command-line variable within a few edits of `name`,
 /// or else the variable of the option with the most similar key.
-fn meant(name: &str) -> Option<String> {
+fn suggestion(name: &str) -> Option<String> {
     let of_commands = OF_COMMANDS.iter().map(|known| (edits(name, known), *known)).min();
     let near = of_commands.filter(|(edits, _)| *edits <= 1 + name.len() / 8);
     let option = || TABLE.iter().find(|spec| Some(spec.key) == nearest(name));
@@ -76,12 +76,12 @@ fn meant(name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn said(name: &str, value: &str) -> Vec<String> {
+    fn warnings_for(name: &str, value: &str) -> Vec<String> {
         unknown_variables(std::iter::once((name.into(), value.into())))
     }
 
     #[test]
-    fn a_mistyped_variable_is_named_with_what_was_meant() {
+    fn a_mistyped_variable_is_reported_with_a_suggestion() {
         for (wrong, right) in [
             ("FLOTILLA_RESP_ALLOWFLUSH", "FLOTILLA_RESP_ALLOW_FLUSH"),
             ("FLOTILLA_DATADIR", "FLOTILLA_DATA_DIR"),
@@ -89,13 +89,13 @@ mod tests {
             ("FLOTILLA_ENDPOINT", "FLOTILLA_ENDPOINTS"),
         ] {
             let expected = format!("{wrong} has no effect: did you mean {right}?");
-            assert_eq!(said(wrong, "x"), [expected]);
+            assert_eq!(warnings_for(wrong, "x"), [expected]);
         }
-        assert!(said("FLOTILLA_COLOUR", "x")[0].contains("docs/reference/config.md"));
+        assert!(warnings_for("FLOTILLA_COLOUR", "x")[0].contains("docs/reference/config.md"));
     }
 
     #[test]
-    fn what_somebody_reads_or_another_program_sets_is_no_mistake() {
+    fn known_variables_and_those_of_other_programs_cause_no_warning() {
         for (name, value) in [
             ("FLOTILLA_RESP_ALLOW_FLUSH", "true"),
             ("FLOTILLA_ENDPOINTS", "a:1"),
@@ -106,10 +106,10 @@ mod tests {
             ("FLOTILLA_RESP_PORT", "tcp://10.0.0.1:6380"),
             ("FLOTILLA_PORT_7400_UDP_ADDR", "10.0.0.1"),
         ] {
-            assert_eq!(said(name, value), [""; 0], "{name}");
+            assert_eq!(warnings_for(name, value), [""; 0], "{name}");
         }
         assert_eq!(
-            said("FLOTILLA_RESP_PORT", "6380").len(),
+            warnings_for("FLOTILLA_RESP_PORT", "6380").len(),
             1,
             "somebody means a port"
         );

@@ -1,12 +1,12 @@
 //! Parses the TOML configuration file. Records the line of every value, and rejects unknown keys.
 
 use super::table::{find, nearest, nearest_table};
-use super::{ConfigError, Origin, Said, TABLE};
+use super::{ConfigError, Origin, RawValue, TABLE};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// Returns all option values in the TOML document `text`. `path` names the file in errors and origins.
-pub(super) fn read(path: &str, text: &str) -> Result<Vec<Said>, ConfigError> {
+pub(super) fn read(path: &str, text: &str) -> Result<Vec<RawValue>, ConfigError> {
     let file = File { path, text };
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
@@ -40,14 +40,14 @@ impl File<'_> {
         }
     }
 
-    fn walk(&self, prefix: &str, table: &DeTable<'_>, said: &mut Vec<Said>) -> Result<(), ConfigError> {
+    fn walk(&self, prefix: &str, table: &DeTable<'_>, said: &mut Vec<RawValue>) -> Result<(), ConfigError> {
         for (name, value) in table {
             let key = format!("{prefix}{}", name.get_ref());
             let at = name.span().start;
             match (find(&key), value.get_ref()) {
                 (Some(spec), _) => {
                     let text = self.scalar(&key, value)?;
-                    said.push(Said {
+                    said.push(RawValue {
                         spec,
                         text,
                         origin: self.origin(at),

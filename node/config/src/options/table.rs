@@ -845,7 +845,7 @@ mod tests {
     }
 
     #[test]
-    fn near_misses_are_understood() {
+    fn near_misses_get_a_suggestion() {
         assert_eq!(nearest("listen.quick"), Some("listen.quic"));
         assert_eq!(nearest("data-dir"), Some("data_dir"));
         assert_eq!(nearest("password"), Some("resp.password"));

@@ -69,7 +69,7 @@ fn flags_beat_environment_beats_file_beats_defaults() {
 }
 
 #[test]
-fn a_blank_variable_says_nothing() {
+fn a_blank_variable_is_ignored() {
     let env = |name: &str| match name {
         "FLOTILLA_WORKERS" | "FLOTILLA_RESP_PASSWORD" => Some(String::new()),
         "FLOTILLA_LISTEN_QUIC" => Some("  ".to_string()),
@@ -180,7 +180,7 @@ fn toml_errors_and_wrong_types_name_the_line() {
 }
 
 #[test]
-fn an_empty_password_is_told_apart_from_none() {
+fn an_empty_password_is_rejected() {
     let (text, hint) = refused("[resp]\npassword = \"\"\n");
     assert_eq!(
         text,
@@ -288,7 +288,7 @@ fn tls_options_without_an_effect_are_rejected() {
 }
 
 #[test]
-fn a_node_must_say_who_it_is() {
+fn a_node_needs_an_id_that_the_initial_cluster_lists() {
     let nobody = resolve(Layers {
         file: None,
         env: NO_ENV,
@@ -373,7 +373,7 @@ fn the_documentation_is_generated() {
 }
 
 #[test]
-fn the_complete_configuration_file_is_generated_and_says_the_defaults() {
+fn the_complete_configuration_file_is_generated_and_holds_the_defaults() {
     let text = stored("flotilla.toml", &toml());
     let meant = |text| {
         from_file(text).map(|options| NodeOptions {
@@ -398,7 +398,7 @@ fn the_examples_of_the_complete_configuration_file_are_taken() {
     let said = file::read("f.toml", &examples.join("\n")).expect("options that there are");
     let without_default = TABLE.iter().filter(|spec| spec.default.is_empty());
     assert_eq!(said.len(), without_default.count());
-    for Said { spec, text, .. } in said {
+    for RawValue { spec, text, .. } in said {
         let taken = (spec.set)(&mut NodeOptions::blank(), &text);
         assert_eq!(taken, Ok(()), "{}", spec.key);
     }

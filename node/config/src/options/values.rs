@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_take_what_other_tools_write() {
+    fn switches_accept_the_usual_spellings_of_booleans() {
         for (text, on) in [
             ("True", true),
             ("FALSE", false),

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_make_it_panic() {
+    fn no_bytes_make_the_parser_panic() {
         let whole = made(2030, 1, 1);
         assert_eq!(valid_until(&CertificateDer::from_slice(b"nonsense")), None);
         for length in 0..whole.len() {

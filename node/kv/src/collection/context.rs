@@ -1,6 +1,6 @@
 //! The keys, the time and the budget of one operation, and the changes that it has saved.
 
-use super::map::{Collection, Stored};
+use super::map::{Collection, StoredCollection};
 use crate::answer::Failure;
 use crate::encoding::Slice;
 use crate::keyspace::applier::check_length;
@@ -40,15 +40,15 @@ impl From<&'static str> for Stop {
 /// The result of an operation.
 pub(crate) type Outcome = Result<Tree, Stop>;
 
-enum Saved {
+enum SavedState {
     Deleted,
     String(Bytes),
-    Collection(Stored),
+    Collection(StoredCollection),
 }
 
 /// The changes that an operation has saved, each with its key and its deadline.
 #[derive(Default)]
-pub(crate) struct SavedChanges(Vec<(Bytes, Option<u64>, Saved)>);
+pub(crate) struct SavedChanges(Vec<(Bytes, Option<u64>, SavedState)>);
 
 impl SavedChanges {
     /// Returns the changes in the order in which they were saved.
@@ -57,9 +57,9 @@ impl SavedChanges {
             key: Slice(key),
             deadline: *deadline,
             content: match saved {
-                Saved::Deleted => Content::Deleted,
-                Saved::String(value) => Content::String(Slice(value)),
-                Saved::Collection(stored) => Content::Collection(stored.change()),
+                SavedState::Deleted => Content::Deleted,
+                SavedState::String(value) => Content::String(Slice(value)),
+                SavedState::Collection(stored) => Content::Collection(stored.change()),
             },
         })
     }
@@ -178,7 +178,9 @@ impl<'c> Context<'c> {
     pub(crate) fn save(&self, collection: Collection<'_>) {
         if collection.is_changed {
             let (key, deadline) = (collection.key.clone(), collection.deadline);
-            let saved = collection.into_stored().map_or(Saved::Deleted, Saved::Collection);
+            let saved = collection
+                .into_stored()
+                .map_or(SavedState::Deleted, SavedState::Collection);
             self.saved.borrow_mut().0.push((key, deadline, saved));
         }
     }
@@ -195,7 +197,7 @@ impl<'c> Context<'c> {
     pub(crate) fn save_string(&self, key: &[u8], value: Bytes, bytes_max: u64) -> Result<(), Stop> {
         check_length(value.len() as u64, bytes_max)?;
         let deadline = self.record(key)?.and_then(|record| record.deadline);
-        let change = (Bytes::copy_from_slice(key), deadline, Saved::String(value));
+        let change = (Bytes::copy_from_slice(key), deadline, SavedState::String(value));
         self.saved.borrow_mut().0.push(change);
         Ok(())
     }

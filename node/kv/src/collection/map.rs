@@ -77,13 +77,13 @@ pub(crate) struct Collection<'c> {
 }
 
 /// A collection in the form in which it is stored.
-pub(super) struct Stored {
+pub(super) struct StoredCollection {
     head: Bytes,
     is_new: bool,
     members: Changes,
 }
 
-impl Stored {
+impl StoredCollection {
     pub(super) fn change(&self) -> CollectionChange<'_> {
         let members = self.members.iter();
         let members = members.map(|(part, value)| (Slice(part), value.as_deref().map(Slice)));
@@ -319,7 +319,7 @@ impl<'c> Collection<'c> {
 
     /// Returns the form in which the collection is stored, or `None` if its key is to be deleted. A collection that
     /// has become large stays so.
-    pub(super) fn into_stored(mut self) -> Option<Stored> {
+    pub(super) fn into_stored(mut self) -> Option<StoredCollection> {
         if self.length == 0 && self.kind != Kind::Stream {
             return None;
         }
@@ -355,7 +355,7 @@ impl<'c> Collection<'c> {
         };
         let head = head::encode(&summary, &body);
         let members = if is_packed { Changes::new() } else { self.changes };
-        Some(Stored {
+        Some(StoredCollection {
             head,
             is_new,
             members,

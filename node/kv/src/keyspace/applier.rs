@@ -30,7 +30,7 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) spans: Option<Rc<Spans>>,
     pub(crate) loaded_spans: Option<Rc<Spans>>,
     /// The changes of the current entry that belong in the history.
-    pub(crate) recorded: Vec<Recorded>,
+    pub(crate) recorded: Vec<RecordedChange>,
     /// The size of the largest change that this batch has added to the history.
     pub(crate) largest_change: u64,
     /// The work on collections that the current entry may still do.
@@ -41,7 +41,7 @@ pub struct Applier<'s, S: State + ?Sized> {
 
 /// A change that the current entry has made. It is stored when the entry ends, so that it does not count against
 /// the size limit of a transaction, which must not depend on feeds.
-pub(crate) struct Recorded {
+pub(crate) struct RecordedChange {
     pub(super) key: Bytes,
     pub(super) version: u64,
     /// The value of the history row.
@@ -115,7 +115,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             // merge may bring the keys back with other deadlines, or not at all.
             let found = self.span.contains(key).then(|| self.find_head(key));
             let found = found.filter(|found| found.stored_deadline == Some(deadline));
-            if found.as_ref().and_then(Found::generation).is_some() && is_locked(self.state, key) {
+            if found.as_ref().and_then(KeyLookup::generation).is_some() && is_locked(self.state, key) {
                 next = next.min(deadline);
                 continue;
             }
@@ -136,29 +136,29 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         self.find_head(key).live.map(|live| live.version)
     }
 
-    pub(crate) fn find(&self, key: &[u8]) -> Found {
+    pub(crate) fn find(&self, key: &[u8]) -> KeyLookup {
         let row = user_row(key);
         let bytes = self.state.get(&row);
-        Found::new(row, bytes.map(whole), self.counters.clock)
+        KeyLookup::new(row, bytes.map(whole), self.counters.clock)
     }
 
     /// Finds a key without loading its whole value, which may be large. The result may hold only a prefix of
     /// the value.
-    pub(crate) fn find_head(&self, key: &[u8]) -> Found {
+    pub(crate) fn find_head(&self, key: &[u8]) -> KeyLookup {
         let row = user_row(key);
         let head = self.state.head(&row);
-        Found::new(row, head, self.counters.clock)
+        KeyLookup::new(row, head, self.counters.clock)
     }
 
     /// Looks up `key`, and reads its whole value only if `is_needed` is set. In either case, the whole row
     /// counts against the limit on the bytes that a transaction may access.
-    pub(crate) fn find_charged(&self, key: &[u8], is_needed: bool) -> Found {
+    pub(crate) fn find_charged(&self, key: &[u8], is_needed: bool) -> KeyLookup {
         if is_needed {
             return self.find(key);
         }
         let row = user_row(key);
         let head = self.state.charged_head(&row);
-        Found::new(row, head, self.counters.clock)
+        KeyLookup::new(row, head, self.counters.clock)
     }
 
     /// Converts `lifetime` to a deadline at the current group clock. `old` is the key's current deadline.
@@ -174,14 +174,14 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     }
 
     /// Writes a value with the given deadline, or deletes the key if that deadline has already passed.
-    pub(crate) fn write_until(&mut self, found: &Found, deadline: Option<u64>, value: &[u8]) {
+    pub(crate) fn write_until(&mut self, found: &KeyLookup, deadline: Option<u64>, value: &[u8]) {
         match deadline {
             Some(deadline) if deadline <= self.counters.clock => self.remove(found),
             deadline => self.write(found, deadline, &[value]),
         }
     }
 
-    pub(crate) fn write(&mut self, found: &Found, deadline: Option<u64>, parts: &[&[u8]]) {
+    pub(crate) fn write(&mut self, found: &KeyLookup, deadline: Option<u64>, parts: &[&[u8]]) {
         debug_assert!(deadline.is_none_or(|deadline| deadline <= DEADLINE_MAX));
         self.record_expiry(found);
         self.counters.version += 1;
@@ -193,7 +193,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Records in the feeds that a key which is about to be written has expired, if it is not purged yet. It would
     /// otherwise seem to have lived until now.
-    pub(super) fn record_expiry(&mut self, found: &Found) {
+    pub(super) fn record_expiry(&mut self, found: &KeyLookup) {
         if found.stored_bytes.is_some() && found.live.is_none() && self.is_in_feed(found.key()) {
             self.counters.version += 1;
             self.record_removal(found.key(), true);
@@ -201,14 +201,14 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     }
 
     /// Replaces a key's row with `record`, which has this `deadline`.
-    pub(super) fn replace(&mut self, found: &Found, deadline: Option<u64>, record: Bytes) {
+    pub(super) fn replace(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
         self.retire(found, deadline);
         self.count(&found.row, weight(&record, record.len()));
         self.state.put(found.row.clone(), record);
     }
 
     /// Finds a key as `find` does, but fails if it holds a collection.
-    pub(crate) fn find_string(&self, key: &[u8]) -> Result<Found, Failure> {
+    pub(crate) fn find_string(&self, key: &[u8]) -> Result<KeyLookup, Failure> {
         self.find(key).into_string()
     }
 
@@ -222,7 +222,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         let row = user_row(key);
         self.count(&row, record.len());
         if let Some(old) = self.state.replace_head(&row, record) {
-            let old = Found::new(row, Some(old), self.counters.clock);
+            let old = KeyLookup::new(row, Some(old), self.counters.clock);
             self.retire(&old, None);
             self.discard_members(&old);
         }
@@ -230,7 +230,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Updates the counters and the deadline index for the replacement of the row `old` by a row with
     /// `deadline`.
-    fn retire(&mut self, old: &Found, deadline: Option<u64>) {
+    fn retire(&mut self, old: &KeyLookup, deadline: Option<u64>) {
         if let Some(bytes) = old.weight() {
             self.uncount(&old.row, bytes);
         }
@@ -239,7 +239,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    pub(crate) fn remove(&mut self, found: &Found) {
+    pub(crate) fn remove(&mut self, found: &KeyLookup) {
         if let Some(bytes) = found.weight() {
             self.counters.version += 1;
             self.discard_members(found);
@@ -250,7 +250,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    fn move_deadline(&mut self, found: &Found, to: Option<u64>) {
+    fn move_deadline(&mut self, found: &KeyLookup, to: Option<u64>) {
         let key = found.key();
         if let Some(old) = found.stored_deadline {
             self.state.delete(&deadline_row(old, key));
@@ -263,7 +263,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 }
 
 /// The result of looking up a key.
-pub(crate) struct Found {
+pub(crate) struct KeyLookup {
     row: Bytes,
     /// The size of the stored row in bytes, even if the key has expired. `None` if no row is stored.
     stored_bytes: Option<usize>,
@@ -281,14 +281,14 @@ fn whole(row: Bytes) -> (Bytes, usize) {
     (row, length)
 }
 
-impl Found {
+impl KeyLookup {
     /// Creates a lookup result from the row key and from `head`, which holds the stored row or a prefix of
     /// it, and the row's full length.
-    pub(crate) fn new(row: Bytes, head: Option<(Bytes, usize)>, clock: u64) -> Found {
+    pub(crate) fn new(row: Bytes, head: Option<(Bytes, usize)>, clock: u64) -> KeyLookup {
         let stored_bytes = head.as_ref().map(|(_, length)| *length);
         let stored =
             head.map(|(bytes, _)| Record::decode(bytes).expect("rows are checked when they are read"));
-        Found {
+        KeyLookup {
             row,
             stored_bytes,
             stored_deadline: stored.as_ref().and_then(|stored| stored.deadline),
@@ -326,7 +326,7 @@ impl Found {
     }
 
     /// Returns the lookup result, or fails if the key holds a collection.
-    pub(crate) fn into_string(self) -> Result<Found, Failure> {
+    pub(crate) fn into_string(self) -> Result<KeyLookup, Failure> {
         match self.live.as_ref().is_some_and(|live| live.is_collection) {
             true => Err(Failure::WrongType),
             false => Ok(self),

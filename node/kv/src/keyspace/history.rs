@@ -14,7 +14,7 @@
 use super::change::CollectionChange;
 use super::segments::Spans;
 use crate::encoding::Slice;
-use crate::keyspace::applier::{Applier, Recorded};
+use crate::keyspace::applier::{Applier, RecordedChange};
 use crate::keyspace::escaped::{self, TERMINATOR};
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
@@ -78,17 +78,17 @@ pub enum Effect<'a> {
 }
 
 /// A decoded index row.
-pub(crate) struct Indexed {
+pub(crate) struct IndexEntry {
     pub(crate) version: u64,
     pub(crate) key: Bytes,
     time_ms: u64,
     pub(crate) size: u64,
 }
 
-impl Indexed {
+impl IndexEntry {
     /// Describes the change whose history row begins with `head` and is `length` bytes long.
-    fn of(key: Bytes, version: u64, head: &[u8], length: usize) -> Indexed {
-        Indexed {
+    fn of(key: Bytes, version: u64, head: &[u8], length: usize) -> IndexEntry {
+        IndexEntry {
             size: (2 * key.len() + length + OVERHEAD_BYTES) as u64,
             time_ms: (&head[1..]).get_u64(),
             version,
@@ -122,7 +122,7 @@ pub(crate) fn history_row(key: &[u8], version: u64) -> Bytes {
 }
 
 /// Decodes the history row of the change that `indexed` describes.
-pub(crate) fn event<'a>(indexed: &'a Indexed, mut row: &'a [u8]) -> Event<'a> {
+pub(crate) fn event<'a>(indexed: &'a IndexEntry, mut row: &'a [u8]) -> Event<'a> {
     let (kind, time_ms) = (row.get_u8(), row.get_u64());
     let deadline = matches!(kind, PUT_WITH_DEADLINE | COLLECTION_WITH_DEADLINE).then(|| row.get_u64());
     Event {
@@ -149,7 +149,7 @@ pub(crate) fn event<'a>(indexed: &'a Indexed, mut row: &'a [u8]) -> Event<'a> {
 pub(crate) fn scan_index<S: State + ?Sized>(
     state: &S,
     version: u64,
-    mut visit: impl FnMut(Indexed) -> ControlFlow<()>,
+    mut visit: impl FnMut(IndexEntry) -> ControlFlow<()>,
 ) {
     let start = [&[INDEX], &version.to_be_bytes()[..]].concat();
     state.scan(
@@ -157,7 +157,7 @@ pub(crate) fn scan_index<S: State + ?Sized>(
         Bound::Excluded(&[INDEX + 1]),
         &mut |row, value| {
             let (mut row, mut value) = (&row[1..], &value[..]);
-            visit(Indexed {
+            visit(IndexEntry {
                 version: row.get_u64(),
                 key: Bytes::copy_from_slice(row),
                 time_ms: value.get_u64(),
@@ -170,9 +170,9 @@ pub(crate) fn scan_index<S: State + ?Sized>(
 /// The changes that an upkeep entry makes to a history.
 enum Step {
     /// Adds these rows to the index. The second field is the history row at which the next step continues.
-    Index(Vec<Indexed>, Option<Vec<u8>>),
+    Index(Vec<IndexEntry>, Option<Vec<u8>>),
     /// Deletes these changes. The second field is the time of the first change that stays, or 0.
-    Trim(Vec<Indexed>, u64),
+    Trim(Vec<IndexEntry>, u64),
 }
 
 impl Spans {
@@ -221,7 +221,7 @@ fn next_unindexed<S: State + ?Sized>(state: &S, span: Span<'_>, from: &[u8]) -> 
                 return ControlFlow::Break(());
             }
             let (key, mut version) = escaped::split(row).expect("only history rows lie between the bounds");
-            found.push(Indexed::of(key.into(), version.get_u64(), head, length));
+            found.push(IndexEntry::of(key.into(), version.get_u64(), head, length));
             ControlFlow::Continue(())
         },
     );
@@ -274,7 +274,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     fn record(&mut self, key: &[u8], kind: u8, [deadline, value]: [&[u8]; 2]) {
-        self.recorded.push(Recorded {
+        self.recorded.push(RecordedChange {
             key: Bytes::copy_from_slice(key),
             version: self.counters.version,
             row: [&[kind], &self.counters.clock.to_be_bytes()[..], deadline, value]
@@ -289,8 +289,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
             return;
         };
         let spans = Rc::make_mut(spans);
-        for Recorded { key, version, row } in self.recorded.drain(..) {
-            let change = Indexed::of(key, version, &row, row.len());
+        for RecordedChange { key, version, row } in self.recorded.drain(..) {
+            let change = IndexEntry::of(key, version, &row, row.len());
             if spans.bytes == 0 {
                 spans.oldest_ms = change.time_ms;
             }
@@ -327,7 +327,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.set_spans(spans);
     }
 
-    fn trim(&mut self, spans: &mut Spans, change: &Indexed) {
+    fn trim(&mut self, spans: &mut Spans, change: &IndexEntry) {
         spans.bytes -= change.size;
         self.state.delete(&change.row_key());
         if self.span.contains(&change.key) {

@@ -8,7 +8,7 @@
 //! Both kinds sort by key, so they follow their keys in a split or a merge. Deleting a collection only writes a
 //! garbage row, so it takes the same time at any size. Upkeep entries then delete the member rows in steps.
 
-use super::applier::{Applier, Found};
+use super::applier::{Applier, KeyLookup};
 use super::change::{Change, CollectionChange, Content};
 use super::escaped::{self, TERMINATOR};
 use super::head::{Summary, body_of};
@@ -134,7 +134,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// Writes a collection with the given deadline, or deletes the key if that deadline has already passed.
     pub(crate) fn write_collection(
         &mut self,
-        found: &Found,
+        found: &KeyLookup,
         deadline: Option<u64>,
         change: &CollectionChange<'_>,
     ) {
@@ -173,7 +173,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     /// Leaves the member rows of a key that is deleted or replaced to the sweeper.
-    pub(super) fn discard_members(&mut self, found: &Found) {
+    pub(super) fn discard_members(&mut self, found: &KeyLookup) {
         if found.is_stored_collection() {
             self.changed_collections.push(found.shared_key());
         }

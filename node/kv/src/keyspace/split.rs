@@ -31,12 +31,12 @@ const CLOCKS_APART_MS_MAX: u64 = 5000;
 
 /// The initial clock, counters, feeds and fences of a range that is created by a split.
 #[derive(Clone, Debug)]
-pub struct Inherited(Counters, Option<Spans>);
+pub struct InheritedState(Counters, Option<Spans>);
 
-impl Inherited {
+impl InheritedState {
     /// Returns the inheritance of the children of a split. Resets the key and byte counts of `parent` so that it
     /// recounts them, and restricts its feeds and fences to its new `bounds`.
-    pub fn of<S: State + ?Sized>(parent: &mut S, bounds: Span<'_>) -> Inherited {
+    pub fn of<S: State + ?Sized>(parent: &mut S, bounds: Span<'_>) -> InheritedState {
         let mut uncounted = Counters {
             keys: 0,
             bytes: 0,
@@ -52,7 +52,7 @@ impl Inherited {
             next_expiry: u64::MAX,
             ..uncounted
         };
-        Inherited(counters, spans)
+        InheritedState(counters, spans)
     }
 
     /// Writes the inheritance into the rows of `child`, which has these `bounds`.

@@ -4,8 +4,8 @@
 use super::*;
 use crate::keyspace::state::{Visit, VisitHeads};
 use crate::{
-    Applier, BitOperation, Condition, Expect, ExpireCondition, Inherited, KeyCommand, Lifetime, Operation,
-    Scan, StringCommand,
+    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, KeyCommand, Lifetime,
+    Operation, Scan, StringCommand,
 };
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 /// A `State` that records which rows are read: `true` if the whole row was read, and `false` if only its
 /// start was.
 #[derive(Clone, Default)]
-struct Recorded {
+struct RecordingState {
     rows: BTreeMap<Bytes, Bytes>,
     reads: RefCell<BTreeMap<Bytes, bool>>,
 }
 
-impl Recorded {
+impl RecordingState {
     fn record(&self, key: &[u8], is_whole: bool) {
         *self
             .reads
@@ -55,7 +55,7 @@ impl Recorded {
     }
 }
 
-impl State for Recorded {
+impl State for RecordingState {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.record(key, true);
         self.rows.get(key).cloned()
@@ -127,8 +127,8 @@ fn once(number: u64, command: &[u8]) -> Command<'_> {
 
 /// Returns a state with two keys that never expire, a key that expires at time 2000, and a stored
 /// `Command::Once` answer that expires at time 3000.
-fn filled() -> Recorded {
-    let mut rows = Recorded::default();
+fn filled() -> RecordingState {
+    let mut rows = RecordingState::default();
     rows.apply(1000, &set(A, Lifetime::Forever, false));
     rows.apply(1000, &once(1, &set(B, Lifetime::Forever, false).encode()));
     rows.apply(1000, &set(Slice(b"c"), Lifetime::Until(2000), false));
@@ -259,6 +259,6 @@ fn purges_and_recounts_are_prefetched() {
     assert_eq!(rows.compare(1000, &count).len(), 1);
     assert_eq!(rows.compare(2000, &count).len(), 3);
     assert_eq!(rows.compare(3000, &count).len(), 4);
-    Inherited::of(&mut rows, Span::ALL);
+    InheritedState::of(&mut rows, Span::ALL);
     assert_eq!(rows.compare(1000, &count).len(), 5);
 }

@@ -40,7 +40,7 @@ pub struct FetchedHead {
 }
 
 /// A key that was fetched.
-pub(super) struct Fetched {
+pub(super) struct FetchedKey {
     pub(super) head: FetchedHead,
     /// The key's deadline by the program's clock. It is always in the future, because the range has found the key.
     pub(super) deadline: Option<u64>,
@@ -50,7 +50,7 @@ pub(super) struct Fetched {
     page_parts: u32,
 }
 
-impl Fetched {
+impl FetchedKey {
     /// Returns the summary of the collection that was fetched, if the key holds one.
     pub(super) fn summary(&self) -> Option<Summary> {
         Summary::of(self.head.record.as_ref()?)
@@ -60,7 +60,7 @@ impl Fetched {
 /// The fetched rows of one attempt of a program.
 pub(super) struct Cache<'s> {
     source: &'s dyn Source,
-    pub(super) keys: BTreeMap<Bytes, Fetched>,
+    pub(super) keys: BTreeMap<Bytes, FetchedKey>,
     members: BTreeMap<Bytes, Bytes>,
     /// The disjoint intervals of member rows that `members` holds completely. Each maps its start to its end.
     known: BTreeMap<Bytes, Bytes>,
@@ -99,7 +99,7 @@ impl<'s> Cache<'s> {
             let page_parts = FETCHED_PARTS.0;
             self.keys.insert(
                 key,
-                Fetched {
+                FetchedKey {
                     head,
                     deadline,
                     row,

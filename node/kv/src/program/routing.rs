@@ -71,7 +71,7 @@ pub fn is_install(payload: &[u8]) -> bool {
 
 /// The effect of a read on the reservations of its range.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reserving<'a> {
+pub enum ReservationEffect<'a> {
     /// The read reserves these keys.
     Take(Reservation, Vec<Slice<'a>>),
     /// The read extends the life of this holder's reservations.
@@ -81,12 +81,12 @@ pub enum Reserving<'a> {
 }
 
 /// Returns the effect of an encoded read on reservations, if it has one.
-pub fn reserving(query: &[u8]) -> Option<Reserving<'_>> {
+pub fn reserving(query: &[u8]) -> Option<ReservationEffect<'_>> {
     number(query).filter(|number| FETCHES.contains(number))?;
     match Query::decode(query).ok()? {
-        Query::Heads { keys, reservation } => Some(Reserving::Take(reservation?, keys)),
-        Query::Members(members) => members.holder.map(Reserving::Renew),
-        Query::Release { holder, .. } => Some(Reserving::Release(holder)),
+        Query::Heads { keys, reservation } => Some(ReservationEffect::Take(reservation?, keys)),
+        Query::Members(members) => members.holder.map(ReservationEffect::Renew),
+        Query::Release { holder, .. } => Some(ReservationEffect::Release(holder)),
         _ => None,
     }
 }
@@ -163,10 +163,13 @@ mod tests {
             reservation: Some(reservation),
         }
         .encode();
-        assert_eq!(reserving(&heads), Some(Reserving::Take(reservation, vec![key])));
+        assert_eq!(
+            reserving(&heads),
+            Some(ReservationEffect::Take(reservation, vec![key]))
+        );
         assert_eq!(
             reserving(&Query::Release { key, holder: 7 }.encode()),
-            Some(Reserving::Release(7))
+            Some(ReservationEffect::Release(7))
         );
         assert_eq!(reserving(&read), None);
     }

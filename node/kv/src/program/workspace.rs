@@ -3,9 +3,9 @@
 //! Only the rows of keys and member rows exist here. Writes to all other rows are ignored, because each range
 //! maintains its own counters, index of deadlines, garbage rows and history when it installs the changes.
 
-use super::cache::{Cache, Fetched, Source};
+use super::cache::{Cache, FetchedKey, Source};
 use crate::answer::{self, Failure};
-use crate::command::{Command, Decoded};
+use crate::command::{Command, DecodedStep};
 use crate::encoding::Slice;
 use crate::info::Keys;
 use crate::install::Install;
@@ -70,8 +70,8 @@ impl<'s> Workspace<'s> {
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub fn run(&mut self, request: Step<'_>) -> Bytes {
         let decoded = match request {
-            Step::Read(query) => Query::decode(query.0).map(Decoded::Read),
-            Step::Write(command) => Command::decode(command.0).map(Decoded::Write),
+            Step::Read(query) => Query::decode(query.0).map(DecodedStep::Read),
+            Step::Write(command) => Command::decode(command.0).map(DecodedStep::Write),
         };
         let Ok(decoded) = decoded else {
             return answer::failed(Failure::Undecodable);
@@ -164,7 +164,7 @@ impl<'s> Workspace<'s> {
         (!changed.is_empty()).then(|| Command::Install(install).encode())
     }
 
-    fn change<'a>(&'a self, key: &'a [u8], fetched: &Fetched, record: Option<&'a Record>) -> Change<'a> {
+    fn change<'a>(&'a self, key: &'a [u8], fetched: &FetchedKey, record: Option<&'a Record>) -> Change<'a> {
         let deadline = match record.and_then(|record| record.deadline) {
             kept if kept == fetched.deadline => fetched.head.record.as_ref().and_then(|old| old.deadline),
             new => shift(new, fetched.head.skew_ms),
@@ -199,7 +199,7 @@ impl<'s> Workspace<'s> {
     }
 }
 
-fn version_of(fetched: &Fetched) -> Option<u64> {
+fn version_of(fetched: &FetchedKey) -> Option<u64> {
     fetched.head.record.as_ref().map(|record| record.version)
 }
 

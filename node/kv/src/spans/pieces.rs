@@ -6,7 +6,7 @@
 
 use super::protocol::{Piece, Refusal};
 use crate::encoding::Slice;
-use crate::keyspace::applier::{Applier, Found};
+use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
 use crate::keyspace::head::{Summary, body_of};
 use crate::keyspace::members;
@@ -70,7 +70,7 @@ impl Piece<'_> {
     }
 
     /// Returns `true` if the key holds the earlier pieces, and possibly this one.
-    fn continues(&self, found: &Found) -> bool {
+    fn continues(&self, found: &KeyLookup) -> bool {
         let stored = found.live.as_ref().and_then(Summary::of);
         stored
             .zip(Summary::decode(self.change.head.0))

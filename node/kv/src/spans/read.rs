@@ -6,7 +6,7 @@
 use super::protocol::{Body, Read, Refusal, Row};
 use crate::answer::{Failure, failed};
 use crate::encoding::Slice;
-use crate::keyspace::history::{Indexed, event, history_row, scan_index};
+use crate::keyspace::history::{IndexEntry, event, history_row, scan_index};
 use crate::keyspace::rows::rows_of;
 use crate::keyspace::segments::{KeySpan, Spans};
 use crate::keyspace::span::Span;
@@ -189,7 +189,7 @@ fn changes<S: State + ?Sized>(
 /// A page of changes that is being selected from the index.
 #[derive(Default)]
 struct Page {
-    wanted: Vec<Indexed>,
+    wanted: Vec<IndexEntry>,
     bytes: u64,
     examined: usize,
     /// The version of the last examined change.
@@ -203,7 +203,7 @@ struct Page {
 impl Page {
     /// Adds a change, or ends the page. After a merge, several keys may have a change with the same version. A
     /// position cannot lie between those, so a page has all of them or none, or covers fewer keys.
-    fn examine(&mut self, change: Indexed, is_wanted: bool) -> ControlFlow<()> {
+    fn examine(&mut self, change: IndexEntry, is_wanted: bool) -> ControlFlow<()> {
         let is_too_long =
             self.bytes + change.size > SCAN_BYTES_MAX as u64 || self.wanted.len() == PAGE_CHANGES_MAX;
         match self.wanted.first().filter(|_| is_wanted && is_too_long) {

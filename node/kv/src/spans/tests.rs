@@ -10,7 +10,7 @@ use crate::txn::Place;
 use crate::txn::locks::Locks;
 use crate::txn::protocol::{Attempt, Lock, Message};
 use crate::{
-    Answer, Applier, Command, Failure, Inherited, KeyCommand, Lifetime, Query, Scan, Slice, Step,
+    Answer, Applier, Command, Failure, InheritedState, KeyCommand, Lifetime, Query, Scan, Slice, Step,
     StringCommand,
 };
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 type Rows = BTreeMap<Bytes, Bytes>;
 /// A change as a reader sees it: the key, and the new value, `"deleted"` or `"expired"`.
-type Seen = (String, String);
+type ObservedChange = (String, String);
 
 const KEEP_MS: u64 = 60_000;
 const PLACE: Place = Place {
@@ -48,7 +48,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn seen(changes: &[(&str, &str)]) -> Vec<Seen> {
+fn seen(changes: &[(&str, &str)]) -> Vec<ObservedChange> {
     changes
         .iter()
         .map(|(key, value)| (key.to_string(), value.to_string()))
@@ -219,7 +219,7 @@ impl Range {
     }
 
     /// Reads one page from the start of `cursor`, which has a version for each key of its spans, and advances it.
-    fn page(&mut self, cursor: &mut [(KeySpan, u64)]) -> Result<(Vec<Seen>, bool), Refusal> {
+    fn page(&mut self, cursor: &mut [(KeySpan, u64)]) -> Result<(Vec<ObservedChange>, bool), Refusal> {
         let answer = self.read(&Read::Changes(cursor.to_vec()));
         let Reply { end, body } = Reply::decode(&answer).unwrap();
         let (version, is_current, events) = match body {
@@ -254,7 +254,7 @@ impl Range {
         Ok((events.collect(), is_current))
     }
 
-    fn changes(&mut self, cursor: &mut [(KeySpan, u64)]) -> Result<Vec<Seen>, Refusal> {
+    fn changes(&mut self, cursor: &mut [(KeySpan, u64)]) -> Result<Vec<ObservedChange>, Refusal> {
         let mut all = Vec::new();
         loop {
             let (page, is_current) = self.page(cursor)?;
@@ -265,7 +265,7 @@ impl Range {
         }
     }
 
-    fn changes_after(&mut self, version: u64) -> Result<Vec<Seen>, Refusal> {
+    fn changes_after(&mut self, version: u64) -> Result<Vec<ObservedChange>, Refusal> {
         self.changes(&mut [(self.bounds.clone(), version)])
     }
 
@@ -284,7 +284,7 @@ impl Range {
             start: key.into(),
             end: self.bounds.end.replace(key.into()),
         };
-        let inherited = Inherited::of(&mut self.rows, self.bounds.as_span());
+        let inherited = InheritedState::of(&mut self.rows, self.bounds.as_span());
         let mut rows = self.take_rows(&bounds);
         inherited.leave(&mut rows, bounds.as_span());
         Range {

@@ -4,7 +4,7 @@ use super::pieces;
 use super::protocol::{Action, Body, Piece, Refusal, Row, Write};
 use crate::answer::Failure;
 use crate::info::{Access, Keys};
-use crate::keyspace::applier::{Applier, Found};
+use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::rows::heads_with_lengths;
 use crate::keyspace::segments::{Feed, Fence, FenceState, Segment, Spans};
 use crate::keyspace::span::Span;
@@ -97,10 +97,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     /// Returns the first keys of `span`, up to one more than an entry may delete.
-    fn stored(&self, span: Span<'_>) -> Vec<Found> {
+    fn stored(&self, span: Span<'_>) -> Vec<KeyLookup> {
         let mut stored = Vec::new();
         heads_with_lengths(self.state, span, FLUSH_KEYS_MAX + 1, |key, head, length| {
-            stored.push(Found::new(
+            stored.push(KeyLookup::new(
                 user_row(key),
                 Some((head.clone(), length)),
                 self.counters.clock,
@@ -174,7 +174,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let mut stored = self.stored(span);
         let beyond = (stored.len() > FLUSH_KEYS_MAX).then(|| stored.pop()).flatten();
         let span = Span {
-            end: beyond.as_ref().map(Found::key).or(span.end),
+            end: beyond.as_ref().map(KeyLookup::key).or(span.end),
             ..span
         };
         spans.change(span, |segment| {
@@ -187,7 +187,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 .for_each(|fence| fence.state = FenceState::Loaded);
         });
         self.check_size(spans)?;
-        let is_replaced = |old: &&Found| {
+        let is_replaced = |old: &&KeyLookup| {
             rows.binary_search_by(|row| row.key.0.cmp(old.key())).is_ok()
                 || pieces
                     .binary_search_by(|piece| piece.key.0.cmp(old.key()))
@@ -202,7 +202,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             match stored.binary_search_by(|old| old.key().cmp(row.key.0)) {
                 Ok(at) => self.write_until(&stored[at], row.deadline, row.value.0),
                 Err(_) => self.write_until(
-                    &Found::new(user_row(row.key.0), None, 0),
+                    &KeyLookup::new(user_row(row.key.0), None, 0),
                     row.deadline,
                     row.value.0,
                 ),

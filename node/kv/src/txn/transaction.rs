@@ -4,7 +4,7 @@
 //! transaction or a `Command::Once`.
 
 use crate::answer::{self, Failure};
-use crate::command::Decoded;
+use crate::command::DecodedStep;
 use crate::encoding::Undecodable;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::draft::Draft;
@@ -77,7 +77,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// for one of their answers.
     fn run_on_draft(
         &mut self,
-        steps: &[Decoded<'_>],
+        steps: &[DecodedStep<'_>],
         bytes_max: u64,
         aborts: fn(&[u8]) -> bool,
     ) -> Result<Bytes, Failure> {
@@ -132,17 +132,17 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     /// Runs one step, and returns its encoded answer.
-    pub(crate) fn step(&mut self, step: &Decoded<'_>) -> Bytes {
+    pub(crate) fn step(&mut self, step: &DecodedStep<'_>) -> Bytes {
         match step {
-            Decoded::Write(command) => self.run(command).unwrap_or_else(answer::failed),
-            Decoded::Read(query) => {
+            DecodedStep::Write(command) => self.run(command).unwrap_or_else(answer::failed),
+            DecodedStep::Read(query) => {
                 query::evaluate_now(self.state, query, &self.counters, self.span, &self.budget)
             }
         }
     }
 }
 
-fn decoded<'a>(steps: &[Step<'a>]) -> Result<Vec<Decoded<'a>>, Failure> {
+fn decoded<'a>(steps: &[Step<'a>]) -> Result<Vec<DecodedStep<'a>>, Failure> {
     let steps = steps.iter().map(Step::decode).collect::<Result<Vec<_>, _>>();
     steps.map_err(|Undecodable| Failure::Undecodable)
 }

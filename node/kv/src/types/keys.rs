@@ -4,7 +4,7 @@ use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
 use crate::feature_level::{BASE_LEVEL, EXEC_LEVEL};
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
-use crate::keyspace::applier::{Applier, Found};
+use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
 use crate::keyspace::head::{Summary, body_of};
 use crate::keyspace::members;
@@ -205,7 +205,12 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Returns the parts and values in the member rows of a key that exists with this `record`, and charges for
     /// copying them to the key `to`.
-    fn members_of(&self, found: &Found, record: &Record, to: &[u8]) -> Result<Vec<(Bytes, Bytes)>, Failure> {
+    fn members_of(
+        &self,
+        found: &KeyLookup,
+        record: &Record,
+        to: &[u8],
+    ) -> Result<Vec<(Bytes, Bytes)>, Failure> {
         if Summary::of(record).is_some_and(|summary| summary.length > PROGRAM_CHANGED_ROWS_MAX as u64) {
             return Err(self.budget.exhaust());
         }
@@ -231,7 +236,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     /// Gives the key `target` the value and the deadline of `record`, and these `members`.
-    fn write_copy(&mut self, target: &Found, record: &Record, members: &[(Bytes, Bytes)]) {
+    fn write_copy(&mut self, target: &KeyLookup, record: &Record, members: &[(Bytes, Bytes)]) {
         let Some(mut summary) = Summary::of(record) else {
             return self.write(target, record.deadline, &[&record.value]);
         };
@@ -288,7 +293,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         });
         let is_full = rows.len() == FLUSH_KEYS_MAX;
         for (row, head) in rows {
-            let found = Found::new(row, Some(head), self.counters.clock);
+            let found = KeyLookup::new(row, Some(head), self.counters.clock);
             self.remove(&found);
         }
         is_full

@@ -21,7 +21,7 @@ use crate::keyspace::overlay::Direction;
 use crate::limits::PACKED_PARTS_MAX;
 use crate::tree::Tree;
 use bytes::Bytes;
-use order::{Scored, score_in};
+use order::{ScoredMember, score_in};
 use serde::{Deserialize, Serialize};
 
 /// The conditions under which ZADD sets a score. The default has none.
@@ -188,11 +188,11 @@ impl Operate for SortedSetOperation<'_> {
     }
 }
 
-fn pair((name, score): Scored) -> [Tree; 2] {
+fn pair((name, score): ScoredMember) -> [Tree; 2] {
     [name.into(), Tree::Double(score)]
 }
 
-fn members_answer(members: impl IntoIterator<Item = Scored>, with_scores: bool) -> Tree {
+fn members_answer(members: impl IntoIterator<Item = ScoredMember>, with_scores: bool) -> Tree {
     match with_scores {
         true => Tree::Pairs(members.into_iter().map(|member| pair(member).into()).collect()),
         false => Tree::Array(members.into_iter().map(|(name, _)| name.into()).collect()),
@@ -266,7 +266,7 @@ fn pop_first(context: &Context<'_>, direction: Direction, count: Option<u64>) ->
 }
 
 /// Replaces the value of the first key with `members`, and answers with their number.
-fn store(context: &Context<'_>, members: impl IntoIterator<Item = Scored>) -> Outcome {
+fn store(context: &Context<'_>, members: impl IntoIterator<Item = ScoredMember>) -> Outcome {
     let mut set = context.create(context.key(0)?, Kind::SortedSet);
     for (name, score) in members {
         order::put(&mut set, &name, score)?;
@@ -311,7 +311,7 @@ fn repeating_sample(context: &Context<'_>, set: &Collection<'_>, count: u64) -> 
 /// Answers with a page of a scan. Its scores are doubles, which the gateway must write as strings.
 fn scan(set: &Collection<'_>, cursor: u64, pattern: Option<Slice<'_>>, count: u64) -> Outcome {
     let (next, members) = set.scan_named(cursor, pattern, count)?;
-    let mut members: Vec<Scored> = members
+    let mut members: Vec<ScoredMember> = members
         .into_iter()
         .map(|(name, value)| (name, score_in(&value)))
         .collect();

@@ -25,7 +25,7 @@ pub use id::{Id, IdRange};
 pub use info::PendingQuery;
 pub use manage::GroupChange;
 pub use read::{Attempt, Position, Read, Reader};
-pub use storage::Parsed;
+pub use storage::ParsedArguments;
 
 use crate::collection::{Context, Effect, Operate, Outcome};
 use crate::encoding::Slice;
@@ -63,7 +63,7 @@ pub enum StreamOperation<'a> {
         is_reversed: bool,
     },
     /// Deletes entries, and answers with their number.
-    Delete(Parsed<'a, Vec<Id>>),
+    Delete(ParsedArguments<'a, Vec<Id>>),
     /// Deletes the oldest entries, and answers with their number.
     Trim(Trim),
     /// Sets the stream's last ID and its counters.
@@ -80,15 +80,15 @@ pub enum StreamOperation<'a> {
     /// Changes the named group or one of its consumers.
     ChangeGroup(Slice<'a>, GroupChange<'a>),
     /// Removes pending entries of the named group, and answers with their number.
-    Acknowledge(Slice<'a>, Parsed<'a, Vec<Id>>),
+    Acknowledge(Slice<'a>, ParsedArguments<'a, Vec<Id>>),
     /// Answers with a summary of the named group's pending entries, or with those that a query selects.
     Pending(Slice<'a>, Option<PendingQuery<'a>>),
     /// Gives the listed pending entries of the named group to a consumer.
-    Claim(Slice<'a>, Parsed<'a, Claim<'a>>),
+    Claim(Slice<'a>, ParsedArguments<'a, Claim<'a>>),
     /// Gives the next idle pending entries of the named group to a consumer.
     AutoClaim(Slice<'a>, AutoClaim<'a>),
     /// Describes the stream. With a count, it also lists the groups and up to that many items of each list.
-    Describe(Parsed<'a, Option<u64>>),
+    Describe(ParsedArguments<'a, Option<u64>>),
     /// Describes the groups.
     DescribeGroups,
     /// Describes the consumers of the named group.

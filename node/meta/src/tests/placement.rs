@@ -129,7 +129,7 @@ fn an_operators_labels_count_more_than_the_nodes_own() {
 }
 
 #[test]
-fn rules_that_make_no_sense_are_refused() {
+fn invalid_placement_rules_are_rejected() {
     let mut rows = joined();
     let settings = |replicas| Settings {
         replicas,
@@ -153,7 +153,7 @@ fn rules_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn replicas_move_only_from_where_they_are_to_where_none_is() {
+fn a_replica_moves_only_from_its_node_to_a_node_without_one() {
     let mut rows = joined();
     assert_eq!(apply(&mut rows, 21, &join(4, 4)), Answer::Done);
     let begin = |kind, node| {
@@ -200,7 +200,7 @@ fn replicas_move_only_from_where_they_are_to_where_none_is() {
 }
 
 #[test]
-fn only_what_older_nodes_do_not_know_waits_for_them() {
+fn only_placement_commands_need_the_placement_level() {
     let old = [
         founding(),
         join(1, 1),
@@ -224,7 +224,7 @@ fn only_what_older_nodes_do_not_know_waits_for_them() {
 }
 
 #[test]
-fn only_neighbours_merge_and_what_is_merged_never_comes_back() {
+fn only_neighbours_merge_and_a_merged_range_never_reappears() {
     let mut rows = joined();
     let merge = |group, into| {
         Command::Begin(Planned {
@@ -285,7 +285,7 @@ fn a_replica_is_added_to_a_range_that_the_map_has_lost_as_older_nodes_do_it() {
 }
 
 #[test]
-fn what_was_declined_elsewhere_stands_in_the_journal() {
+fn a_declined_request_is_journaled() {
     let mut rows = joined();
     let declined = Command::Decline {
         kind: JournalKind::Node,

@@ -144,7 +144,7 @@ fn a_cut_in_one_direction_is_seen_from_every_node() {
 }
 
 #[test]
-fn a_node_that_reaches_no_majority_says_that_it_may_be_cut_off() {
+fn a_node_that_reaches_no_majority_reports_that_it_may_be_cut_off() {
     let has_caveat = |cluster: Cluster| {
         let problems = cluster.verdict().problems;
         problems
@@ -259,7 +259,7 @@ fn only_a_long_freeze_of_an_existing_range_is_a_problem() {
 }
 
 #[test]
-fn a_deposed_leader_is_not_believed() {
+fn the_report_of_a_deposed_leader_is_ignored() {
     let mut facts = three().facts();
     let replicas = Replicas {
         voters: [1, 2, 3].into(),
@@ -275,7 +275,7 @@ fn a_deposed_leader_is_not_believed() {
 }
 
 #[test]
-fn ranges_that_are_down_for_everybody_leave_the_other_nodes_ready() {
+fn ranges_without_a_majority_leave_the_connected_nodes_ready() {
     let cluster = five().down(4).down(5);
     assert_eq!(cluster.verdict().counts().no_majority, 2);
     for stage in [Stage::Starting, Stage::Running] {

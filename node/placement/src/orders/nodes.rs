@@ -2,7 +2,7 @@
 
 use super::{
     AdminError, BY_HAND, Decision, ErrorKind, NodeAction, after, aside, check_room, check_view, conflict,
-    is_full, is_majority, known, obstacle, spoken,
+    format_duration, is_full, is_majority, known, obstacle,
 };
 use crate::cluster_state::{ClusterState, Range, is_up};
 use crate::words::{counted, named};
@@ -86,7 +86,7 @@ fn in_maintenance(id: u64, left: Duration) -> Decision {
         "node {id} is draining already, for maintenance that ends in {}. The drain ends at that time too. \
          `flotilla node drain {id} --for DURATION` sets a new end. For a drain without an end, run \
          `flotilla node undrain {id}` while the node is up, and then drain it again",
-        spoken(left)
+        format_duration(left)
     ))
 }
 
@@ -99,10 +99,10 @@ pub(super) fn maintain(
 ) -> Result<Decision, AdminError> {
     let milliseconds = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     if milliseconds > MAINTENANCE_MS_MAX {
-        let most = spoken(Duration::from_millis(MAINTENANCE_MS_MAX));
+        let most = format_duration(Duration::from_millis(MAINTENANCE_MS_MAX));
         let why = format!(
             "maintenance of {} is too long: the limit is {most}",
-            spoken(duration)
+            format_duration(duration)
         );
         return Err(AdminError::new(ErrorKind::Usage, why)
             .hint("run the command again later to extend the maintenance"));
@@ -111,7 +111,7 @@ pub(super) fn maintain(
     let says = format!(
         "{}. It is not replaced for the next {}, and then its drain ends",
         drained.says,
-        spoken(duration)
+        format_duration(duration)
     );
     let node = NodeId(id);
     Ok(Decision::send(Command::Maintain { node, milliseconds }, says))

@@ -127,8 +127,8 @@ impl Meta {
         );
     }
 
-    fn give(&self, order: &AdminRequest) -> Result<Submitted, AdminError> {
-        Race::new(self, &|_| {}).give(order)
+    fn submit_order(&self, order: &AdminRequest) -> Result<SubmittedOrder, AdminError> {
+        Race::new(self, &|_| {}).submit_order(order)
     }
 }
 
@@ -152,7 +152,7 @@ impl<'a> Race<'a> {
         }
     }
 
-    fn give(&self, order: &AdminRequest) -> Result<Submitted, AdminError> {
+    fn submit_order(&self, order: &AdminRequest) -> Result<SubmittedOrder, AdminError> {
         let future = std::pin::pin!(submit(self, order));
         match future.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => result,
@@ -241,18 +241,18 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)
     let has_effect = |order| weigh(&start.cluster_state(), order).is_ok_and(|it| it.command.is_some());
     for (winner, loser) in pairs.filter(|(_, loser)| has_effect(loser)) {
         let (serial, racing) = (start.clone(), start.clone());
-        let _ = serial.give(winner);
-        let expected = serial.give(loser).map(|it| it.operation);
+        let _ = serial.submit_order(winner);
+        let expected = serial.submit_order(loser).map(|it| it.operation);
         let between = |attempt| {
             if attempt == 1 {
-                let _ = racing.give(winner);
+                let _ = racing.submit_order(winner);
             }
         };
         let race = Race {
             is_mixed,
             ..Race::new(&racing, &between)
         };
-        if race.give(loser).map(|it| it.operation) != expected
+        if race.submit_order(loser).map(|it| it.operation) != expected
             || racing.cluster_state() != serial.cluster_state()
         {
             found.push((winner.clone(), loser.clone()));
@@ -265,9 +265,9 @@ fn differences(start: &Meta, is_mixed: bool) -> Vec<(AdminRequest, AdminRequest)
 fn any_two_simultaneous_orders_end_as_they_would_one_after_the_other() {
     let five = Meta::new();
     let four = five.clone();
-    four.give(&of_node(5, NodeAction::Decommission)).unwrap();
+    four.submit_order(&of_node(5, NodeAction::Decommission)).unwrap();
     let required = four.clone();
-    required.give(&orders()[11]).unwrap();
+    required.submit_order(&orders()[11]).unwrap();
     assert!(!required.cluster_state().settings.require.is_empty());
     for start in [&five, &four, &required] {
         assert_eq!(differences(start, false), []);
@@ -288,8 +288,8 @@ fn more_replicas_and_a_decommission_exclude_each_other_before_the_ranges_have_gr
     ];
     for (first, second) in [(0, 1), (1, 0)] {
         let meta = Meta::new();
-        meta.give(&pair[first]).unwrap();
-        let why = meta.give(&pair[second]).unwrap_err().message;
+        meta.submit_order(&pair[first]).unwrap();
+        let why = meta.submit_order(&pair[second]).unwrap_err().message;
         assert!(why.starts_with("4 nodes would be left for 5 replicas"), "{why}");
     }
 }
@@ -302,8 +302,8 @@ fn a_drain_and_the_removal_of_another_replica_exclude_each_other() {
     ];
     for (first, second) in [(0, 1), (1, 0)] {
         let meta = Meta::new();
-        meta.give(&pair[first]).unwrap();
-        let why = meta.give(&pair[second]).unwrap_err().message;
+        meta.submit_order(&pair[first]).unwrap();
+        let why = meta.submit_order(&pair[second]).unwrap_err().message;
         assert!(why.starts_with("range 2 would have no majority"), "{why}");
     }
 }
@@ -311,10 +311,10 @@ fn a_drain_and_the_removal_of_another_replica_exclude_each_other() {
 #[test]
 fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
     let meta = Meta::new();
-    meta.give(&of_node(1, NodeAction::Drain)).unwrap();
+    meta.submit_order(&of_node(1, NodeAction::Drain)).unwrap();
     let moves = |_| meta.report(2, 2, &[1, 2, 4]);
     let why = Race::new(&meta, &moves)
-        .give(&of_node(4, NodeAction::Drain))
+        .submit_order(&of_node(4, NodeAction::Drain))
         .unwrap_err();
     assert_eq!(why.kind, ErrorKind::Conflict);
     assert!(why.message.contains("node 1 is draining"), "{why}");
@@ -323,7 +323,7 @@ fn a_drain_is_checked_again_when_a_range_has_come_to_need_the_node() {
 #[test]
 fn a_survey_that_is_older_than_the_map_does_not_allow_a_drain() {
     let meta = Meta::new();
-    meta.give(&of_node(1, NodeAction::Drain)).unwrap();
+    meta.submit_order(&of_node(1, NodeAction::Drain)).unwrap();
     let drain = of_node(4, NodeAction::Drain);
     assert!(weigh(&meta.cluster_state(), &drain).is_ok());
     let survey = crate::redundancy::verdict(&meta.cluster_state()).facts;
@@ -355,10 +355,10 @@ fn background_work_does_not_make_an_order_start_again() {
                 assert_eq!(begun, Answer::Begun(1));
             }
             meta.apply(&Command::Grant { node, count: 10 });
-            meta.give(&label(3, "rack", "7")).unwrap();
+            meta.submit_order(&label(3, "rack", "7")).unwrap();
         };
         let race = Race::new(&meta, &background);
-        assert!(race.give(&order).is_ok(), "{order:?}");
+        assert!(race.submit_order(&order).is_ok(), "{order:?}");
         assert_eq!(race.attempts.get(), 1, "{order:?}");
     }
 }
@@ -366,9 +366,9 @@ fn background_work_does_not_make_an_order_start_again() {
 #[test]
 fn an_order_that_always_loses_fails_without_an_effect() {
     let meta = Meta::new();
-    let toggles = |attempt| drop(meta.give(&rules(|rules| rules.is_paused = Some(attempt % 2 == 1))));
+    let toggles = |attempt| drop(meta.submit_order(&rules(|rules| rules.is_paused = Some(attempt % 2 == 1))));
     let why = Race::new(&meta, &toggles)
-        .give(&of_node(1, NodeAction::Drain))
+        .submit_order(&of_node(1, NodeAction::Drain))
         .unwrap_err();
     assert_eq!(why.kind, ErrorKind::TimedOut, "{why}");
     assert_eq!(meta.cluster_state().nodes[&1].state, NodeState::Joined);
@@ -385,9 +385,10 @@ fn begin_planned(meta: &Meta, cluster_state: &ClusterState) -> Vec<Answer> {
 fn cancelling_a_decommission_stops_its_moves_and_those_that_were_only_planned() {
     for is_mixed in [false, true] {
         let meta = Meta::new();
-        meta.give(&rules(|rules| rules.is_paused = Some(true))).unwrap();
-        let unrelated = meta.give(&of_range(2, Change::Move { from: 1, to: Some(4) }));
-        meta.give(&of_node(5, NodeAction::Decommission)).unwrap();
+        meta.submit_order(&rules(|rules| rules.is_paused = Some(true)))
+            .unwrap();
+        let unrelated = meta.submit_order(&of_range(2, Change::Move { from: 1, to: Some(4) }));
+        meta.submit_order(&of_node(5, NodeAction::Decommission)).unwrap();
         let leaving = meta.cluster_state();
         begin_planned(&meta, &leaving);
         assert_eq!(meta.cluster_state().running.len(), 4, "node 5 has three replicas");
@@ -395,7 +396,7 @@ fn cancelling_a_decommission_stops_its_moves_and_those_that_were_only_planned() 
             is_mixed,
             ..Race::new(&meta, &|_| {})
         };
-        race.give(&of_node(5, NodeAction::Stay)).unwrap();
+        race.submit_order(&of_node(5, NodeAction::Stay)).unwrap();
         let late = begin_planned(&meta, &leaving);
         assert!(
             late.iter()
@@ -411,8 +412,8 @@ fn cancelling_a_decommission_stops_its_moves_and_those_that_were_only_planned() 
 fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
     let mut meta = Meta::new();
     let end = Command::EndMaintenance { node: NodeId(5) };
-    meta.give(&maintain(5, 10)).unwrap();
-    meta.give(&maintain(5, 60)).unwrap();
+    meta.submit_order(&maintain(5, 10)).unwrap();
+    meta.submit_order(&maintain(5, 60)).unwrap();
     meta.dead = vec![5];
     meta.clock.set(60_999);
     meta.apply(&end);
@@ -420,7 +421,7 @@ fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
     assert_eq!(cluster_state.maintenance, BTreeMap::from([(5, 61_000)]));
     assert_eq!(cluster_state.maintenance_left(5), Some(Duration::from_millis(1)));
     assert_eq!(crate::plan(&cluster_state).repairs, 0);
-    let why = meta.give(&of_node(5, NodeAction::Replace)).unwrap_err();
+    let why = meta.submit_order(&of_node(5, NodeAction::Replace)).unwrap_err();
     assert!(why.message.contains("maintenance"), "{why}");
     meta.clock.set(61_000);
     meta.apply(&end);
@@ -433,15 +434,18 @@ fn a_node_in_maintenance_is_not_replaced_until_the_announced_end() {
 }
 
 #[test]
-fn a_plain_drain_keeps_an_announced_maintenance_and_says_when_it_ends() {
+fn a_plain_drain_keeps_an_announced_maintenance_and_reports_its_end() {
     let meta = Meta::new();
-    meta.give(&maintain(5, 7200)).unwrap();
-    let decision = meta.give(&of_node(5, NodeAction::Drain)).unwrap().decision;
+    meta.submit_order(&maintain(5, 7200)).unwrap();
+    let decision = meta
+        .submit_order(&of_node(5, NodeAction::Drain))
+        .unwrap()
+        .decision;
     assert_eq!(decision.command, None);
     for part in ["ends in 2h", "node drain 5 --for", "node undrain 5"] {
         assert!(decision.says.contains(part), "{}", decision.says);
     }
-    let extended = meta.give(&maintain(5, 60)).unwrap().decision.says;
+    let extended = meta.submit_order(&maintain(5, 60)).unwrap().decision.says;
     assert!(!extended.contains("2h"), "{extended}");
 }
 
@@ -453,11 +457,11 @@ fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
         of_node(5, NodeAction::Undrain),
         of_node(5, NodeAction::Drain),
     ] {
-        meta.give(&order).unwrap();
+        meta.submit_order(&order).unwrap();
     }
     assert_eq!(meta.cluster_state().maintenance, BTreeMap::new());
     assert_eq!(
-        meta.give(&maintain(5, 31 * 86_400)).unwrap_err().kind,
+        meta.submit_order(&maintain(5, 31 * 86_400)).unwrap_err().kind,
         ErrorKind::Usage
     );
     let mixed = Race {
@@ -466,7 +470,7 @@ fn maintenance_ends_with_the_drain_and_needs_all_nodes_to_be_new() {
     };
     assert!(
         mixed
-            .give(&maintain(5, 60))
+            .submit_order(&maintain(5, 60))
             .unwrap_err()
             .message
             .contains("upgrade")
@@ -481,7 +485,7 @@ fn pictures_can_be_read_across_versions() {
         ClusterState::decode(&postcard::to_stdvec(&plain).unwrap()),
         Some(plain)
     );
-    meta.give(&maintain(5, 60)).unwrap();
+    meta.submit_order(&maintain(5, 60)).unwrap();
     let as_older: ClusterState = postcard::from_bytes(&meta.cluster_state().encode()).unwrap();
     assert_eq!(as_older.nodes, meta.cluster_state().nodes);
 }
@@ -496,19 +500,20 @@ fn the_command_of_an_older_command_line_is_read_as_the_order_that_it_came_from()
         assert_eq!(command(&baseline.order_of(&sent).unwrap()), sent);
     }
     let pause = command(&rules(|rules| rules.is_paused = Some(true)));
-    meta.give(&rules(|rules| rules.ranges = Some(40))).unwrap();
-    meta.give(&baseline.order_of(&pause).unwrap()).unwrap();
+    meta.submit_order(&rules(|rules| rules.ranges = Some(40)))
+        .unwrap();
+    meta.submit_order(&baseline.order_of(&pause).unwrap()).unwrap();
     let settings = meta.cluster_state().settings;
     assert_eq!((settings.is_paused, settings.ranges), (true, 40));
 
-    meta.give(&of_node(5, NodeAction::Drain)).unwrap();
+    meta.submit_order(&of_node(5, NodeAction::Drain)).unwrap();
     let drained = meta.cluster_state();
     let undrain = weigh(&drained, &of_node(5, NodeAction::Undrain))
         .unwrap()
         .command
         .unwrap();
-    meta.give(&of_node(5, NodeAction::Decommission)).unwrap();
-    let why = meta.give(&Baseline::of(&drained).order_of(&undrain).unwrap());
+    meta.submit_order(&of_node(5, NodeAction::Decommission)).unwrap();
+    let why = meta.submit_order(&Baseline::of(&drained).order_of(&undrain).unwrap());
     assert_eq!(why.unwrap_err().message, "node 5 is leaving");
 }
 

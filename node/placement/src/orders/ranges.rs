@@ -12,7 +12,7 @@ use flotilla_meta::{Command, NodeState, OperationKind, Planned};
 use multiraft::{GroupId, NodeId};
 
 /// The range that a request refers to, together with the cluster state.
-struct At<'a> {
+struct TargetRange<'a> {
     cluster_state: &'a ClusterState,
     id: u64,
     range: &'a Range,
@@ -28,7 +28,7 @@ pub(super) fn weigh(
         AdminError::new(ErrorKind::NotFound, format!("there is no range {id}"))
             .hint("`flotilla range ls` lists the ranges")
     })?;
-    let at = At {
+    let at = TargetRange {
         cluster_state,
         id,
         range,
@@ -47,7 +47,7 @@ pub(super) fn weigh(
     }
 }
 
-impl At<'_> {
+impl TargetRange<'_> {
     fn add(&self, to: Option<u64>) -> Result<Decision, AdminError> {
         let (id, wanted) = (self.id, wanted(self.cluster_state, self.id));
         if self.range.homes.len() >= wanted {
@@ -140,7 +140,7 @@ impl At<'_> {
             let why = format!("no known range starts where range {id} ends");
             return Err(conflict(why).hint("`flotilla range ls` lists the ranges in key order"));
         };
-        let right = At {
+        let right = TargetRange {
             cluster_state,
             id: next,
             range,

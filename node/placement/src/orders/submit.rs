@@ -36,7 +36,7 @@ pub trait Channel {
 
 /// An admin request that was applied, or that had nothing to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Submitted {
+pub struct SubmittedOrder {
     /// The result of the last check of the admin request.
     pub decision: Decision,
     /// The ID of the operation that the request started, if it started one.
@@ -49,7 +49,7 @@ pub struct Submitted {
 ///
 /// Fails if the request is refused in the latest cluster state, if it keeps conflicting with other changes,
 /// or if `channel` fails.
-pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Submitted, C::Error> {
+pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<SubmittedOrder, C::Error> {
     let mut conflict = String::new();
     for _ in 0..ATTEMPTS_MAX {
         let cluster_state = channel.cluster_state().await?;
@@ -70,7 +70,7 @@ pub async fn submit<C: Channel>(channel: &C, order: &AdminRequest) -> Result<Sub
             }
             answer => {
                 let operation = operation_of(answer)?;
-                return Ok(Submitted { decision, operation });
+                return Ok(SubmittedOrder { decision, operation });
             }
         }
     }

@@ -115,7 +115,7 @@ fn a_node_drains_and_leads_again() {
 }
 
 #[test]
-fn a_drain_that_would_stop_ranges_names_them_and_who_is_missing() {
+fn a_drain_that_would_stop_ranges_names_them_and_the_missing_nodes() {
     let mut cluster_state = cluster(5, 3);
     cluster_state.ranges.retain(|id, _| *id > 1);
     put_down(&mut cluster_state, 4);
@@ -245,7 +245,7 @@ fn only_a_node_that_is_down_is_replaced() {
 }
 
 #[test]
-fn who_hears_few_nodes_moves_nothing() {
+fn moves_are_rejected_while_few_nodes_respond() {
     let mut cluster_state = cluster(4, 3);
     cluster_state.hold = "only 1 of 4 nodes responded".to_owned();
     let expected = (
@@ -347,7 +347,7 @@ fn a_replica_is_added_only_where_one_is_missing() {
 }
 
 #[test]
-fn a_replica_goes_only_where_one_may_be() {
+fn a_replica_moves_only_to_an_eligible_node() {
     let mut cluster_state = cluster(4, 3);
     place(&mut cluster_state, 2, &[1, 2, 3]);
     let to = |cluster_state: &ClusterState, to| {
@@ -538,7 +538,7 @@ fn balancing_pauses_in_any_case() {
 }
 
 #[test]
-fn a_lost_node_without_replicas_is_taken_out_however_few_are_heard() {
+fn a_lost_node_without_replicas_is_removed_even_if_few_nodes_respond() {
     let mut cluster_state = cluster(4, 3);
     (1..=5).for_each(|range| place(&mut cluster_state, range, &[1, 2, 3]));
     put_down(&mut cluster_state, 4);

@@ -5,7 +5,7 @@
 
 use super::Plan;
 use super::repair::alternatives;
-use crate::planning::{Load, MOVES_MAX, Placed, PlanningState, Site, TRANSFERS_MAX};
+use crate::planning::{Load, MOVES_MAX, PlannedRange, PlanningState, Site, TRANSFERS_MAX};
 use crate::score::{PARTS, Place, Weight, gain, is_ahead, is_worth_it};
 use crate::words;
 use flotilla_meta::OperationKind;
@@ -18,7 +18,7 @@ pub(crate) const MOVES_OF_A_RANGE_MAX: u32 = 3;
 
 /// The best rebalancing step found so far: how much it improves the balance, the index of the range, and the
 /// index of the target node.
-type Best = Option<(i128, usize, usize)>;
+type BestStep = Option<(i128, usize, usize)>;
 
 /// Plans replica moves from heavily loaded nodes to lightly loaded ones.
 pub(crate) fn replicas(planning: &mut PlanningState<'_>, plan: &mut Plan) {
@@ -117,21 +117,21 @@ fn least<'n>(
 }
 
 /// The nodes in one failure domain that can receive a replica now.
-struct Takers {
+struct Recipients {
     place: Place,
     nodes: Vec<usize>,
     /// The minimum of these nodes' weights, taken separately for range count, bytes and requests.
     least: Weight,
 }
 
-fn takers(planning: &PlanningState<'_>) -> Vec<Takers> {
+fn takers(planning: &PlanningState<'_>) -> Vec<Recipients> {
     let open = |nodes: &[usize]| -> Vec<usize> {
         let nodes = nodes.iter().copied();
         nodes.filter(|node| planning.nodes[*node].can_receive()).collect()
     };
     let places = planning.places.iter().map(|(place, nodes)| (*place, open(nodes)));
     let places = places.filter(|(_, nodes)| !nodes.is_empty());
-    let takers = places.map(|(place, nodes)| Takers {
+    let takers = places.map(|(place, nodes)| Recipients {
         place,
         least: least(planning, nodes.iter(), |node| node.replicas),
         nodes,
@@ -172,21 +172,21 @@ fn best_move(
     planning: &PlanningState<'_>,
     from: usize,
     held: &[usize],
-    takers: &[Takers],
+    takers: &[Recipients],
     (least, average): (&Weight, &Weight),
     stuck: &mut [bool],
-) -> Best {
+) -> BestStep {
     let giver = &planning.nodes[from];
     let has = &giver.replicas.weight;
-    let mut best: Best = None;
+    let mut best: BestStep = None;
     for &at in held.iter().filter(|at| !planning.ranges[**at].is_busy) {
-        let Placed {
+        let PlannedRange {
             replica,
             homes,
             range,
             ..
         } = &planning.ranges[at];
-        let gain_with = |taker: &Weight, best: &Best| {
+        let gain_with = |taker: &Weight, best: &BestStep| {
             let gain = gain(has, taker, replica);
             let is_better = gain > best.map_or(0, |(gain, ..)| gain);
             (is_better && is_worth_it(has, taker, replica, average)).then_some(gain)
@@ -197,8 +197,8 @@ fn best_move(
             continue;
         }
         let crowd = planning.crowd(at, from, giver.place);
-        let is_open = |takers: &&Takers| planning.crowd(at, from, takers.place) <= crowd;
-        for Takers { nodes, least, .. } in takers.iter().filter(is_open) {
+        let is_open = |takers: &&Recipients| planning.crowd(at, from, takers.place) <= crowd;
+        for Recipients { nodes, least, .. } in takers.iter().filter(is_open) {
             if gain_with(least, &best).is_none() {
                 continue;
             }
@@ -215,9 +215,9 @@ fn best_move(
 }
 
 /// Returns the leadership transfer away from node `from` that improves the balance most.
-fn best_transfer(planning: &PlanningState<'_>, from: usize, led: &[usize], average: &Weight) -> Best {
+fn best_transfer(planning: &PlanningState<'_>, from: usize, led: &[usize], average: &Weight) -> BestStep {
     let has = &planning.nodes[from].leaders.weight;
-    let mut best: Best = None;
+    let mut best: BestStep = None;
     for &at in led.iter().filter(|at| !planning.ranges[**at].is_busy) {
         let placed = &planning.ranges[at];
         for &successor in placed.homes.iter().filter(|home| can_lead(planning, at, **home)) {

@@ -98,7 +98,7 @@ pub(crate) fn need(planning: &PlanningState<'_>, at: usize) -> Result<Option<Nee
         Some((flaw, from)) if planning.free(at).next().is_none() => {
             match is_dispensable(planning, at, from) {
                 true => Ok(Some(of(Cause::Flaw(flaw), from, true))),
-                false => Err(nowhere(planning, from, flaw)),
+                false => Err(describe_unplaceable(planning, from, flaw)),
             }
         }
         Some((flaw, from)) => Ok(Some(of(Cause::Flaw(flaw), from, false))),
@@ -365,7 +365,7 @@ fn unsure(planning: &PlanningState<'_>, at: usize, from: usize) -> String {
 }
 
 /// Describes a replica that must move although no node can receive it, and advises the operator.
-fn nowhere(planning: &PlanningState<'_>, from: usize, flaw: Flaw) -> String {
+fn describe_unplaceable(planning: &PlanningState<'_>, from: usize, flaw: Flaw) -> String {
     let site = &planning.nodes[from];
     let obstacles = planning
         .nodes

@@ -17,7 +17,7 @@ fn a_move_to_a_node_that_is_full_or_leaves_is_given_up() {
     let mut is_given_up = |state, unfit: &str| {
         let node = cluster_state.nodes.get_mut(&4).unwrap();
         (node.state, node.unfit) = (state, unfit.to_owned());
-        hopeless(&cluster_state, &operation, Duration::ZERO).is_some()
+        abort_reason(&cluster_state, &operation, Duration::ZERO).is_some()
     };
     assert!(!is_given_up(NodeState::Joined, "its disk is slow"));
     assert!(is_given_up(NodeState::Joined, "its disk is nearly full"));
@@ -42,7 +42,7 @@ impl MetaGroup for EndedOperations {
 }
 
 #[test]
-fn an_operation_fails_after_ten_minutes_without_a_report_whatever_the_wall_clock_shows() {
+fn an_operation_fails_after_ten_monotonic_minutes_without_a_report() {
     let (mut memory, start) = (PlannerMemory::default(), Instant::now());
     let mut is_ended = |changed: u64, minutes: u64, wall: u64| {
         let mut cluster_state = four(1);
@@ -50,7 +50,7 @@ fn an_operation_fails_after_ten_minutes_without_a_report_whatever_the_wall_clock
         cluster_state.running.push(Operation { changed, ..operation });
         let client = EndedOperations::default();
         let (planner, now) = (Planner { client }, start + Duration::from_secs(60 * minutes));
-        let round = pin!(planner.go_on(cluster_state, &mut memory, (now, wall)));
+        let round = pin!(planner.run_round(cluster_state, &mut memory, (now, wall)));
         let result = round.poll(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(result, Poll::Ready(Ok(()))));
         !planner.client.0.take().is_empty()
@@ -63,7 +63,7 @@ fn an_operation_fails_after_ten_minutes_without_a_report_whatever_the_wall_clock
 }
 
 #[test]
-fn ranges_that_rest_leave_the_limits_to_others() {
+fn ranges_in_backoff_do_not_count_against_the_limits() {
     let (mut cluster_state, mut begun, now) = (four(12), PlannerMemory::default(), Instant::now());
     let first = plan(&cluster_state).steps;
     let first = &first[..4];
@@ -105,7 +105,7 @@ fn repairs_that_succeed_hold_up_no_other() {
 }
 
 #[test]
-fn the_journal_hears_once_of_ranges_that_are_blocked() {
+fn blocked_ranges_are_journaled_once() {
     let (mut cluster_state, mut begun) = (with_equal(cluster(&["a"; 3]), 100), PlannerMemory::default());
     cluster_state.nodes.get_mut(&3).unwrap().health = Health::Dead;
     let mut entries = || begun.newly_blocked(&plan(&cluster_state).blocked, Instant::now());
@@ -115,7 +115,7 @@ fn the_journal_hears_once_of_ranges_that_are_blocked() {
 }
 
 #[test]
-fn a_node_that_is_there_has_left_when_it_says_that_it_is_empty() {
+fn a_reachable_node_has_left_once_it_reports_no_replicas() {
     let (mut cluster_state, mut begun, now) = (four(1), PlannerMemory::default(), Instant::now());
     cluster_state.nodes.get_mut(&4).unwrap().state = NodeState::Leaving;
     cluster_state.held.insert(4, 1);
@@ -159,7 +159,7 @@ fn a_node_that_was_just_killed_gets_no_leaders() {
 }
 
 #[test]
-fn the_meta_group_is_asked_to_end_maintenance_whatever_the_wall_clock_shows() {
+fn the_end_of_maintenance_is_checked_by_the_clock_of_the_meta_group() {
     let mut cluster_state = four(1);
     assert_eq!(maintenance_to_check(&cluster_state), []);
     let ahead = u64::MAX / 2; // This meta group time is far ahead of any wall clock.

@@ -4,7 +4,7 @@
 //! stores the row that marks a replica as quarantined (barred). [`Audits`] reports the results to other
 //! threads, which act on them.
 
-use super::{Batch, Local, Rows};
+use super::{Batch, LocalGroup, Rows};
 use crate::range_ops::audit::{Answer, Audit, PIECE_BYTES, Step, Verdict, is_audit};
 use bytes::Bytes;
 use flotilla_kv::{Failure, State, answer};
@@ -32,7 +32,7 @@ pub struct Barred {
 
 /// The result of a range's most recent audit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Audited {
+pub struct AuditResult {
     /// The time at which the audit completed, in milliseconds since 1970.
     pub at: u64,
     /// The result of comparing this replica with the others.
@@ -76,21 +76,21 @@ struct AuditState {
     listener: Option<Listener>,
     /// The findings that were reported before a listener was registered.
     waiting: Vec<Finding>,
-    ended: BTreeMap<GroupId, Audited>,
+    ended: BTreeMap<GroupId, AuditResult>,
     barred: BTreeMap<GroupId, Barred>,
 }
 
 impl Audits {
     /// Registers `listener`, and calls it with all queued findings and every future one. The listener must
     /// not block.
-    pub fn tell(&self, listener: impl Fn(Finding) + Send + 'static) {
+    pub fn subscribe(&self, listener: impl Fn(Finding) + Send + 'static) {
         let mut board = self.lock();
         board.waiting.drain(..).for_each(&listener);
         board.listener = Some(Box::new(listener));
     }
 
     /// Returns the result of the last audit of each local range since the process started.
-    pub fn ended(&self) -> BTreeMap<GroupId, Audited> {
+    pub fn ended(&self) -> BTreeMap<GroupId, AuditResult> {
         self.lock().ended.clone()
     }
 
@@ -113,7 +113,7 @@ impl Audits {
         }
     }
 
-    fn end(&self, group: GroupId, ended: Audited) {
+    fn end(&self, group: GroupId, ended: AuditResult) {
         self.lock().ended.insert(group, ended);
     }
 
@@ -146,7 +146,7 @@ pub(super) fn load_barred(rows: &Rows<'_>) -> Option<Barred> {
     Some(postcard::from_bytes(&row).expect("rows are checked when they are read"))
 }
 
-impl Local {
+impl LocalGroup {
     /// Applies an entry of an audit, and returns the encoded answer.
     pub(super) fn audit(
         &mut self,
@@ -163,7 +163,7 @@ impl Local {
         match Step::decode(payload) {
             Some(Step::Sum { audit, from, bytes }) => {
                 let begins = audit == 0;
-                if begins && !self.is_condemned() {
+                if begins && !self.has_diverged() {
                     let begun = Audit::begin(entry.id.index.0, &self.range.encode());
                     self.audit = Some(Box::new(begun));
                 }
@@ -172,7 +172,7 @@ impl Local {
                 summed.unwrap_or(Answer::Missed).encode()
             }
             Some(Step::Found { audit, replica, sum }) => {
-                self.hear((audit, ReplicaId(replica), sum), stamp, audits);
+                self.record_checksum((audit, ReplicaId(replica), sum), stamp, audits);
                 Answer::Noted.encode()
             }
             None => answer::failed(Failure::Undecodable),
@@ -181,7 +181,7 @@ impl Local {
 
     /// Returns `true` if the last audit found that this replica differs. Its worker will quarantine it
     /// shortly, and until then it joins no new audit, so the difference is not reported twice.
-    fn is_condemned(&self) -> bool {
+    fn has_diverged(&self) -> bool {
         let verdict = self.audited.map(|(_, audited)| audited.verdict);
         matches!(verdict, Some(Verdict::Differs { .. }))
     }
@@ -227,18 +227,18 @@ impl Local {
         })
     }
 
-    fn hear(&mut self, (id, member, sum): (u64, ReplicaId, u128), stamp: Stamp, audits: &Audits) {
+    fn record_checksum(&mut self, (id, member, sum): (u64, ReplicaId, u128), stamp: Stamp, audits: &Audits) {
         let Some(audit) = self.audit.as_mut().filter(|audit| audit.id == id) else {
             return;
         };
         let members: Vec<ReplicaId> = self.range.replicas.keys().copied().collect();
-        let Some(verdict) = audit.hear(member, sum, &members) else {
+        let Some(verdict) = audit.record_checksum(member, sum, &members) else {
             return;
         };
         let group = self.range.group;
         let at = stamp.0;
-        self.audited = Some((id, Audited { at, verdict }));
-        audits.end(group, Audited { at, verdict });
+        self.audited = Some((id, AuditResult { at, verdict }));
+        audits.end(group, AuditResult { at, verdict });
         audits.find(Finding::Ended {
             group,
             audit: id,
@@ -252,7 +252,7 @@ impl Local {
         let barred = match self.audited {
             Some((
                 audit,
-                Audited {
+                AuditResult {
                     at,
                     verdict: Verdict::Differs { own, others },
                 },

@@ -1,7 +1,7 @@
 //! Tests audits on a real store. The checksum must depend only on the state, even across restarts, and a
 //! replica that differs must be detected and stay quarantined.
 
-use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};
+use super::splits_tests::{CHILD, PARENT, TestNode, count, key, set, split_at};
 use super::*;
 use crate::range_ops::audit::{Answer, Step, Verdict};
 use flotilla_kv::{Lifetime, Slice, State as _};
@@ -43,7 +43,7 @@ fn commands() -> impl Strategy<Value = Vec<Bytes>> {
     proptest::collection::vec(command, 100..300)
 }
 
-impl Played {
+impl TestNode {
     fn step(&mut self, step: Step<'_>) -> Answer {
         self.write([step.encode()]);
         let (answers, _) = self.apply();
@@ -76,8 +76,8 @@ impl Played {
     }
 
     /// Returns a replica that holds `log` but has applied none of it.
-    fn follower(log: &[Entry]) -> Played {
-        let mut played = Played::new();
+    fn follower(log: &[Entry]) -> TestNode {
+        let mut played = TestNode::new();
         let commands = log.iter().map(|entry| match &entry.payload {
             Payload::Command(_, command) => command.clone(),
             other => panic!("{other:?}"),
@@ -97,12 +97,12 @@ impl Played {
         sums.collect()
     }
 
-    fn go_on(&mut self, most: usize) {
+    fn apply_next(&mut self, most: usize) {
         let (_, born) = self.apply_some(most);
         for child in born {
             match self.restored.1.contains(&child.group) {
                 true => self.open(&child),
-                false => self.bear(&child),
+                false => self.create_child(&child),
             }
         }
     }
@@ -111,13 +111,13 @@ impl Played {
 /// Returns a log with audits, splits and deadlines, and the checksums that an uninterrupted replica computed
 /// from it.
 fn leader(commands: Vec<Bytes>, split: &Index) -> (Vec<Entry>, BTreeMap<u64, u128>) {
-    let mut leader = Played::new();
+    let mut leader = TestNode::new();
     let mut commands = commands.into_iter();
     leader.write(commands.by_ref().take(40).collect::<Vec<_>>());
     leader.apply();
     leader.audit(&mut commands);
     leader.write([split_at(1 + split.index(KEYS - 1), 1)]);
-    leader.go_on(usize::MAX);
+    leader.apply_next(usize::MAX);
     leader.audit(&mut commands);
     leader.write(commands.collect::<Vec<_>>());
     leader.apply();
@@ -131,17 +131,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn checksums_are_the_same_whatever_became_of_the_process(
+    fn checksums_are_independent_of_crashes_and_checkpoints(
         commands in commands(),
         split in any::<Index>(),
         events in events(),
     ) {
         let (log, expected) = leader(commands, &split);
-        let mut follower = Played::follower(&log);
+        let mut follower = TestNode::follower(&log);
         let mut sums = BTreeMap::new();
         for event in events {
             match event {
-                Event::Apply(most) => follower.go_on(most),
+                Event::Apply(most) => follower.apply_next(most),
                 Event::Checkpoint if follower.applied > 0 => follower.checkpoint(),
                 Event::Checkpoint => {}
                 Event::Crash => {
@@ -150,7 +150,7 @@ proptest! {
                 }
             }
         }
-        follower.go_on(usize::MAX);
+        follower.apply_next(usize::MAX);
         sums.extend(follower.sums());
         for (audit, sum) in &sums {
             prop_assert_eq!(expected.get(audit), Some(sum));
@@ -163,7 +163,7 @@ proptest! {
 
 #[test]
 fn a_state_that_is_different_is_found_and_is_barred_from_the_next_checkpoint_on() {
-    let mut played = Played::new();
+    let mut played = TestNode::new();
     played.write((0..KEYS).map(|at| set(at, Lifetime::Forever)));
     played.apply();
     played.audit(&mut std::iter::empty());
@@ -182,7 +182,7 @@ fn a_state_that_is_different_is_found_and_is_barred_from_the_next_checkpoint_on(
     let others = 5;
     let local = played.machine.groups.get_mut(&PARENT).expect("it is open");
     let verdict = Verdict::Differs { own, others };
-    local.audited = Some((audit, Audited { at: 9, verdict }));
+    local.audited = Some((audit, AuditResult { at: 9, verdict }));
     let applied = played.log.last().expect("a log").id;
     played.machine.bar(PARENT, applied);
     assert!(played.machine.is_barred(PARENT));

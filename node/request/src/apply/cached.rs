@@ -3,7 +3,7 @@
 //! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
 
-use super::{Local, borders, is_of_the_range};
+use super::{LocalGroup, borders, is_of_the_range};
 use crate::range_ops::audit::Step;
 use bytes::Bytes;
 use flotilla_kv::State;
@@ -132,7 +132,7 @@ impl State for CachedRows<'_> {
     }
 }
 
-impl Local {
+impl LocalGroup {
     /// Answers a read if the `unapplied` entries cannot change its answer (`node/kv/src/pending.rs`).
     pub(super) fn evaluate_ahead(
         &mut self,

@@ -21,7 +21,7 @@ impl CompletionSink for Ignore {
 }
 
 /// A group whose rows are all on the disk: `KEYS` small values and the key `large`.
-struct Cold {
+struct UncachedGroup {
     machine: Machine,
     store: Store,
     _directory: tempfile::TempDir,
@@ -44,8 +44,8 @@ fn entries(first: u64, commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> 
     (first..).zip(commands).map(entry).collect()
 }
 
-impl Cold {
-    fn new() -> Cold {
+impl UncachedGroup {
+    fn new() -> UncachedGroup {
         let directory = tempfile::tempdir().unwrap();
         let identity = store_redb::Identity {
             cluster: ClusterId([7; 16]),
@@ -103,7 +103,7 @@ impl Cold {
         };
         storage.freeze(cut, vec![row]);
         assert!(store.checkpoint_once());
-        Cold {
+        UncachedGroup {
             machine,
             store,
             _directory: directory,
@@ -139,7 +139,7 @@ impl Cold {
 
 #[test]
 fn one_round_loads_all_keys_of_a_batch_and_a_set_loads_no_large_value() {
-    let mut cold = Cold::new();
+    let mut cold = UncachedGroup::new();
     let puts = (0..KEYS).map(|number| put(&name(number), 1));
     assert_eq!(cold.apply(puts.chain([put("large", 1)])), 1);
     assert!(cold.store.run_stats().cache_bytes < LARGE_BYTES as u64);
@@ -154,7 +154,7 @@ fn large_values_and_the_scans_of_flushes_and_audits_are_loaded_before_they_are_a
     };
     let take = Command::String(StringCommand::Take { key: Slice(b"large") });
     for command in [take.encode(), KeyCommand::Flush.encode(), sum.encode()] {
-        assert!(Cold::new().apply([command]) > 0);
+        assert!(UncachedGroup::new().apply([command]) > 0);
     }
 }
 
@@ -177,7 +177,7 @@ fn a_cold_query_is_answered_only_from_all_its_rows_and_counted_once() {
         scan.encode(),
         MultiGet { keys, values: true }.encode(),
     ] {
-        let mut cold = Cold::new();
+        let mut cold = UncachedGroup::new();
         let (answer, rounds) = cold.retry(|machine| machine.try_query(GROUP, &query, Stamp(1000)));
         assert!(rounds > 0);
         assert_eq!(cold.machine.groups[&GROUP].load.reads(), 1);
@@ -187,7 +187,7 @@ fn a_cold_query_is_answered_only_from_all_its_rows_and_counted_once() {
 
 #[test]
 fn a_read_that_overtakes_entries_gets_the_answer_that_it_would_get_after_them() {
-    let mut cold = Cold::new();
+    let mut cold = UncachedGroup::new();
     let [hot, written, expiring, absent] = [&b"key 000"[..], b"key 199", b"expiring", b"none"].map(Slice);
     let set = Command::String(StringCommand::Set {
         key: expiring,
@@ -249,7 +249,7 @@ fn no_read_overtakes_an_entry_of_the_range() {
         bytes: audit::PIECE_BYTES,
     };
     let get = Query::Get { key: Slice(b"none") }.encode();
-    let mut cold = Cold::new();
+    let mut cold = UncachedGroup::new();
     for entry in entries(KEYS as u64 + 2, [split.encode(), sum.encode()]) {
         let unapplied = Unapplied::new(std::slice::from_ref(&entry));
         let answer = cold.machine.try_query_ahead(GROUP, &get, Stamp(1000), unapplied);

@@ -1,6 +1,6 @@
 //! Answers the reads with which a cut captures a range (`requests/cut.rs`).
 
-use super::{Local, Machine};
+use super::{LocalGroup, Machine};
 use crate::range_ops::capture::{Capture, Captured, OpenIntent, Period};
 use flotilla_kv::members::member_rows;
 use flotilla_kv::split::rows_of;
@@ -9,7 +9,7 @@ use flotilla_kv::txn::locks::record_row;
 use flotilla_kv::{self as kv, State};
 use multiraft::{GroupId, Queried, Stamp};
 
-impl Local {
+impl LocalGroup {
     /// Returns the range's state at the leader's `time`.
     pub(super) fn capture(&self, rows: &impl State, capture: &Capture, time: Stamp) -> Captured {
         let counters = Counters::load(rows);

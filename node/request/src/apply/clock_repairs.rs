@@ -3,7 +3,7 @@
 //! This module removes the repair count from each timestamp, so the rest of the state machine sees only
 //! times. It also rejects commands while a repair is in progress.
 
-use super::{Local, Machine, Rows, lock};
+use super::{LocalGroup, Machine, Rows, lock};
 use crate::range_clock::RangeClock;
 use crate::range_ops::merge::steps::is_taking;
 use bytes::Bytes;
@@ -98,7 +98,7 @@ impl Machine {
     }
 }
 
-impl Local {
+impl LocalGroup {
     fn publish_repair(&mut self, rows: &Rows<'_>) {
         self.clock = kv::clock(rows);
         self.is_repairing

@@ -5,7 +5,7 @@
 
 use super::samples::Samples;
 use bytes::Bytes;
-use flotilla_kv::{Touch, Touched};
+use flotilla_kv::{Touch, TouchedKeys};
 use multiraft::{Entry, GroupId, Payload};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ const HALF_LIFE: Duration = Duration::from_secs(5);
 
 /// The counters of one range. Only its worker writes them.
 #[derive(Debug, Default)]
-pub(super) struct Counted {
+pub(super) struct RangeCounters {
     reads: AtomicU64,
     writes: AtomicU64,
     written: AtomicU64,
@@ -26,13 +26,13 @@ pub(super) struct Counted {
     samples: Samples,
 }
 
-impl Counted {
+impl RangeCounters {
     pub(super) fn read(&self, query: &Bytes) {
         raise(&self.reads, 1);
         if self.samples.is_wanted() {
             let queries = std::iter::once(query);
             self.samples
-                .offer(queries, |query, draw| Touched::by_query(query, draw));
+                .offer(queries, |query, draw| TouchedKeys::by_query(query, draw));
         }
     }
 
@@ -48,7 +48,7 @@ impl Counted {
         if self.samples.is_wanted() {
             self.samples
                 .offer(entries.iter(), |entry, draw| match &entry.payload {
-                    Payload::Command(_, payload) => Touched::by_command(payload, draw),
+                    Payload::Command(_, payload) => TouchedKeys::by_command(payload, draw),
                     _ => None,
                 });
         }
@@ -100,7 +100,7 @@ pub struct Load {
 pub struct Loads {
     /// The counters of each range. The replica owns them, so the entry of a removed replica is dropped at the
     /// next sample.
-    groups: Mutex<BTreeMap<GroupId, Weak<Counted>>>,
+    groups: Mutex<BTreeMap<GroupId, Weak<RangeCounters>>>,
     rates: Mutex<Rates>,
 }
 
@@ -113,7 +113,7 @@ struct Rates {
 
 impl Loads {
     /// Creates and registers the counters for a newly opened replica.
-    pub(super) fn of(&self, group: GroupId) -> Arc<Counted> {
+    pub(super) fn of(&self, group: GroupId) -> Arc<RangeCounters> {
         let counted = Arc::default();
         lock(&self.groups).insert(group, Arc::downgrade(&counted));
         counted
@@ -126,7 +126,7 @@ impl Loads {
         let live = groups
             .iter()
             .filter_map(|(&group, counted)| Some((group, counted.upgrade()?)));
-        let look = |(group, counted): (GroupId, Arc<Counted>)| {
+        let look = |(group, counted): (GroupId, Arc<RangeCounters>)| {
             counted.samples.tidy(now);
             (group, counted.totals())
         };
@@ -169,7 +169,7 @@ impl Loads {
             .map_or_else(Vec::new, |counted| counted.samples.take())
     }
 
-    fn counted(&self, group: GroupId) -> Option<Arc<Counted>> {
+    fn counted(&self, group: GroupId) -> Option<Arc<RangeCounters>> {
         lock(&self.groups).get(&group)?.upgrade()
     }
 }
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_come_near_the_truth_and_fade() {
+    fn rates_converge_and_decay() {
         let (loads, group, start) = (Loads::default(), GroupId(2), Instant::now());
         let counted = loads.of(group);
         loads.sample(start);

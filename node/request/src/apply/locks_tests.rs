@@ -1,6 +1,6 @@
 //! Tests what the locks of transactions do to a range on a real store: its splits, merges and dated reads.
 
-use super::splits_tests::{PARENT, Played, key, split_at};
+use super::splits_tests::{PARENT, TestNode, key, split_at};
 use super::*;
 use crate::range_ops::merge::Merge;
 use flotilla_kv::answer::is_locked;
@@ -71,7 +71,7 @@ fn a_range_keeps_its_keys_and_its_clock_while_it_has_an_intent_or_a_record() {
         }
         .encode(),
     ];
-    let mut played = Played::new();
+    let mut played = TestNode::new();
     for step in [lock, commit] {
         played.write([step].into_iter().chain(changes.clone()));
         let (answers, born) = played.apply();
@@ -84,9 +84,9 @@ fn a_range_keeps_its_keys_and_its_clock_while_it_has_an_intent_or_a_record() {
 }
 
 #[test]
-fn a_dated_read_tells_when_a_transaction_last_changed_its_keys() {
+fn a_dated_read_returns_when_a_transaction_last_changed_its_keys() {
     let second = |seconds| Instant(0) + Duration::from_secs(seconds);
-    let mut played = Played::new();
+    let mut played = TestNode::new();
     played.machine.tell_time(second(1));
     played.machine.tell_time(second(5));
     played.write(transaction("changed"));

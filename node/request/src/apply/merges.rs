@@ -4,8 +4,8 @@
 //! `range_ops/merge.rs` describes the protocol.
 
 use super::splits::{key_spans, save_roles};
-use super::{Local, Rows, lock};
-use crate::range_ops::merge::steps::{BEHIND, DECIDED, Frozen, Merging, Neighbour};
+use super::{LocalGroup, Rows, lock};
+use crate::range_ops::merge::steps::{BEHIND, DECIDED, Frozen, MergeContext, Neighbour};
 use crate::range_ops::merge::{Answer, Export, Refused, is_merge};
 use bytes::Bytes;
 use flotilla_kv::spans::inheritance::{self, INCOMING, moved_rows};
@@ -27,7 +27,7 @@ pub(super) fn ordered(entry: &Entry) -> Option<(Stamp, &Bytes)> {
     }
 }
 
-impl Local {
+impl LocalGroup {
     /// Applies an entry of a merge, and returns the encoded answer.
     pub(super) fn merge(&mut self, state: &mut WorkerState, entry: &Entry, now: Instant) -> Bytes {
         let (stamp, payload) = ordered(entry).expect("the caller looked");
@@ -38,7 +38,7 @@ impl Local {
         let (generation, range) = (self.range.generation, &mut self.range);
         let done = match group {
             GroupId::META => Err(Refused::Undecodable),
-            _ => Merging { rows, range }.apply(entry.id.index.0, stamp, payload),
+            _ => MergeContext { rows, range }.apply(entry.id.index.0, stamp, payload),
         };
         let (answer, neighbour) = match done {
             Ok(done) => done,

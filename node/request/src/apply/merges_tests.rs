@@ -1,7 +1,7 @@
 //! Tests merges on a real store, with crashes in between. Merging a split range again must restore every key,
 //! count, deadline and version.
 
-use super::splits_tests::{CHILD, PARENT, Played, count, key, set, split_at};
+use super::splits_tests::{CHILD, PARENT, TestNode, count, key, set, split_at};
 use super::*;
 use crate::range_ops::merge::{Answer, Export, Merge, Refused};
 use crate::range_ops::split::{self, Part, Split};
@@ -15,14 +15,14 @@ const KEYS: usize = 1500;
 const BORDER: usize = 900;
 
 /// Returns a parent range and the child that it split off.
-fn split() -> (Played, SplitChild) {
-    let mut played = Played::new();
+fn split() -> (TestNode, SplitChild) {
+    let mut played = TestNode::new();
     let late = Lifetime::Until(1_000_000);
     let lifetime = |at| if at % 10 == 0 { late } else { Lifetime::Forever };
     played.write((0..KEYS).map(|at| set(at, lifetime(at))));
     played.write([split_at(BORDER, 1)]);
     let (_, children) = played.apply();
-    played.bear(&children[0]);
+    played.create_child(&children[0]);
     (played, children[0].clone())
 }
 
@@ -30,7 +30,7 @@ fn split() -> (Played, SplitChild) {
 struct Child(u64, u64);
 
 impl Child {
-    fn run(&mut self, played: &mut Played, command: Bytes) -> Bytes {
+    fn run(&mut self, played: &mut TestNode, command: Bytes) -> Bytes {
         self.0 += 1;
         let entry = Entry {
             id: EntryId::new(2, self.0),
@@ -39,18 +39,18 @@ impl Child {
         played.run_child(entry)
     }
 
-    fn merge(&mut self, played: &mut Played, step: &Merge<'_>) -> Answer {
+    fn merge(&mut self, played: &mut TestNode, step: &Merge<'_>) -> Answer {
         Answer::decode(&self.run(played, step.encode())).expect("an answer")
     }
 }
 
-fn parent(played: &mut Played, step: &Merge<'_>) -> Answer {
+fn parent(played: &mut TestNode, step: &Merge<'_>) -> Answer {
     played.write([step.encode()]);
     let (answers, _) = played.apply();
     Answer::decode(answers.last().expect("one at least")).expect("an answer")
 }
 
-fn exported(played: &mut Played) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn exported(played: &mut TestNode) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (mut all, mut from) = (Vec::new(), Some(Vec::new()));
     while let Some(start) = from {
         let query = Export { from: Slice(&start) }.encode();
@@ -66,7 +66,7 @@ fn exported(played: &mut Played) -> Vec<(Vec<u8>, Vec<u8>)> {
     all
 }
 
-fn freeze(child: &mut Child, played: &mut Played, generation: u64) -> (u64, Described, Totals) {
+fn freeze(child: &mut Child, played: &mut TestNode, generation: u64) -> (u64, Described, Totals) {
     let into = PARENT.0;
     match child.merge(played, &Merge::Freeze { generation, into }) {
         Answer::Frozen {
@@ -90,7 +90,7 @@ fn begin(right: &Described, frozen: u64, attempt: u64, totals: Totals) -> Merge<
 
 /// Transfers the frozen child's rows to the parent in parts of a few hundred rows. Returns the number of
 /// parts.
-fn hand_over(played: &mut Played, attempt: u64) -> u64 {
+fn hand_over(played: &mut TestNode, attempt: u64) -> u64 {
     let rows = exported(played);
     let mut parts = 0;
     for some in rows.chunks(200) {
@@ -109,7 +109,7 @@ fn hand_over(played: &mut Played, attempt: u64) -> u64 {
     parts
 }
 
-fn get(played: &mut Played, group: GroupId, at: usize) -> Value {
+fn get(played: &mut TestNode, group: GroupId, at: usize) -> Value {
     let key = key(at);
     let query = Query::Exists {
         keys: vec![Slice(key.as_bytes())],
@@ -120,7 +120,7 @@ fn get(played: &mut Played, group: GroupId, at: usize) -> Value {
     }
 }
 
-fn counted(played: &mut Played) -> Value {
+fn counted(played: &mut TestNode) -> Value {
     while played.machine.groups[&PARENT].expiry.load(Ordering::Relaxed) == 0 {
         played.write([count()]);
         played.apply();
@@ -342,7 +342,7 @@ fn the_leader_of_a_frozen_range_is_found_after_its_members_have_changed() {
 }
 
 #[test]
-fn neighbours_must_be_neighbours_and_as_they_were() {
+fn a_merge_needs_adjacent_and_unchanged_ranges() {
     let (mut played, _) = split();
     let mut child = Child(1, 3000);
     let into = PARENT.0;
@@ -382,7 +382,7 @@ fn neighbours_must_be_neighbours_and_as_they_were() {
 
 #[test]
 fn a_crash_after_a_merge_and_a_split_loses_nothing() {
-    let mut played = Played::new();
+    let mut played = TestNode::new();
     played.write([set(1, Lifetime::Forever), set(2, Lifetime::Forever)]);
     played.apply();
     let (state, group) = (&mut played.machine.state, PARENT);
@@ -413,7 +413,7 @@ fn a_crash_after_a_merge_and_a_split_loses_nothing() {
         split_at(2, 3),
     ]);
     let (_, children) = played.apply();
-    played.bear(&children[0]);
+    played.create_child(&children[0]);
     assert_eq!(get(&mut played, CHILD, 2), Value::Integer(1));
     let (mut played, _) = played.crash();
     let (_, children) = played.apply();
@@ -462,7 +462,7 @@ fn a_clock_that_is_late_does_not_jump_while_the_range_is_frozen() {
     freeze(&mut Child(1, 3000), &mut played, 2);
     let before = played.machine.stamp(CHILD, Stamp(0));
     let wall = &played.machine.watch.expiries.wall;
-    wall.believe(Instant(0), right.0.cast_signed(), 5000);
+    wall.adopt_offset(Instant(0), right.0.cast_signed(), 5000);
     played.machine.tell_time(Instant(0));
     assert_eq!(played.machine.stamp(CHILD, right), before);
 }
@@ -481,7 +481,7 @@ fn ranges_whose_clocks_are_far_apart_do_not_merge() {
 }
 
 #[test]
-fn time_goes_on_from_the_later_clock() {
+fn a_merged_range_continues_with_the_later_clock() {
     let (mut played, _) = split();
     let (frozen, right, totals) = freeze(&mut Child(1, 6000), &mut played, 2);
     parent(&mut played, &begin(&right, frozen, 5, totals));

@@ -3,7 +3,7 @@
 //! Sampling is enabled only on demand, when the range is hot or about to be split. Each request
 //! then costs one uncontended lock, and a few requests also cost a copy of their key.
 
-use flotilla_kv::{Touch, Touched};
+use flotilla_kv::{Touch, TouchedKeys};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -15,11 +15,11 @@ const KEPT: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     is_wanted: AtomicBool,
-    drawn: Mutex<Drawn>,
+    drawn: Mutex<SampleState>,
 }
 
 #[derive(Debug, Default)]
-struct Drawn {
+struct SampleState {
     kept: Vec<Touch>,
     /// The number of requests that were offered since the samples were last taken.
     seen: u64,
@@ -38,7 +38,7 @@ impl Samples {
     pub(super) fn tidy(&self, now: Instant) {
         if self.is_wanted() && self.lock().until < Some(now) {
             self.is_wanted.store(false, Ordering::Relaxed);
-            *self.lock() = Drawn::default();
+            *self.lock() = SampleState::default();
         }
     }
 
@@ -63,7 +63,7 @@ impl Samples {
     pub(super) fn offer<'a, T>(
         &self,
         requests: impl Iterator<Item = &'a T>,
-        touched: impl Fn(&'a T, u64) -> Option<Touched<'a>>,
+        touched: impl Fn(&'a T, u64) -> Option<TouchedKeys<'a>>,
     ) where
         T: 'a,
     {
@@ -86,7 +86,7 @@ impl Samples {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Drawn> {
+    fn lock(&self) -> MutexGuard<'_, SampleState> {
         self.drawn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -112,7 +112,7 @@ mod tests {
         let keys: Vec<[u8; 4]> = (0..20_000_u32).map(u32::to_be_bytes).collect();
         for part in keys.chunks(7) {
             samples.offer(part.iter(), |key, _| {
-                Some(Touched {
+                Some(TouchedKeys {
                     first: key,
                     end: None,
                     extent: None,

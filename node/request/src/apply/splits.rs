@@ -3,12 +3,12 @@
 //! The parent's bounds shrink, and each child that has a replica on this node gets its initial rows. The
 //! children are then reported to the worker, which starts their replicas.
 
-use super::{Local, Rows};
+use super::{LocalGroup, Rows};
 use crate::range_ops::split::{Answer, NewRange, Refused, Split, is_split};
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_kv::spans::inheritance::moved_rows;
-use flotilla_kv::{self as kv, Inherited, State};
+use flotilla_kv::{self as kv, InheritedState, State};
 use flotilla_meta::encoding::Described;
 use multiraft::{Entry, GroupId, Membership, NodeId, Payload, ReplicaId, SplitChild, Stamp};
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ fn load_roles(rows: &Rows<'_>, all_voters: Membership) -> Membership {
     }
 }
 
-impl Local {
+impl LocalGroup {
     /// Applies an entry that splits this range. Returns the encoded answer, and the child replicas that the
     /// worker must start.
     pub(super) fn split(
@@ -93,7 +93,7 @@ impl Local {
                 return (Answer::Refused { why, range }.encode(), Vec::new());
             }
         };
-        let inherited = Inherited::of(&mut rows, stays.span());
+        let inherited = InheritedState::of(&mut rows, stays.span());
         let parts = others.iter().map(|new| Described(new.range.clone()));
         let answer = Answer::Done([Described(stays.clone())].into_iter().chain(parts).collect());
         let born = others.into_iter().filter_map(|new| {
@@ -118,7 +118,7 @@ fn make_here(
     state: &mut WorkerState,
     parent: GroupId,
     new: &NewRange,
-    inherited: &Inherited,
+    inherited: &InheritedState,
 ) -> bool {
     let NewRange { range, membership } = new;
     let rows = moved_rows(&Rows { state, group: parent }, range.span());

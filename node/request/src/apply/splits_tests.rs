@@ -45,7 +45,7 @@ pub(super) fn split_at(at: usize, generation: u64) -> Bytes {
 }
 
 /// One node with its log, which the test drives as a worker would.
-pub(super) struct Played {
+pub(super) struct TestNode {
     pub(super) file: NodeFile,
     pub(super) machine: Machine,
     pub(super) log: Vec<Entry>,
@@ -56,8 +56,8 @@ pub(super) struct Played {
     pub(super) restored: (usize, Vec<GroupId>),
 }
 
-impl Played {
-    pub(super) fn new() -> Played {
+impl TestNode {
+    pub(super) fn new() -> TestNode {
         let mut file = NodeFile::new();
         let (mut machine, _) = file.start();
         let range = RangeDescriptor {
@@ -70,7 +70,7 @@ impl Played {
         file.submit(birth(PARENT, range.encode()));
         machine.open(PARENT, &range.encode(), EntryId::ZERO);
         let (log, applied) = (Vec::new(), 0);
-        Played {
+        TestNode {
             file,
             machine,
             log,
@@ -142,7 +142,7 @@ impl Played {
         (answers, self.machine.split_off())
     }
 
-    pub(super) fn bear(&mut self, child: &SplitChild) {
+    pub(super) fn create_child(&mut self, child: &SplitChild) {
         let split = multiraft::Split {
             parent: PARENT,
             at: child.at,
@@ -187,8 +187,8 @@ impl Played {
     }
 
     /// Simulates a crash and a restart. Only the parent is opened afterwards.
-    pub(super) fn crash(self) -> (Played, Vec<RestoredGroup>) {
-        let Played {
+    pub(super) fn crash(self) -> (TestNode, Vec<RestoredGroup>) {
+        let TestNode {
             mut file,
             machine,
             log,
@@ -206,7 +206,7 @@ impl Played {
             .checked_sub(1)
             .map_or(EntryId::ZERO, |at| log[at as usize].id);
         machine.open(PARENT, &parent.descriptor, id);
-        let played = Played {
+        let played = TestNode {
             file,
             machine,
             log,
@@ -258,8 +258,8 @@ fn integers(counts: [i64; 2]) -> [Answer; 2] {
 }
 
 /// Returns a range that holds all test keys. One key in ten has a deadline far in the future.
-fn filled() -> Played {
-    let mut played = Played::new();
+fn filled() -> TestNode {
+    let mut played = TestNode::new();
     let late = Lifetime::Until(1_000_000);
     let lifetime = |at| if at % 10 == 0 { late } else { Lifetime::Forever };
     played.write((0..KEYS).map(|at| set(at, lifetime(at))));
@@ -267,7 +267,7 @@ fn filled() -> Played {
     played
 }
 
-fn assert_split(played: &mut Played) {
+fn assert_split(played: &mut TestNode) {
     let get = |at: usize| key(at);
     let (left, right) = (get(10), get(KEYS - 1));
     let exists = |key: &str| {
@@ -292,9 +292,9 @@ fn assert_split(played: &mut Played) {
 }
 
 #[test]
-fn whoever_wants_no_value_does_not_read_it_from_the_file() {
+fn reading_the_head_of_a_row_does_not_load_its_value() {
     const BYTES: usize = 1 << 20;
-    let mut played = Played::new();
+    let mut played = TestNode::new();
     let (key, value) = (Slice(b"long"), vec![0; BYTES]);
     let value = Slice(&value);
     played.write([StringCommand::Put { key, value }.encode()]);
@@ -340,7 +340,7 @@ fn a_split_divides_keys_counts_and_deadlines() {
         "it was the child's already"
     );
     assert_eq!((born.len(), born[0].at), (1, Index(KEYS as u64 + 2)));
-    played.bear(&born[0]);
+    played.create_child(&born[0]);
     assert!(played.machine.clock(CHILD) > clock, "the clock goes on");
     assert_split(&mut played);
     let expected = integers([1000, KEYS as i64 - 1000]);
@@ -358,7 +358,7 @@ fn deadlines_pass_in_both_halves() {
     let mut played = filled();
     played.write([split_at(1000, 1)]);
     let (_, born) = played.apply();
-    played.bear(&born[0]);
+    played.create_child(&born[0]);
     played.settle();
     let stamp = |index| Entry {
         id: EntryId::new(9, index),
@@ -386,7 +386,7 @@ fn a_replay_makes_the_child_again_until_a_checkpoint_holds_it() {
     let (mut played, found) = played.crash();
     assert_eq!(found.len(), 1, "the birth was not durable");
     assert_eq!(played.apply().1, born);
-    played.bear(&born[0]);
+    played.create_child(&born[0]);
     assert_split(&mut played);
     let (mut played, found) = played.crash();
     assert_eq!(
@@ -417,7 +417,7 @@ fn a_split_is_refused_while_replicas_change_and_after_they_did() {
         Some(split::Answer::Refused { why, range }) => (why, range.generation),
         other => panic!("{other:?}"),
     };
-    let next = |played: &Played, payload| Entry {
+    let next = |played: &TestNode, payload| Entry {
         id: EntryId::new(1, played.log.len() as u64 + 1),
         payload,
     };
@@ -448,7 +448,7 @@ fn a_split_is_refused_while_replicas_change_and_after_they_did() {
 /// A peer caused the child's replica to be created before this node applied the split. That replica is on
 /// another worker, and has already made Raft promises there.
 #[test]
-fn a_child_that_lives_on_another_worker_is_left_alone() {
+fn a_split_creates_no_child_that_another_worker_hosts() {
     let mut played = filled();
     played.machine.watch.view.settle(CHILD, 1);
     played.write([split_at(KEYS / 2, 1)]);
@@ -483,7 +483,7 @@ fn a_node_without_a_replica_of_the_child_keeps_none_of_its_keys() {
 #[test]
 fn a_child_that_the_worker_does_not_create_leaves_nothing_for_the_next_checkpoint() {
     for is_installing in [false, true] {
-        let mut played = Played::new();
+        let mut played = TestNode::new();
         let view = played.machine.watch.view.clone();
         if is_installing {
             assert!(view.settle(CHILD, 0));

@@ -235,7 +235,7 @@ fn a_change_of_the_membership_is_a_new_generation_of_the_descriptor() {
 }
 
 /// Applies entries to the meta group, and returns the answers to its commands.
-fn tell(machine: &mut Machine, entries: &[Entry]) -> Vec<meta::Answer> {
+fn apply_entries(machine: &mut Machine, entries: &[Entry]) -> Vec<meta::Answer> {
     let mut answers = Vec::new();
     machine.apply(GroupId::META, entries, &mut answers);
     let answers = answers.iter().filter(|answer| !answer.is_empty());
@@ -295,7 +295,7 @@ fn meta_log() -> Vec<Entry> {
 }
 
 #[test]
-fn the_meta_groups_rows_survive_a_checkpoint_and_what_came_after_is_applied_again() {
+fn meta_rows_survive_a_checkpoint_and_later_entries_are_replayed() {
     let mut node = NodeFile::new();
     let (group, descriptor, log) = (GroupId::META, meta_group().encode(), meta_log());
     let (mut machine, _) = node.start();
@@ -313,10 +313,13 @@ fn the_meta_groups_rows_survive_a_checkpoint_and_what_came_after_is_applied_agai
         ..birth(group, descriptor.clone())
     });
     machine.open(group, &descriptor, EntryId::ZERO);
-    assert_eq!(tell(&mut machine, &log[..1]), []);
+    assert_eq!(apply_entries(&mut machine, &log[..1]), []);
     assert_eq!(machine.clock(group), Stamp(50));
     let given = |first, end| meta::Answer::Block { first, end };
-    assert_eq!(tell(&mut machine, &log[1..3]), [meta::Answer::Done, given(2, 12)]);
+    assert_eq!(
+        apply_entries(&mut machine, &log[1..3]),
+        [meta::Answer::Done, given(2, 12)]
+    );
     let cut = node.cut();
     machine.freeze(cut);
     let row = GroupRow {
@@ -329,13 +332,13 @@ fn the_meta_groups_rows_survive_a_checkpoint_and_what_came_after_is_applied_agai
     };
     node.keep(cut, vec![row]);
     let later = [meta::Answer::Done, given(12, 22)];
-    assert_eq!(tell(&mut machine, &log[3..]), later);
+    assert_eq!(apply_entries(&mut machine, &log[3..]), later);
     let before = overview(&mut machine);
     node.crash(machine);
     let (mut machine, groups) = node.start();
     assert_eq!(groups[0].descriptor, descriptor);
     machine.open(group, &groups[0].descriptor, log[2].id);
-    assert_eq!(tell(&mut machine, &log[3..]), later, "applied again");
+    assert_eq!(apply_entries(&mut machine, &log[3..]), later, "applied again");
     assert_eq!(overview(&mut machine), before);
 }
 

@@ -91,12 +91,12 @@ impl Confirmation {
         self.could_serve_since = evidence.could_serve.then_some(since);
         let has_timed_out = evidence.could_serve && millis(now) - since >= TIMEOUT_MS;
         if let Some(agreed) = evidence.agreed() {
-            wall.believe(now, agreed, MEASUREMENT_ERROR_MS);
+            wall.adopt_offset(now, agreed, MEASUREMENT_ERROR_MS);
             self.confidence = Confidence::Confirmed;
         } else if has_timed_out || self.confidence == Confidence::Provisional {
             // A node that has lost its peers keeps the time that it had, instead of returning to its own clock.
             if let Some(earliest) = evidence.earliest().filter(|_| evidence.clocks.len() > 1) {
-                wall.believe(now, earliest, MEASUREMENT_ERROR_MS);
+                wall.adopt_offset(now, earliest, MEASUREMENT_ERROR_MS);
             }
             self.confidence = Confidence::Provisional;
         }
@@ -126,7 +126,7 @@ mod tests {
     impl Node {
         fn start(error: i64, nodes: usize) -> Node {
             let wall = WallClock::default();
-            wall.doubt();
+            wall.mark_unconfirmed();
             wall.ahead(Instant(0), Stamp((RIGHT + error).cast_unsigned()));
             let confirmation = Confirmation::default();
             Node {
@@ -148,7 +148,7 @@ mod tests {
                 passed: Some(RIGHT - 3_600_000),
             };
             let confidence = self.confirmation.compare(&self.wall, now, &evidence);
-            assert_eq!(self.wall.is_doubtful(), confidence == Waiting);
+            assert_eq!(self.wall.is_unconfirmed(), confidence == Waiting);
             let shown = Stamp((RIGHT + self.error + now_ms).cast_unsigned());
             (confidence, (self.wall.ahead(now, shown) - RIGHT) / 1000)
         }

@@ -183,7 +183,12 @@ impl Audit {
     }
 
     /// Records the checksum that `member` reported. Returns the verdict once, as soon as it is known.
-    pub fn hear(&mut self, member: ReplicaId, sum: u128, members: &[ReplicaId]) -> Option<Verdict> {
+    pub fn record_checksum(
+        &mut self,
+        member: ReplicaId,
+        sum: u128,
+        members: &[ReplicaId],
+    ) -> Option<Verdict> {
         self.found.insert(member, sum);
         let verdict = self.judge(members).filter(|_| !self.is_over)?;
         self.is_over = true;

@@ -131,7 +131,7 @@ impl<'a> Split<'a> {
         self.check_ids(range)?;
         let ends = self.parts.iter().skip(1).map(|part| Some(copy(part.start)));
         let parts = self.parts.iter().zip(ends.chain([range.end.clone()]));
-        let others = parts.map(|(part, end)| part.bear(range, membership, end));
+        let others = parts.map(|(part, end)| part.create_child(range, membership, end));
         let stays = RangeDescriptor {
             end: self.parts.first().map(|part| copy(part.start)),
             generation: range.generation + 1,
@@ -173,7 +173,12 @@ impl<'a> Split<'a> {
 }
 
 impl Part<'_> {
-    fn bear(&self, parent: &RangeDescriptor, membership: &Membership, end: Option<Bytes>) -> NewRange {
+    fn create_child(
+        &self,
+        parent: &RangeDescriptor,
+        membership: &Membership,
+        end: Option<Bytes>,
+    ) -> NewRange {
         let ids = (1..).map(|number| ReplicaId(self.group + number));
         let successors: BTreeMap<ReplicaId, ReplicaId> = parent.replicas.keys().copied().zip(ids).collect();
         let of = |replicas: &mut dyn Iterator<Item = &ReplicaId>| replicas.map(|id| successors[id]).collect();

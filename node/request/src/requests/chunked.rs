@@ -4,7 +4,7 @@
 //! not an option, because the write that produced it has already taken effect.
 
 use super::limits::{PARCEL_KEPT, PARCELS_BYTES_MAX, PIECE_BYTES_MAX};
-use super::wire::Beginning;
+use super::wire::FirstChunk;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -13,10 +13,10 @@ use std::time::Instant;
 
 /// The long responses that other nodes have yet to fetch from this node.
 #[derive(Default)]
-pub(super) struct ChunkedResponses(Mutex<Shelf>);
+pub(super) struct ChunkedResponses(Mutex<ParcelStore>);
 
 #[derive(Default)]
-struct Shelf {
+struct ParcelStore {
     chunked: BTreeMap<u64, Parcel>,
     /// The total length of the stored responses.
     bytes: usize,
@@ -30,7 +30,7 @@ struct Parcel {
 impl ChunkedResponses {
     /// Stores a long response and returns its first chunk. Returns `None` if that would exceed
     /// `PARCELS_BYTES_MAX`.
-    pub(super) fn post(&self, answer: &Bytes, now: Instant) -> Option<Beginning> {
+    pub(super) fn post(&self, answer: &Bytes, now: Instant) -> Option<FirstChunk> {
         let mut shelf = self.shelf();
         if shelf.bytes + answer.len() > PARCELS_BYTES_MAX {
             return None;
@@ -42,7 +42,7 @@ impl ChunkedResponses {
         shelf.bytes += answer.len();
         let before = shelf.chunked.insert(number, Parcel { answer, until });
         assert!(before.is_none(), "random numbers of 64 bits differ");
-        Some(Beginning {
+        Some(FirstChunk {
             number,
             length,
             first,
@@ -71,12 +71,12 @@ impl ChunkedResponses {
         shelf.chunked.len()
     }
 
-    fn shelf(&self) -> MutexGuard<'_, Shelf> {
+    fn shelf(&self) -> MutexGuard<'_, ParcelStore> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Shelf {
+impl ParcelStore {
     fn forget(&mut self, number: u64) {
         let parcel = self.chunked.remove(&number);
         self.bytes -= parcel.map_or(0, |parcel| parcel.answer.len());
@@ -90,19 +90,19 @@ fn piece_of(answer: &Bytes, start: usize) -> Option<Bytes> {
 }
 
 /// A long response that this node is fetching from another node.
-pub(super) struct Arriving {
+pub(super) struct IncomingResponse {
     /// The ID under which the other node stores the response.
     pub(super) number: u64,
     length: usize,
     bytes: BytesMut,
 }
 
-impl Arriving {
+impl IncomingResponse {
     /// Starts to assemble a response from its first chunk. Returns `None` if the chunk or the total length is
     /// invalid.
-    pub(super) fn begin(begun: &Beginning) -> Option<Arriving> {
+    pub(super) fn begin(begun: &FirstChunk) -> Option<IncomingResponse> {
         let length = usize::try_from(begun.length).ok()?;
-        let mut arriving = Arriving {
+        let mut arriving = IncomingResponse {
             number: begun.number,
             length,
             bytes: BytesMut::new(),
@@ -137,7 +137,7 @@ mod tests {
         let (chunked, now) = (ChunkedResponses::default(), Instant::now());
         let answer: Bytes = (0..=255).cycle().take(2 * PIECE_BYTES_MAX + 7).collect();
         let begun = chunked.post(&answer, now).unwrap();
-        let (number, mut arriving) = (begun.number, Arriving::begin(&begun).unwrap());
+        let (number, mut arriving) = (begun.number, IncomingResponse::begin(&begun).unwrap());
         while let Some(start) = arriving.next() {
             assert!(arriving.take(&chunked.piece(number, start, now).unwrap()));
         }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_fetches_is_forgotten_and_no_more_than_so_much_waits() {
+    fn unfetched_responses_expire_and_their_total_size_is_bounded() {
         let (chunked, now) = (ChunkedResponses::default(), Instant::now());
         let large = Bytes::from(vec![0; PARCELS_BYTES_MAX / 4]);
         let posted: Vec<_> = (0..5).filter_map(|_| chunked.post(&large, now)).collect();
@@ -159,9 +159,9 @@ mod tests {
     }
 
     #[test]
-    fn pieces_that_cannot_be_are_no_answer() {
+    fn inconsistent_pieces_are_rejected() {
         let begin = |length, first| {
-            Arriving::begin(&Beginning {
+            IncomingResponse::begin(&FirstChunk {
                 number: 1,
                 length,
                 first: Bytes::from_static(first),

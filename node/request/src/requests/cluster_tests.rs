@@ -17,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request or a response between two nodes.
 enum Message {
-    Request(Bytes, Done),
-    Response(Bytes, Done),
+    Request(Bytes, CallCallback),
+    Response(Bytes, CallCallback),
 }
 
 /// The state that the nodes' callbacks share with the test.
@@ -83,7 +83,7 @@ fn start_node(id: u64, incarnation: u64, rules: u16, wires: &Handle) -> Requests
         call: Arc::new(move |to, request, done| {
             links.lock().calls += 1;
             if links.lock().down.contains(&(id, to.0)) {
-                return done(Err(CallFailed::NoLink));
+                return done(Err(CallFailure::NoLink));
             }
             assert!(request.len() <= transport_quic::limits::CALL_BYTES_MAX);
             let message = ((id, to.0), Message::Request(request, done));
@@ -191,7 +191,7 @@ impl Cluster {
                     };
                     self.nodes[&to].serve(request, Box::new(reply));
                 }
-                Message::Response(bytes, done) if bytes.is_empty() => done(Err(CallFailed::Lost)),
+                Message::Response(bytes, done) if bytes.is_empty() => done(Err(CallFailure::Lost)),
                 Message::Response(bytes, done) => done(Ok(bytes)),
             }
         }
@@ -201,7 +201,7 @@ impl Cluster {
         }
         self.wires.lock().elapsed += STEP;
         for node in self.nodes.values() {
-            node.attend();
+            node.process_deadlines();
         }
     }
 
@@ -246,7 +246,7 @@ impl Cluster {
             panic!("the write was not forwarded");
         };
         assert!(request.ends_with(b"first"));
-        done(Err(CallFailed::Lost));
+        done(Err(CallFailure::Lost));
         assert_eq!(self.outcome(number), Outcome::Unknown);
         request
     }

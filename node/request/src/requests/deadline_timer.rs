@@ -96,7 +96,7 @@ impl Schedule {
 
 /// Does one round of the timer's work, for callers without a timer thread. Returns `false` if nothing is in
 /// flight.
-pub(super) fn attend(shared: &Shared) -> bool {
+pub(super) fn process_deadlines(shared: &Shared) -> bool {
     let due = shared.deadline_timer.lock().due((shared.now)());
     due.into_iter().for_each(|number| shared.send_again(number));
     shared.sweep() > 0
@@ -115,14 +115,14 @@ pub(super) fn run(shared: &Arc<Shared>) {
         }
         let found = shared.sweep() > 0 || sweep_at.is_none();
         idle = if found { 0 } else { idle + 1 };
-        let sleeps = idle >= IDLE_SWEEPS && dozes_off(shared);
+        let sleeps = idle >= IDLE_SWEEPS && try_sleep(shared);
         sweep_at = (!sleeps).then(|| Instant::now() + SWEEP_INTERVAL);
     }
 }
 
 /// Marks the thread as asleep, then sweeps once more so that no new request is missed. A request that arrives
 /// after that sweep wakes the thread. Returns `false` if the thread must keep sweeping.
-fn dozes_off(shared: &Shared) -> bool {
+fn try_sleep(shared: &Shared) -> bool {
     shared.deadline_timer.asleep.store(true, Ordering::SeqCst);
     let empty = shared.sweep() == 0;
     empty || !shared.deadline_timer.asleep.swap(false, Ordering::SeqCst)

@@ -5,7 +5,7 @@
 //! Keys with the same hash tag always share a range. Commands that count or flush name a key span, so that
 //! they can be divided too.
 
-use super::open::{Attempt, Open, Place};
+use super::open::{Attempt, OpenRequest, Place};
 use super::{Routes, Shared};
 use bytes::Bytes;
 use flotilla_kv::{Answer, Command, KeyCommand, Query, Slice};
@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub(super) struct Parts {
     parts: Vec<Part>,
     /// The way in which the responses of the parts are combined.
-    whole: Whole,
+    whole: JoinRule,
 }
 
 /// The part of a divided request that goes to one range.
@@ -31,7 +31,7 @@ struct Part {
 
 /// The way in which the responses of the parts are combined into one response.
 #[derive(Clone, Copy)]
-enum Whole {
+enum JoinRule {
     /// Each part returns an `Integer`, and the result is their sum.
     Sum,
     /// Each part returns `Values`, which are merged into a list for this many keys.
@@ -50,10 +50,12 @@ pub(super) fn divide(request: &Request, routes: &Routes) -> Option<Parts> {
 
 fn divide_query(query: &Query<'_>, routes: &Routes) -> Option<Parts> {
     Some(match query {
-        Query::GetMany { keys } => by_keys(keys, Whole::Values(keys.len()), routes, |keys| {
+        Query::GetMany { keys } => by_keys(keys, JoinRule::Values(keys.len()), routes, |keys| {
             Query::GetMany { keys }.encode()
         }),
-        Query::Exists { keys } => by_keys(keys, Whole::Sum, routes, |keys| Query::Exists { keys }.encode()),
+        Query::Exists { keys } => by_keys(keys, JoinRule::Sum, routes, |keys| {
+            Query::Exists { keys }.encode()
+        }),
         Query::CountSpan { start, end } => by_span(*start, *end, routes, |start, end| {
             Query::CountSpan { start, end }.encode()
         }),
@@ -63,7 +65,7 @@ fn divide_query(query: &Query<'_>, routes: &Routes) -> Option<Parts> {
 
 fn divide_command(command: &Command<'_>, routes: &Routes) -> Option<Parts> {
     Some(match command {
-        Command::Key(KeyCommand::Delete { keys }) => by_keys(keys, Whole::Sum, routes, |keys| {
+        Command::Key(KeyCommand::Delete { keys }) => by_keys(keys, JoinRule::Sum, routes, |keys| {
             KeyCommand::Delete { keys }.encode()
         }),
         Command::Key(KeyCommand::FlushSpan { start, end }) => by_span(*start, *end, routes, |start, end| {
@@ -75,7 +77,7 @@ fn divide_command(command: &Command<'_>, routes: &Routes) -> Option<Parts> {
 
 fn by_keys<'a>(
     keys: &[Slice<'a>],
-    whole: Whole,
+    whole: JoinRule,
     routes: &Routes,
     encode: impl Fn(Vec<Slice<'a>>) -> Bytes,
 ) -> Parts {
@@ -119,23 +121,23 @@ fn by_span(
     };
     Parts {
         parts: routes.tiles().into_iter().filter(concerned).map(part).collect(),
-        whole: Whole::Sum,
+        whole: JoinRule::Sum,
     }
 }
 
 /// Submits the parts of a request. The original request is answered once all parts have completed.
-pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
+pub(super) fn submit(shared: &Shared, open: OpenRequest, parts: Parts) {
     let (kind, timeout) = (open.request.kind, open.request.timeout);
     let like = (open.api, open.submitted, open.deadline, open.moves + 1);
     let (api, submitted, deadline, moves) = like;
     let (source, dispatched) = (open.source.clone(), (shared.now)());
     let places = parts.parts.iter().map(|part| part.places.clone()).collect();
-    let gathering = Gathering {
+    let gathering = PartOutcomes {
         left: parts.parts.len(),
         outcomes: vec![None; parts.parts.len()],
         open: Some(open),
     };
-    let sink = Arc::new(Divided {
+    let sink = Arc::new(OutcomeCollector {
         shared: shared
             .me
             .upgrade()
@@ -148,7 +150,7 @@ pub(super) fn submit(shared: &Shared, open: Open, parts: Parts) {
     });
     for (number, part) in (0..).zip(parts.parts) {
         let sink = sink.clone();
-        shared.begin(Open {
+        shared.begin(OpenRequest {
             request: Request {
                 target: Target::Key(part.key),
                 kind,
@@ -184,26 +186,26 @@ fn is_begun(outcome: &Outcome) -> bool {
 }
 
 /// Collects the outcomes of all parts of a divided request.
-struct Divided {
+struct OutcomeCollector {
     shared: Arc<Shared>,
     joint: Joint,
-    gathering: Mutex<Gathering>,
+    gathering: Mutex<PartOutcomes>,
 }
 
 /// Combines the outcomes of all parts into the outcome of the original request.
 struct Joint {
-    whole: Whole,
+    whole: JoinRule,
     /// For each part, the positions of its keys in the original request.
     places: Vec<Vec<usize>>,
 }
 
-struct Gathering {
-    open: Option<Open>,
+struct PartOutcomes {
+    open: Option<OpenRequest>,
     outcomes: Vec<Option<Outcome>>,
     left: usize,
 }
 
-impl AnswerSink for Divided {
+impl AnswerSink for OutcomeCollector {
     fn answer(&self, number: u64, outcome: Outcome) {
         let mut gathering = self.gathering.lock().unwrap_or_else(PoisonError::into_inner);
         let part = usize::try_from(number).expect("parts are few");
@@ -255,7 +257,7 @@ impl Joint {
             return Some(failed.clone());
         }
         match self.whole {
-            Whole::Sum => {
+            JoinRule::Sum => {
                 let number = |answer| match answer {
                     Answer::Integer(number) => Some(number),
                     _ => None,
@@ -263,7 +265,7 @@ impl Joint {
                 let numbers: Option<Vec<i64>> = answers.into_iter().map(number).collect();
                 Some(Answer::Integer(numbers?.into_iter().sum()))
             }
-            Whole::Values(count) => {
+            JoinRule::Values(count) => {
                 let mut values = vec![None; count];
                 for (places, answer) in self.places.iter().zip(answers) {
                     let Answer::Values(found) = answer else {
@@ -286,9 +288,9 @@ mod tests {
     use multiraft::Refusal;
 
     #[test]
-    fn what_was_done_in_part_is_neither_refused_nor_failed() {
+    fn a_partly_applied_write_has_an_unknown_outcome() {
         let joint = Joint {
-            whole: Whole::Sum,
+            whole: JoinRule::Sum,
             places: vec![vec![0], vec![1]],
         };
         let answered = |answer: Answer| Outcome::Answered(answer.encode());

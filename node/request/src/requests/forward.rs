@@ -4,7 +4,7 @@
 use super::fence::{self, Fence, Tenure};
 use super::limits::WHOLE_BYTES_MAX;
 use super::open::{LockWait, Place};
-use super::timing::Way;
+use super::timing::RequestPath;
 use super::wire::{self, CallResult, Item};
 use super::{Shared, met_lock};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use std::time::Instant;
 
 /// The reason why a call to another node failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallFailed {
+pub enum CallFailure {
     /// No link to the node is up, so the call was not sent.
     NoLink,
     /// The queue for the node is full, so the call was not sent.
@@ -29,24 +29,24 @@ pub enum CallFailed {
 }
 
 /// A callback that runs once with the response to a call, or with its failure. It must not block.
-pub type Done = Box<dyn FnOnce(Result<Bytes, CallFailed>) + Send>;
-/// A function that sends a request to a node. It never blocks, and may run `Done` before it returns.
-pub type Call = Arc<dyn Fn(NodeId, Bytes, Done) + Send + Sync>;
+pub type CallCallback = Box<dyn FnOnce(Result<Bytes, CallFailure>) + Send>;
+/// A function that sends a request to a node. It never blocks, and may run `CallCallback` before it returns.
+pub type Call = Arc<dyn Fn(NodeId, Bytes, CallCallback) + Send + Sync>;
 /// A callback that sends the response to a request from another node.
 pub type Reply = Box<dyn FnOnce(Bytes) + Send>;
 
 /// Converts the response to a call, or its failure, into a `CallResult`.
-pub(super) fn result_of(answered: Result<Bytes, CallFailed>) -> CallResult {
+pub(super) fn result_of(answered: Result<Bytes, CallFailure>) -> CallResult {
     CallResult::Ended(match answered.map(wire::decode_result) {
         Ok(Ok(result)) => return result,
-        Ok(Err(wire::Malformed)) | Err(CallFailed::Lost) => Outcome::Unknown,
-        Err(CallFailed::NoLink) => Outcome::Refused(Refusal::NotLeader(None)),
-        Err(CallFailed::Full) => Outcome::Refused(Refusal::Overloaded),
+        Ok(Err(wire::Malformed)) | Err(CallFailure::Lost) => Outcome::Unknown,
+        Err(CallFailure::NoLink) => Outcome::Refused(Refusal::NotLeader(None)),
+        Err(CallFailure::Full) => Outcome::Refused(Refusal::Overloaded),
     })
 }
 
 /// A request that another node forwarded and that is in flight on this node.
-pub(super) struct Arrived {
+pub(super) struct ForwardedRequest {
     reply: Mutex<Option<Reply>>,
     group: GroupId,
     kind: Kind,
@@ -60,10 +60,10 @@ pub(super) struct Arrived {
     shared: Arc<Shared>,
 }
 
-impl Arrived {
+impl ForwardedRequest {
     /// Returns a ticket that sends its outcome back to the forwarding node through `reply`.
     pub(super) fn ticket(shared: Arc<Shared>, item: &Item, reply: Reply) -> Ticket {
-        let arrived = Arrived {
+        let arrived = ForwardedRequest {
             reply: Mutex::new(Some(reply)),
             group: item.group,
             kind: item.kind,
@@ -85,7 +85,7 @@ impl Arrived {
 
     /// Makes the request wait for the lock that it has met.
     fn wait_for_lock(&self) {
-        let waiting = Arrived {
+        let waiting = ForwardedRequest {
             reply: Mutex::new(Some(self.take_reply())),
             rejected: OnceLock::new(),
             payload: self.payload.clone(),
@@ -121,7 +121,7 @@ impl Arrived {
     }
 }
 
-impl AnswerSink for Arrived {
+impl AnswerSink for ForwardedRequest {
     fn answer(&self, _number: u64, outcome: Outcome) {
         if met_lock(self.group, &outcome) && self.locked_at.is_none() && !is_lock(&self.payload) {
             return self.wait_for_lock();
@@ -130,7 +130,7 @@ impl AnswerSink for Arrived {
             command: if self.kind == Kind::Read { "read" } else { "write" },
             client: None,
         };
-        let way = Way {
+        let way = RequestPath {
             api: Api::Peer,
             source: &source,
             kind: self.kind,

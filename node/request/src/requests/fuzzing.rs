@@ -3,7 +3,7 @@
 use super::cut::calls::{Call, Response};
 use super::fence::{Issuer, Tenure};
 use super::wire::{
-    Beginning, CallResult, Item, Relayed, decode_inquiry, decode_more, decode_pong, decode_relayed,
+    CallResult, FirstChunk, Item, RelayedRequest, decode_inquiry, decode_more, decode_pong, decode_relayed,
     decode_request, decode_result, encode_begun, encode_fenced, encode_inquiry, encode_more, encode_moved,
     encode_outcome, encode_ping, encode_pong, encode_relayed, encode_request,
 };
@@ -88,7 +88,7 @@ pub fn forwarded_seeds() -> Vec<Vec<u8>> {
         replicas: BTreeMap::from([(ReplicaId(5), NodeId(1))]),
     };
     let moved = encode_moved(&[range(300, b"a", Some(b"m")), range(301, b"m", None)]);
-    let begun = encode_begun(&Beginning {
+    let begun = encode_begun(&FirstChunk {
         number: 7,
         length: 20 << 20,
         first: payload.clone(),
@@ -101,7 +101,7 @@ pub fn forwarded_seeds() -> Vec<Vec<u8>> {
         fence: Some(Issuer::new(NodeId(2), 5).issue(tenure)),
         ..item(Kind::Write)
     });
-    let relayed = encode_relayed(&Relayed {
+    let relayed = encode_relayed(&RelayedRequest {
         to: NodeId(3),
         group: GroupId(300),
         relays_left: 1,

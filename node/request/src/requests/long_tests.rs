@@ -67,7 +67,11 @@ fn forwarded(kind: Kind, length: usize, lost: Option<usize>) -> (Outcome, Reques
         let reply: Reply = Box::new(move |bytes| {
             assert!(bytes.len() <= transport_quic::limits::CALL_BYTES_MAX);
             let is_lost = bytes.is_empty() || lost == Some(number);
-            done(if is_lost { Err(CallFailed::Lost) } else { Ok(bytes) });
+            done(if is_lost {
+                Err(CallFailure::Lost)
+            } else {
+                Ok(bytes)
+            });
         });
         there.serve(request, reply);
     });

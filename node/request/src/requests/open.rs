@@ -23,7 +23,7 @@ pub(super) enum Place {
 
 /// A request that was submitted and is not yet answered.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenRequest {
     /// The original request, which is kept for retries.
     pub(super) request: Request,
     /// The group to which the request was last routed.
@@ -86,7 +86,7 @@ pub(super) struct Attempt {
     pub(super) is_queued: bool,
 }
 
-impl Open {
+impl OpenRequest {
     /// Returns the path on which the request was forwarded, or `None` if it is on this node.
     pub(super) fn path(&self) -> Option<Path> {
         let via = self.attempt.via;
@@ -124,29 +124,29 @@ struct Shard {
 #[derive(Default)]
 struct Slot {
     generation: u32,
-    open: Option<Open>,
+    open: Option<OpenRequest>,
 }
 
 impl Table {
     /// Adds a request and returns its number. Returns the request as the error if its shard is full.
-    pub(super) fn insert(&self, open: Open) -> Result<u64, Box<Open>> {
+    pub(super) fn insert(&self, open: OpenRequest) -> Result<u64, Box<OpenRequest>> {
         let shard = open.group.0 as usize % SHARDS;
         self.shard(shard).insert(open).map(|number| number | shard as u64)
     }
 
     /// Removes and returns a request, or `None` if it was already removed.
-    pub(super) fn take(&self, number: u64) -> Option<Open> {
+    pub(super) fn take(&self, number: u64) -> Option<OpenRequest> {
         self.shard(number as usize % SHARDS).take(number)
     }
 
     /// Returns what `look` returns for an open request, or `None` if the request was taken out.
-    pub(super) fn peek<T>(&self, number: u64, look: impl FnOnce(&Open) -> T) -> Option<T> {
+    pub(super) fn peek<T>(&self, number: u64, look: impl FnOnce(&OpenRequest) -> T) -> Option<T> {
         let mut shard = self.shard(number as usize % SHARDS);
         shard.slot(number)?.1.open.as_ref().map(look)
     }
 
     /// Calls `visit` for each request that is forwarded to another node.
-    pub(super) fn visit_away(&self, mut visit: impl FnMut(&Open)) {
+    pub(super) fn visit_away(&self, mut visit: impl FnMut(&OpenRequest)) {
         for shard in (0..SHARDS)
             .map(|shard| self.shard(shard))
             .filter(|shard| shard.away > 0)
@@ -157,7 +157,7 @@ impl Table {
     }
 
     /// Removes and returns the forwarded requests for which `wanted` returns `true`.
-    pub(super) fn take_away(&self, wanted: impl Fn(&Open) -> bool) -> Vec<Open> {
+    pub(super) fn take_away(&self, wanted: impl Fn(&OpenRequest) -> bool) -> Vec<OpenRequest> {
         let mut taken = Vec::new();
         for mut shard in (0..SHARDS)
             .map(|shard| self.shard(shard))
@@ -169,7 +169,7 @@ impl Table {
     }
 
     /// Removes the requests whose deadline has passed. Returns them and the number of requests that remain.
-    pub(super) fn take_expired(&self, now: Instant) -> (Vec<Open>, usize) {
+    pub(super) fn take_expired(&self, now: Instant) -> (Vec<OpenRequest>, usize) {
         let (mut expired, mut left) = (Vec::new(), 0);
         for shard in 0..SHARDS {
             left += self
@@ -181,14 +181,14 @@ impl Table {
 
     /// Takes out the repeatable requests of `group` that are at another node than `leader`. The writes at such a node stay open,
     /// but no longer than `until`.
-    pub(super) fn recall(&self, group: GroupId, leader: NodeId, until: Instant) -> Vec<Open> {
+    pub(super) fn recall(&self, group: GroupId, leader: NodeId, until: Instant) -> Vec<OpenRequest> {
         let mut taken = Vec::new();
         let mut shard = self.shard(group.0 as usize % SHARDS);
         // Skip the scan in the usual case that nothing is forwarded, because the thread that reports a new
         // leader must not be delayed.
         if shard.away > 0 {
             let is_elsewhere =
-                |open: &Open| open.group == group && open.is_away() && open.place != Place::At(leader);
+                |open: &OpenRequest| open.group == group && open.is_away() && open.place != Place::At(leader);
             let open = shard.slots.iter_mut().filter_map(|slot| slot.open.as_mut());
             for write in open.filter(|open| is_elsewhere(open) && !open.is_repeatable()) {
                 write.attempt.is_deposed = true;
@@ -200,7 +200,7 @@ impl Table {
     }
 
     /// Removes and returns all requests.
-    pub(super) fn take_all(&self) -> Vec<Open> {
+    pub(super) fn take_all(&self) -> Vec<OpenRequest> {
         let mut all = Vec::new();
         for shard in 0..SHARDS {
             self.shard(shard).take_where(|_| true, &mut all);
@@ -214,7 +214,7 @@ impl Table {
 }
 
 impl Shard {
-    fn insert(&mut self, open: Open) -> Result<u64, Box<Open>> {
+    fn insert(&mut self, open: OpenRequest) -> Result<u64, Box<OpenRequest>> {
         let index = match self.free.pop() {
             Some(index) => index as usize,
             None if self.slots.len() >= OPEN_PER_SHARD_MAX => return Err(Box::new(open)),
@@ -237,7 +237,7 @@ impl Shard {
         (u64::from(slot.generation) == number >> (INDEX_BITS + SHARD_BITS)).then_some((index, slot))
     }
 
-    fn take(&mut self, number: u64) -> Option<Open> {
+    fn take(&mut self, number: u64) -> Option<OpenRequest> {
         let (index, slot) = self.slot(number)?;
         let open = slot.open.take()?;
         slot.generation = slot.generation.wrapping_add(1);
@@ -247,7 +247,7 @@ impl Shard {
     }
 
     /// Moves the requests for which `wanted` returns `true` into `taken`. Returns the number that remain.
-    fn take_where(&mut self, wanted: impl Fn(&Open) -> bool, taken: &mut Vec<Open>) -> usize {
+    fn take_where(&mut self, wanted: impl Fn(&OpenRequest) -> bool, taken: &mut Vec<OpenRequest>) -> usize {
         let mut left = 0;
         for (index, slot) in self.slots.iter_mut().enumerate() {
             match &slot.open {

@@ -11,10 +11,10 @@ use super::limits::{
     PING_AFTER, RELAYS_MAX, REROUTE_AFTER, REROUTES_MAX, SEARCH_AFTER, SEARCH_INTERVAL, SEARCHES_MAX,
     SWEEP_INTERVAL,
 };
-use super::open::Open;
+use super::open::OpenRequest;
 use super::reach::Path;
 use super::wire::{self, CallResult, Item};
-use super::{Done, Shared, forward};
+use super::{CallCallback, Shared, forward};
 use bytes::Bytes;
 use flotilla_service::Kind;
 use multiraft::{GroupId, NodeId, Outcome, Refusal};
@@ -24,7 +24,7 @@ use std::time::Instant;
 
 /// The schedule of the checks for overdue requests and of the searches for new leaders.
 #[derive(Default)]
-pub(super) struct Overdue {
+pub(super) struct OverdueSchedule {
     next_check: Option<Instant>,
     next_search: Option<Instant>,
     /// The ID of the group at which the next search begins, so that all groups get a turn.
@@ -32,7 +32,7 @@ pub(super) struct Overdue {
 }
 
 impl Shared {
-    fn overdue(&self) -> MutexGuard<'_, Overdue> {
+    fn overdue(&self) -> MutexGuard<'_, OverdueSchedule> {
         self.overdue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -69,7 +69,7 @@ impl Shared {
     }
 
     fn leave_failed_paths(&self, failed: &BTreeMap<Path, Option<Path>>, now: Instant) {
-        let must_leave = |open: &Open| {
+        let must_leave = |open: &OpenRequest| {
             let Some(replacement) = open.path().and_then(|path| failed.get(&path)) else {
                 return false;
             };
@@ -121,7 +121,7 @@ impl Shared {
             return;
         };
         let shared = self.arc();
-        let done: Done = Box::new(move |response| match forward::result_of(response) {
+        let done: CallCallback = Box::new(move |response| match forward::result_of(response) {
             CallResult::Ended(Outcome::Answered(_)) | CallResult::Moved(_) => {
                 shared.on_leader_found(group, node);
             }

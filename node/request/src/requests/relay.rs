@@ -6,8 +6,8 @@
 
 use super::limits::RELAYS_MAX;
 use super::reach::{Path, Reach};
-use super::wire::{self, Relayed};
-use super::{CallFailed, Done, Reply, Shared, refusal};
+use super::wire::{self, RelayedRequest};
+use super::{CallCallback, CallFailure, Reply, Shared, refusal};
 use bytes::Bytes;
 use flotilla_kv::feature_level::FENCING_LEVEL;
 use multiraft::{GroupId, NodeId, Refusal};
@@ -44,7 +44,7 @@ impl Shared {
 
     fn ping(&self, path: Path, group: GroupId, relays_max: u8) {
         let shared = self.arc();
-        let done: Done = Box::new(move |response| {
+        let done: CallCallback = Box::new(move |response| {
             let Some(via) = path.via else {
                 return shared.reach().on_ping_ended(path.to, response.is_ok());
             };
@@ -67,14 +67,20 @@ impl Shared {
     }
 
     /// Sends a request of `group` along `path`.
-    pub(super) fn call_over(&self, path: Path, group: GroupId, request: Bytes, done: Done) {
+    pub(super) fn call_over(&self, path: Path, group: GroupId, request: Bytes, done: CallCallback) {
         self.call_within(path, (group, RELAYS_MAX), request, done);
     }
 
-    fn call_within(&self, path: Path, (group, relays_max): (GroupId, u8), request: Bytes, done: Done) {
+    fn call_within(
+        &self,
+        path: Path,
+        (group, relays_max): (GroupId, u8),
+        request: Bytes,
+        done: CallCallback,
+    ) {
         let request = match path.via {
             None => request,
-            Some(_) => wire::encode_relayed(&Relayed {
+            Some(_) => wire::encode_relayed(&RelayedRequest {
                 to: path.to,
                 group,
                 relays_left: relays_max - 1,
@@ -82,11 +88,11 @@ impl Shared {
             }),
         };
         let (shared, next) = (self.arc(), path.via.unwrap_or(path.to));
-        let done: Done = Box::new(move |response| {
+        let done: CallCallback = Box::new(move |response| {
             match response {
                 Ok(_) => shared.reach().on_response(next, (shared.now)()),
-                Err(CallFailed::NoLink) => shared.reach().on_no_link(next),
-                Err(CallFailed::Full | CallFailed::Lost) => {}
+                Err(CallFailure::NoLink) => shared.reach().on_no_link(next),
+                Err(CallFailure::Full | CallFailure::Lost) => {}
             }
             done(response);
         });
@@ -95,22 +101,22 @@ impl Shared {
 
     /// Passes a request of another node on. It is refused while the cluster has older nodes, because a relay reorders writes and
     /// only fenced writes tolerate that.
-    pub(super) fn relay(&self, relayed: Relayed, reply: Reply) {
+    pub(super) fn relay(&self, relayed: RelayedRequest, reply: Reply) {
         let may_relay = relayed.to != self.node && self.allows(FENCING_LEVEL);
         let path = may_relay.then(|| self.probe(relayed.to, relayed.group, relayed.relays_left));
         let Some(path) = path.flatten() else {
             return reply(refusal(Refusal::NotLeader(None)));
         };
-        let done: Done = Box::new(move |response| {
+        let done: CallCallback = Box::new(move |response| {
             reply(match response {
                 Ok(response) => match wire::decode_pong(&response) {
                     Some(relays) => wire::encode_pong(relays.saturating_add(1)),
                     None => response,
                 },
-                Err(CallFailed::NoLink) => refusal(Refusal::NotLeader(None)),
-                Err(CallFailed::Full) => refusal(Refusal::Overloaded),
+                Err(CallFailure::NoLink) => refusal(Refusal::NotLeader(None)),
+                Err(CallFailure::Full) => refusal(Refusal::Overloaded),
                 // An empty reply means that the outcome is unknown.
-                Err(CallFailed::Lost) => Bytes::new(),
+                Err(CallFailure::Lost) => Bytes::new(),
             });
         });
         self.call_within(path, (relayed.group, relayed.relays_left), relayed.request, done);

@@ -11,7 +11,7 @@ use super::limits::{LOCK_WAIT_MAX, RESERVATION_LIFE, RESERVATION_WAITERS_MAX};
 use super::{Shared, event};
 use bytes::Bytes;
 use flotilla_kv::Answer;
-use flotilla_kv::program::{Reserving, is_install, reserving};
+use flotilla_kv::program::{ReservationEffect, is_install, reserving};
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_service::Kind;
 use multiraft::{GroupId, Outcome, Refusal, Ticket};
@@ -63,7 +63,7 @@ struct Waiter {
 }
 
 /// A request that leaves the table, with the outcome that it gets unless it goes to its worker.
-type Leaving = (Waiter, Option<Outcome>);
+type ReleasedRequest = (Waiter, Option<Outcome>);
 
 impl Table {
     fn is_held(&self, waiter: &Waiter) -> bool {
@@ -80,7 +80,7 @@ impl Table {
     }
 
     /// Admits, queues or rejects a new request. `waits` says whether it may be queued.
-    fn arrive(&mut self, waiter: Waiter, waits: bool, now: Instant) -> Option<Leaving> {
+    fn arrive(&mut self, waiter: Waiter, waits: bool, now: Instant) -> Option<ReleasedRequest> {
         // A holder passes the queue, because the requests in it may be waiting for that holder.
         let is_new = waiter
             .holder
@@ -108,7 +108,7 @@ impl Table {
 
     /// Ends the reservations of the holders for which `ends` returns `true`. Returns the requests that may now
     /// proceed, and those that have waited too long.
-    fn advance(&mut self, ends: impl Fn(u64, Instant) -> bool, now: Instant) -> Vec<Leaving> {
+    fn advance(&mut self, ends: impl Fn(u64, Instant) -> bool, now: Instant) -> Vec<ReleasedRequest> {
         self.holders.retain(|holder, until| !ends(*holder, *until));
         self.holder_of
             .retain(|_, holder| self.holders.contains_key(holder));
@@ -139,11 +139,11 @@ impl Shared {
             Kind::Write if !self.reservations.may_concern(group) || is_install(&payload) => None,
             Kind::Write => Footprint::of_write(&payload).map(|keys| (keys.keys().cloned().collect(), None)),
             Kind::Read => reserving(&payload).and_then(|reserving| match reserving {
-                Reserving::Take(reservation, keys) => {
+                ReservationEffect::Take(reservation, keys) => {
                     let keys = keys.iter().map(|key| payload.slice_ref(key.0)).collect();
                     self.view.leads(group).map(|_| (keys, Some(reservation)))
                 }
-                Reserving::Renew(holder) => {
+                ReservationEffect::Renew(holder) => {
                     self.change_table(group, |table, now| {
                         table
                             .holders
@@ -153,7 +153,7 @@ impl Shared {
                     });
                     None
                 }
-                Reserving::Release(holder) => {
+                ReservationEffect::Release(holder) => {
                     self.change_table(group, |table, now| table.advance(|other, _| other == holder, now));
                     None
                 }
@@ -197,7 +197,7 @@ impl Shared {
     }
 
     /// Runs `change` on the table of `group`, and then sends or answers the requests that it returns.
-    fn change_table(&self, group: GroupId, change: impl FnOnce(&mut Table, Instant) -> Vec<Leaving>) {
+    fn change_table(&self, group: GroupId, change: impl FnOnce(&mut Table, Instant) -> Vec<ReleasedRequest>) {
         let mut ranges = self
             .reservations
             .ranges
@@ -233,21 +233,21 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flotilla_service::unheard;
+    use flotilla_service::discarding_ticket;
 
     fn waiter(name: &'static str, keys: &[&'static str], holder: Option<u64>, now: Instant) -> Waiter {
         Waiter {
             keys: keys.iter().map(|key| Bytes::from(*key)).collect(),
             holder,
             payload: name.into(),
-            ticket: unheard(),
+            ticket: discarding_ticket(),
             until: now + LOCK_WAIT_MAX,
         }
     }
 
     /// Returns the name of each request, followed by `!` if it does not go to its worker.
-    fn names(leaving: impl IntoIterator<Item = Leaving>) -> String {
-        let name = |(waiter, outcome): Leaving| {
+    fn names(leaving: impl IntoIterator<Item = ReleasedRequest>) -> String {
+        let name = |(waiter, outcome): ReleasedRequest| {
             String::from_utf8_lossy(&waiter.payload).into_owned() + outcome.map_or("", |_| "!")
         };
         leaving.into_iter().map(name).collect::<Vec<_>>().join(" ")

@@ -180,9 +180,9 @@ fn take_from(rows: &mut Rows, at: &[u8]) -> Rows {
     taken
 }
 
-struct Once(Mutex<Sender<Outcome>>);
+struct OutcomeSender(Mutex<Sender<Outcome>>);
 
-impl AnswerSink for Once {
+impl AnswerSink for OutcomeSender {
     fn answer(&self, _number: u64, outcome: Outcome) {
         self.0.lock().unwrap().send(outcome).unwrap();
     }
@@ -190,7 +190,7 @@ impl AnswerSink for Once {
 
 fn ask(node: &Requests, target: Target, kind: Kind, payload: Bytes, timeout: Duration) -> Outcome {
     let (sender, receiver) = channel();
-    let sink = Arc::new(Once(Mutex::new(sender)));
+    let sink = Arc::new(OutcomeSender(Mutex::new(sender)));
     let request = Request {
         target,
         kind,
@@ -305,7 +305,7 @@ fn counts_and_flushes_reach_the_children() {
 }
 
 #[test]
-fn who_hears_nothing_new_waits_and_gives_up_in_time_without_a_guess() {
+fn a_request_without_new_routes_retries_and_fails_definitely_at_its_deadline() {
     let cluster = Cluster::new(false);
     let node = cluster.node();
     cluster.split(b"m");
@@ -386,7 +386,7 @@ fn a_node_that_knows_no_range_yet_waits_for_the_first() {
 }
 
 #[test]
-fn a_forwarded_request_is_answered_with_what_this_node_knows() {
+fn a_forwarded_request_for_a_moved_key_gets_the_known_descriptors() {
     let cluster = Cluster::new(true);
     let identity = Identity {
         cluster: "c".into(),

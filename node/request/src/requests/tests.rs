@@ -24,7 +24,7 @@ impl AnswerSink for Gateway {
 struct Node {
     requests: Requests,
     worker: Receiver<Event>,
-    calls: Receiver<(NodeId, Item, Done)>,
+    calls: Receiver<(NodeId, Item, CallCallback)>,
     gateway: Arc<Gateway>,
     answers: Receiver<(u64, Outcome)>,
     metrics: Arc<Metrics>,
@@ -58,7 +58,7 @@ fn node() -> Node {
         push: Arc::new(move |_, event| to_worker.lock().unwrap().send(event).unwrap()),
         call: Arc::new(move |to, request, done| {
             if wire::decode_relayed(&request).is_some() {
-                return done(Err(CallFailed::Lost));
+                return done(Err(CallFailure::Lost));
             }
             let item = wire::decode_request(request).unwrap();
             if item.payload.is_empty() {
@@ -92,7 +92,7 @@ impl Node {
     }
 
     /// Simulates that the local replica has learned of a new leader, or of its absence.
-    fn hear_of_leader(&self, leader: Option<u64>) {
+    fn set_local_leader(&self, leader: Option<u64>) {
         let change = LeadershipChange {
             term: Term(1),
             leader: leader.map(ReplicaId),
@@ -127,7 +127,7 @@ impl Node {
     }
 
     /// Waits for the next call to another node, and returns it.
-    fn called(&self) -> (NodeId, Item, Done) {
+    fn called(&self) -> (NodeId, Item, CallCallback) {
         self.calls.recv_timeout(WAIT).unwrap()
     }
 
@@ -140,7 +140,7 @@ fn answered() -> Outcome {
     Outcome::Answered(Bytes::from_static(b"answer"))
 }
 
-fn yes() -> Result<Bytes, CallFailed> {
+fn yes() -> Result<Bytes, CallFailure> {
     Ok(wire::encode_outcome(&answered()))
 }
 
@@ -177,7 +177,7 @@ fn a_refusal_that_names_the_leader_forwards_at_once_and_the_hint_is_kept() {
 #[test]
 fn a_range_that_was_merged_away_is_found_by_its_replica_here() {
     let node = node();
-    node.hear_of_leader(Some(3));
+    node.set_local_leader(Some(3));
     node.requests.shared.view.learn(&[RangeDescriptor {
         group: GroupId(9),
         start: Bytes::new(),
@@ -203,7 +203,7 @@ fn a_range_that_was_merged_away_is_found_by_its_replica_here() {
 }
 
 #[test]
-fn who_looks_for_a_key_in_a_range_that_is_nowhere_asks_for_the_map() {
+fn a_request_for_a_missing_range_marks_the_map_as_outdated() {
     let node = node();
     assert!(!node.requests.shared.view.is_outdated(1));
     node.submit(1, Kind::Write, WAIT);
@@ -213,14 +213,14 @@ fn who_looks_for_a_key_in_a_range_that_is_nowhere_asks_for_the_map() {
 }
 
 #[test]
-fn a_lost_link_makes_a_write_unknown_and_a_read_go_again() {
+fn a_lost_link_makes_a_write_unknown_and_a_read_is_retried() {
     let node = node();
     node.learn_leader(2);
     node.submit(1, Kind::Write, WAIT);
-    (node.called().2)(Err(CallFailed::Lost));
+    (node.called().2)(Err(CallFailure::Lost));
     assert_eq!(node.outcome(), (1, Outcome::Unknown));
     node.submit(2, Kind::Read, WAIT);
-    (node.called().2)(Err(CallFailed::Lost));
+    (node.called().2)(Err(CallFailure::Lost));
     (node.called().2)(yes());
     assert_eq!(node.outcome(), (2, answered()));
 }
@@ -233,8 +233,8 @@ fn reads_go_to_the_new_leader_and_writes_wait_for_the_old_one() {
     let (silent, _, _read) = node.called();
     node.submit(2, Kind::Write, WAIT);
     let (_, _, written) = node.called();
-    node.hear_of_leader(None);
-    node.hear_of_leader(Some(3));
+    node.set_local_leader(None);
+    node.set_local_leader(Some(3));
     let (to, _, done) = node.called();
     assert_eq!((silent, to), (NodeId(2), NodeId(3)));
     done(yes());
@@ -252,11 +252,11 @@ fn an_unsent_call_is_tried_elsewhere_even_for_a_write() {
     let node = node();
     node.learn_leader(2);
     node.submit(1, Kind::Write, WAIT);
-    (node.called().2)(Err(CallFailed::NoLink));
+    (node.called().2)(Err(CallFailure::NoLink));
     let (mut to, _, mut done) = node.called();
     if to == NodeId(2) {
         // Node 2 answered a ping after the first call failed, so the write was sent there again.
-        done(Err(CallFailed::NoLink));
+        done(Err(CallFailure::NoLink));
         (to, _, done) = node.called();
     }
     assert_eq!(to, NodeId(3));
@@ -339,7 +339,7 @@ fn bytes_that_are_no_request_get_an_empty_reply() {
 }
 
 #[test]
-fn the_timekeeper_wakes_after_it_fell_asleep() {
+fn the_idle_deadline_timer_is_woken_by_a_new_request() {
     let node = node();
     let deadline_timer = &node.requests.shared.deadline_timer;
     let started = Instant::now();
@@ -352,23 +352,23 @@ fn the_timekeeper_wakes_after_it_fell_asleep() {
 }
 
 #[test]
-fn what_the_own_replica_hears_of_leaders_counts_at_once() {
+fn requests_follow_the_leader_of_the_local_replica_at_once() {
     let node = node();
-    node.hear_of_leader(Some(3));
+    node.set_local_leader(Some(3));
     node.submit(1, Kind::Write, WAIT);
     assert_eq!(node.called().0, NodeId(3), "and it never answers");
-    node.hear_of_leader(Some(2));
+    node.set_local_leader(Some(2));
     node.submit(2, Kind::Write, WAIT);
     assert_eq!(node.called().0, NodeId(2));
-    node.hear_of_leader(None);
+    node.set_local_leader(None);
     node.submit(3, Kind::Write, WAIT);
     node.at_worker();
 }
 
 #[test]
-fn a_node_that_let_the_time_pass_is_not_the_first_to_be_asked_again() {
+fn a_node_that_timed_out_is_not_tried_first_again() {
     let node = node();
-    node.hear_of_leader(Some(3));
+    node.set_local_leader(Some(3));
     node.submit(1, Kind::Write, Duration::from_millis(30));
     let (to, _, _unanswered) = node.called();
     assert_eq!((to, node.outcome()), (NodeId(3), (1, Outcome::Unknown)));

@@ -5,7 +5,7 @@ use super::open::{LockWait, Place};
 use super::{Shared, code_of, met_lock, op_of};
 use crate::time::wall_clock;
 use bytes::Bytes;
-use flotilla_kv::Touched;
+use flotilla_kv::TouchedKeys;
 use flotilla_service::slow::{Slow, shortened};
 use flotilla_service::{Kind, Source};
 use flotilla_telemetry::metrics::{Api, Code, Stage};
@@ -13,7 +13,7 @@ use multiraft::{GroupId, Outcome};
 use std::time::{Duration, Instant};
 
 /// The origin, route and timestamps of a completed request.
-pub(super) struct Way<'a> {
+pub(super) struct RequestPath<'a> {
     pub(super) api: Api,
     pub(super) source: &'a Source,
     pub(super) kind: Kind,
@@ -26,7 +26,7 @@ pub(super) struct Way<'a> {
     pub(super) lock_wait: Option<LockWait>,
 }
 
-impl Way<'_> {
+impl RequestPath<'_> {
     /// Returns the label of `outcome`. A client's request that timed out behind a lock counts as overloaded,
     /// because the client is told to try again.
     fn code(&self, outcome: &Outcome) -> Code {
@@ -38,7 +38,7 @@ impl Way<'_> {
 }
 
 impl Shared {
-    pub(super) fn note_end(&self, way: &Way<'_>, outcome: &Outcome) {
+    pub(super) fn note_end(&self, way: &RequestPath<'_>, outcome: &Outcome) {
         let (took, metrics) = ((self.now)() - way.submitted, &self.metrics);
         metrics
             .requests
@@ -68,10 +68,10 @@ impl Shared {
 
     /// Returns the slow log entry of a request, or `None` if it did not come from a client. A forwarded
     /// request counts as a client's if it names a key in a data range.
-    fn describe(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Option<Slow> {
+    fn describe(&self, way: &RequestPath<'_>, outcome: &Outcome, took: Duration) -> Option<Slow> {
         let touched = match way.kind {
-            Kind::Read => Touched::by_query(way.payload, 0),
-            Kind::Write => Touched::by_command(way.payload, 0),
+            Kind::Read => TouchedKeys::by_query(way.payload, 0),
+            Kind::Write => TouchedKeys::by_command(way.payload, 0),
         };
         let is_foreign = way.api == Api::Peer && (touched.is_none() || way.group == GroupId::META);
         if way.api == Api::Internal || is_foreign {
@@ -99,7 +99,12 @@ impl Shared {
 
     /// Returns the duration of each stage of a request. The stage `route` covers the refusals and backoffs
     /// before the last attempt.
-    fn stages_of(&self, way: &Way<'_>, outcome: &Outcome, took: Duration) -> Vec<(&'static str, Duration)> {
+    fn stages_of(
+        &self,
+        way: &RequestPath<'_>,
+        outcome: &Outcome,
+        took: Duration,
+    ) -> Vec<(&'static str, Duration)> {
         if let Some(LockWait { since, until }) = way.lock_wait {
             let (before, locked) = (
                 since - way.submitted,

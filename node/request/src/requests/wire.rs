@@ -137,7 +137,7 @@ fn take_u64(bytes: &mut Bytes) -> Result<u64, Malformed> {
 
 /// A request that the receiver is to pass on to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Relayed {
+pub(super) struct RelayedRequest {
     pub(super) to: NodeId,
     /// The request's group, whose replicas are the first candidates for a further relay.
     pub(super) group: GroupId,
@@ -147,7 +147,7 @@ pub(super) struct Relayed {
     pub(super) request: Bytes,
 }
 
-pub(super) fn encode_relayed(relayed: &Relayed) -> Bytes {
+pub(super) fn encode_relayed(relayed: &RelayedRequest) -> Bytes {
     let group = relayed.group.0.to_le_bytes();
     encode_parts(
         RELAYED,
@@ -158,14 +158,14 @@ pub(super) fn encode_relayed(relayed: &Relayed) -> Bytes {
 
 /// Decodes a request that this node is to relay. Returns `None` if the bytes are another kind of request, or
 /// malformed.
-pub(super) fn decode_relayed(bytes: &Bytes) -> Option<Relayed> {
+pub(super) fn decode_relayed(bytes: &Bytes) -> Option<RelayedRequest> {
     if bytes.get(1) != Some(&RELAYED) {
         return None;
     }
     let (_, to, mut request) = decode(bytes.clone()).ok()?;
     let (group, relays_left) = (take_u64(&mut request).ok()?, request.try_get_u8().ok()?);
     let is_request = matches!(request[..], [FORMAT, kind, ..] if kind != RELAYED);
-    (is_request && relays_left < RELAYS_MAX).then_some(Relayed {
+    (is_request && relays_left < RELAYS_MAX).then_some(RelayedRequest {
         to: NodeId(to),
         group: GroupId(group),
         relays_left,
@@ -211,7 +211,7 @@ pub(super) fn decode_gateway_message(bytes: &Bytes) -> Option<Bytes> {
 
 /// The first chunk of a long answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Beginning {
+pub(super) struct FirstChunk {
     /// The ID with which the remaining chunks are requested.
     pub(super) number: u64,
     /// The length of the whole answer in bytes.
@@ -225,7 +225,7 @@ pub(super) enum CallResult {
     /// The request completed with this outcome.
     Ended(Outcome),
     /// The answer is too long for one message, and this is its first chunk.
-    Begun(Beginning),
+    Begun(FirstChunk),
     /// The range does not hold the key, so nothing was done. Holds the descriptors that the responding node
     /// knows.
     Moved(Vec<RangeDescriptor>),
@@ -299,14 +299,14 @@ pub(super) fn decode_pong(bytes: &[u8]) -> Option<u8> {
     }
 }
 
-pub(super) fn encode_begun(begun: &Beginning) -> Bytes {
+pub(super) fn encode_begun(begun: &FirstChunk) -> Bytes {
     encode_parts(BEGUN, begun.number, &[&begun.length.to_le_bytes(), &begun.first])
 }
 
-fn decode_begun(bytes: Bytes) -> Result<Beginning, Malformed> {
+fn decode_begun(bytes: Bytes) -> Result<FirstChunk, Malformed> {
     let (_, number, mut first) = decode(bytes)?;
     let length = first.try_get_u64_le().map_err(|_| Malformed)?;
-    Ok(Beginning {
+    Ok(FirstChunk {
         number,
         length,
         first,
@@ -473,7 +473,7 @@ mod tests {
 
     #[test]
     fn a_relayed_request_cannot_ask_for_more_relays_than_allowed() {
-        let relayed = |relays_left, request| Relayed {
+        let relayed = |relays_left, request| RelayedRequest {
             to: NodeId(2),
             group: GroupId(3),
             relays_left,
@@ -526,7 +526,7 @@ mod tests {
             let known = vec![range(); count];
             assert_eq!(decode_result(encode_moved(&known)), Ok(CallResult::Moved(known)));
         }
-        let begun = Beginning {
+        let begun = FirstChunk {
             number: 7,
             length: 1 << 30,
             first: Bytes::from_static(b"first"),

@@ -99,7 +99,7 @@ impl LockBoard {
     }
 
     /// Forgets what `expect_end` has noted for `group`, because such an entry may have been refused.
-    pub(crate) fn doubt_ends(&self, group: GroupId) {
+    pub(crate) fn forget_expected_ends(&self, group: GroupId) {
         if let Some(held) = lock(&self.groups).get_mut(&group) {
             held.ending.clear();
         }

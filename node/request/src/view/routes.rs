@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_already_changes_nothing() {
+    fn known_and_older_descriptors_change_no_route() {
         let routes = routes();
         assert!(
             routes
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_neighbours_on_the_right_are_told() {
+    fn a_range_is_returned_with_its_right_neighbour() {
         let routes = routes();
         let told = |group| {
             routes

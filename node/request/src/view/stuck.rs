@@ -1,7 +1,7 @@
 //! Finds the local replicas that are in a state that should last only moments: frozen for a merge, or no longer a member
 //! of their range.
 
-use super::{Known, Routes, View};
+use super::{LocalRange, Routes, View};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::limits::LONG_FREEZE;
 use multiraft::{GroupId, NodeId, ReplicaId};
@@ -60,7 +60,7 @@ impl View {
     /// replica was moved away, or its range was merged away.
     pub fn removed_replicas(&self, node: NodeId) -> Vec<GroupId> {
         let routes = self.routes();
-        let removed = |known: &Known| is_removed(known.range.as_ref()?, node, &routes).then_some(());
+        let removed = |known: &LocalRange| is_removed(known.range.as_ref()?, node, &routes).then_some(());
         self.collect(removed).into_keys().collect()
     }
 

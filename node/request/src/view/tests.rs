@@ -65,7 +65,7 @@ fn keys_belong_to_one_group_of_a_node() {
 }
 
 #[test]
-fn what_a_split_took_is_free_when_the_snapshot_that_says_so_is_installed() {
+fn keys_that_were_split_off_are_free_once_the_snapshot_is_installed() {
     let view = View::default();
     view.note(&span(2, "", None));
     assert!(view.claim(&span(2, "", Some("m"))));
@@ -75,7 +75,7 @@ fn what_a_split_took_is_free_when_the_snapshot_that_says_so_is_installed() {
 }
 
 #[test]
-fn a_frozen_range_is_in_nobodys_way_once_its_neighbour_has_its_keys() {
+fn a_frozen_range_blocks_no_claim_once_its_neighbour_has_its_keys() {
     let view = View::default();
     view.note(&span(3, "m", None));
     let absorbed = RangeDescriptor {
@@ -109,19 +109,19 @@ fn a_learner_whose_range_was_merged_away_is_doubted_though_it_knows_a_leader() {
     let view = View::default();
     view.note(&on(&[(1, 1), (2, 2)]));
     view.note_leaders(&led_by(Some(2), false));
-    assert_eq!((view.doubtful(), view.is_outdated(1)), (vec![], false));
+    assert_eq!((view.possibly_merged(), view.is_outdated(1)), (vec![], false));
     view.learn(&[RangeDescriptor {
         group: GroupId(3),
         ..on(&[(7, 3)])
     }]);
-    assert_eq!(view.doubtful(), [], "it is no newer");
+    assert_eq!(view.possibly_merged(), [], "it is no newer");
     let absorbed = RangeDescriptor {
         generation: 2,
         group: GroupId(3),
         ..on(&[(7, 3)])
     };
     view.learn(&[absorbed]);
-    assert_eq!(view.doubtful(), [GroupId(2)]);
+    assert_eq!(view.possibly_merged(), [GroupId(2)]);
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn of_many_workers_that_claim_the_same_keys_or_group_one_gets_them() {
 }
 
 #[test]
-fn a_group_lives_on_one_worker_until_it_is_gone() {
+fn a_group_stays_on_one_worker_until_it_is_removed() {
     let view = View::default();
     assert!(view.settle(GroupId(3), 1) && view.settle(GroupId(3), 1));
     assert!(!view.settle(GroupId(3), 0));
@@ -164,12 +164,12 @@ fn a_group_lives_on_one_worker_until_it_is_gone() {
 }
 
 #[test]
-fn listeners_hear_what_is_there_and_what_changes() {
+fn listeners_receive_existing_ranges_and_later_changes() {
     let view = View::default();
     view.note(&on(&[(11, 1)]));
     let heard = Arc::new(Mutex::new(Vec::new()));
     let (hears, looks) = (heard.clone(), view.clone());
-    view.tell(move |group, leader| {
+    view.subscribe(move |group, leader| {
         let range = looks.of(group).unwrap();
         assert_eq!(looks.routes().leader(group), leader, "requests go there already");
         let mut heard = hears.lock().unwrap();
@@ -226,7 +226,7 @@ fn a_leader_is_named_as_soon_as_its_home_is_known_and_forgotten_with_its_group()
 }
 
 #[test]
-fn who_leads_a_range_elsewhere_is_known_from_answers_and_here_from_the_replica() {
+fn leaders_of_remote_ranges_come_from_responses_and_local_ones_from_replicas() {
     let view = View::default();
     view.learn(&[span(2, "", Some("m")), span(3, "m", None)]);
     view.routes().learn_leader(GroupId(3), Some(NodeId(7)));
@@ -276,7 +276,7 @@ fn listeners_are_notified_of_a_freeze_and_of_a_thaw() {
     let (view, calls) = (View::default(), Arc::new(AtomicU64::new(0)));
     view.note(&range(3, 1));
     let counted = calls.clone();
-    view.tell(move |_, _| {
+    view.subscribe(move |_, _| {
         counted.fetch_add(1, Ordering::Relaxed);
     });
     for (into, expected) in [(None, 1), (Some(2), 2), (Some(2), 2), (None, 3)] {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 /// The callback that gets the number of a message's receivers.
-pub(crate) type Done = Box<dyn FnOnce(i64) + Send>;
+pub(crate) type PublishCallback = Box<dyn FnOnce(i64) + Send>;
 
 /// The messages of this node, and the progress of each node.
 pub(super) struct Outbox {
@@ -38,7 +38,7 @@ struct Entry {
     message: Message,
     published: Instant,
     receivers: i64,
-    done: Option<Done>,
+    done: Option<PublishCallback>,
 }
 
 /// The progress of one node.
@@ -116,7 +116,7 @@ impl Outbox {
         }
     }
 
-    pub(super) fn push(&mut self, message: Message, done: Done, now: Instant) {
+    pub(super) fn push(&mut self, message: Message, done: PublishCallback, now: Instant) {
         self.bytes += message.bytes();
         self.entries.push_back(Entry {
             message,
@@ -157,7 +157,7 @@ impl Outbox {
 
     /// Returns the callbacks of the messages that have reached all nodes that are up, with their receivers. Removes
     /// the messages that are no longer needed, or that exceed the limits.
-    pub(super) fn settle(&mut self, now: Instant) -> Vec<(Done, i64)> {
+    pub(super) fn settle(&mut self, now: Instant) -> Vec<(PublishCallback, i64)> {
         let up = self.links.values().filter(|link| link.failed.is_none());
         let reached_up = up.map(|link| link.next).min().unwrap_or(0);
         let reached_all = self.links.values().map(|link| link.next).min().unwrap_or(0);

@@ -1,7 +1,7 @@
 //! The context in which a command handler runs.
 //!
 //! A `Call` gives the handler the command's arguments, the state of the connection, and methods to write a
-//! reply or to build requests to ranges. After MULTI, calls are stored as `Queued` until EXEC.
+//! reply or to build requests to ranges. After MULTI, calls are stored as `QueuedCommand` until EXEC.
 
 use super::help::HELP;
 use crate::database::Database;
@@ -326,7 +326,7 @@ impl<'a> Call<'a> {
         for at in self.spec.key_places(&self.arguments) {
             stored[at] = database.key(self.argument(at))?;
         }
-        let stored = Queued::new(handler, stored.iter().map(|argument| &argument[..]));
+        let stored = QueuedCommand::new(handler, stored.iter().map(|argument| &argument[..]));
         let mut call = Call {
             node: self.node,
             session: self.session,
@@ -501,7 +501,7 @@ impl SessionState {
 
     /// Marks the open transaction as failed because one of its commands was rejected. EXEC then aborts
     /// instead of executing only some of the commands.
-    pub(crate) fn spoil(&mut self) {
+    pub(crate) fn fail_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.is_spoilt = true;
         }
@@ -551,7 +551,7 @@ impl Replies {
 /// The commands that a connection has queued since MULTI.
 #[derive(Default)]
 pub(crate) struct Transaction {
-    pub(crate) queued: Vec<Queued>,
+    pub(crate) queued: Vec<QueuedCommand>,
     /// The total size of the queued commands, in bytes.
     pub(crate) bytes: usize,
     /// Whether a command was rejected while it was being queued. If so, EXEC aborts the transaction.
@@ -564,21 +564,24 @@ pub(crate) struct Transaction {
 }
 
 /// A command that is queued until EXEC, with a copy of its arguments.
-pub(crate) struct Queued {
+pub(crate) struct QueuedCommand {
     pub(crate) handler: &'static Handler,
     pub(crate) bytes: Vec<u8>,
     ranges: Vec<Range<usize>>,
 }
 
-impl Queued {
-    pub(crate) fn new<'a>(handler: &'static Handler, arguments: impl Iterator<Item = &'a [u8]>) -> Queued {
+impl QueuedCommand {
+    pub(crate) fn new<'a>(
+        handler: &'static Handler,
+        arguments: impl Iterator<Item = &'a [u8]>,
+    ) -> QueuedCommand {
         let (mut bytes, mut ranges) = (Vec::new(), Vec::with_capacity(arguments.size_hint().0));
         for argument in arguments {
             let start = bytes.len();
             bytes.extend_from_slice(argument);
             ranges.push(start..bytes.len());
         }
-        Queued {
+        QueuedCommand {
             handler,
             bytes,
             ranges,

@@ -1,7 +1,7 @@
 //! The parts of command handlers that the data types share: building a request, and parsing common arguments.
 
 use super::call::{Call, Outcome, SYNTAX, Work};
-use crate::blocking::Blocking;
+use crate::blocking::BlockingCommand;
 use crate::fanout::part::Part;
 use crate::limits::{OPERATION_KEYS_MAX, SCAN_COUNT_DEFAULT, WAITED_KEYS_MAX};
 use crate::once::random;
@@ -50,7 +50,7 @@ impl<'a> Call<'a> {
         if wait.keys > WAITED_KEYS_MAX {
             return Err(format!("ERR a command can wait for at most {WAITED_KEYS_MAX} keys").into());
         }
-        let blocking = Blocking {
+        let blocking = BlockingCommand {
             client: self.session.client.clone(),
             waiter: Arc::default(),
             spec: self.spec,

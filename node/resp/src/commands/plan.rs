@@ -7,7 +7,7 @@
 //!
 //! Watched keys conflict with every flush, because a flush must not run if one of them has changed.
 
-use super::call::{Call, Queued, Work, discarded};
+use super::call::{Call, QueuedCommand, Work, discarded};
 use super::exec_program::Action;
 use super::permission;
 use crate::database::Database;
@@ -76,7 +76,7 @@ impl Plan {
 
     /// Runs the handler of the next command, and adds its requests. Returns an error if the transaction cannot
     /// be executed.
-    pub(crate) fn add(&mut self, call: &mut Call<'_>, queued: &Queued) -> Result<(), Refused> {
+    pub(crate) fn add(&mut self, call: &mut Call<'_>, queued: &QueuedCommand) -> Result<(), Refused> {
         let (spec, mut out) = (&queued.handler.spec, BytesMut::new());
         let mut step = queued.call(call, &mut out);
         // The rights or the database may have changed since the command was queued.

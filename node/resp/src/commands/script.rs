@@ -6,7 +6,7 @@
 
 mod host;
 
-use super::call::{Call, Outcome, Queued, SessionState, Work};
+use super::call::{Call, Outcome, QueuedCommand, SessionState, Work};
 use crate::database::user_key;
 use crate::limits::SCRIPT_BYTES_MAX;
 use crate::node::Node;
@@ -36,7 +36,7 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
     call.check_level(COLLECTION_LEVEL)?;
     let (handler, _) = lookup(call.argument(0)).expect("the command was found by this name");
     let mut invocation = Invocation {
-        command: Queued::new(handler, call.arguments.iter()),
+        command: QueuedCommand::new(handler, call.arguments.iter()),
         keys,
         session: call.session.for_script(),
         lookup,
@@ -57,7 +57,7 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
 /// One EVAL, with everything that it needs from its connection.
 struct Invocation {
     /// The arguments, with the keys in their stored form.
-    command: Queued,
+    command: QueuedCommand,
     /// The number of declared keys.
     keys: usize,
     session: SessionState,

@@ -2,7 +2,7 @@
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands, wrong_arity};
 use crate::fanout::gather::{Gather, Join};
-use crate::fanout::reading::Reading;
+use crate::fanout::reading::MultiKeyRead;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use flotilla_kv::{Condition, Lifetime, Query, Slice, StringCommand};
@@ -130,7 +130,7 @@ pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
         .into(),
         false => call.keys_by_group(),
     };
-    let reading = Reading::new(&call.arguments, groups, layout, values, value_bytes_max);
+    let reading = MultiKeyRead::new(&call.arguments, groups, layout, values, value_bytes_max);
     let part = |(key, query)| match call.encoded_part(key, Kind::Read, query)? {
         part if is_atomic => call.atomic(part, call.keys()),
         part => Ok(part),

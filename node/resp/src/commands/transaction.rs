@@ -7,7 +7,7 @@
 //! with a script or a PUBLISH runs as a program instead (`exec_program.rs`).
 
 use super::call::{
-    Call, Handler, Outcome, Queued, TentativeSelect, Transaction, Work, commands, cross_range,
+    Call, Handler, Outcome, QueuedCommand, TentativeSelect, Transaction, Work, commands, cross_range,
 };
 use super::exec_program::{self, Action};
 use super::plan::Plan;
@@ -44,7 +44,7 @@ const MIXED: &str = "EXECABORT a transaction with a script or PUBLISH cannot hav
     such as KEYS or FLUSHDB: nothing was changed";
 
 /// The memory that a queued command uses in addition to its arguments, in bytes.
-const QUEUED_BYTES: usize = size_of::<Queued>();
+const QUEUED_BYTES: usize = size_of::<QueuedCommand>();
 
 /// Returns `true` if the command is executed immediately even after MULTI, instead of being queued.
 pub(crate) fn is_done_at_once(spec: &Spec) -> bool {
@@ -136,7 +136,7 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     if let Some(key) = &key {
         check_keys(call, key)?;
     }
-    let queued = Queued::new(handler, call.arguments.iter());
+    let queued = QueuedCommand::new(handler, call.arguments.iter());
     let transaction = call.session.transaction.as_mut().expect("a transaction is open");
     transaction.bytes += queued.bytes.len() + QUEUED_BYTES;
     if transaction.bytes > PAYLOAD_BYTES_MAX {
@@ -194,7 +194,7 @@ fn exec(call: &mut Call<'_>) -> Outcome {
 /// transaction must run as a program, it also returns the function that turns this state into a task.
 fn prepare<'w>(
     call: &mut Call<'_>,
-    queued: &[Queued],
+    queued: &[QueuedCommand],
     watched: Vec<Watched<'w>>,
 ) -> Result<(Exec, Option<impl FnOnce(Exec) -> Task + use<'w>>), Refused> {
     let mut plan = Plan::new(!watched.is_empty());

@@ -1,6 +1,6 @@
 //! Ties a blocking command to its connection, which executes no later command until it has ended.
 
-use crate::commands::call::{Call, Queued, SessionState};
+use crate::commands::call::{Call, QueuedCommand, SessionState};
 use crate::commands::permission;
 use crate::node::{Client, Node};
 use crate::waiters::{Interruption, Waiter};
@@ -10,24 +10,24 @@ use std::sync::Arc;
 
 /// The blocking command of a connection. Dropping the value ends that command, so that it takes no element for a client
 /// that has gone.
-pub(super) struct Blocked {
+pub(super) struct BlockedCommand {
     client: Arc<Client>,
     waiter: Arc<Waiter>,
-    command: Queued,
+    command: QueuedCommand,
     id: CommandId,
     /// The user whose rights were last found to permit the command.
     checked: Option<Arc<User>>,
 }
 
-impl Blocked {
+impl BlockedCommand {
     /// Returns the state of the `command` that has just been executed, or `None` if it does not block.
     pub(super) fn of(
         state: &SessionState,
         id: CommandId,
-        command: impl FnOnce() -> Queued,
-    ) -> Option<Blocked> {
+        command: impl FnOnce() -> QueuedCommand,
+    ) -> Option<BlockedCommand> {
         let waiter = state.client.facts().waiter.clone()?;
-        Some(Blocked {
+        Some(BlockedCommand {
             client: state.client.clone(),
             waiter,
             command: command(),
@@ -62,7 +62,7 @@ impl Blocked {
     }
 }
 
-impl Drop for Blocked {
+impl Drop for BlockedCommand {
     fn drop(&mut self) {
         self.waiter.interrupt(Interruption::Closed);
         self.client.facts().waiter = None;

@@ -47,7 +47,7 @@ impl Claim {
 }
 
 /// A request that may have to wait for earlier requests to the same group.
-pub(crate) struct Waiting {
+pub(crate) struct QueuedRequest {
     pub(crate) number: u64,
     pub(crate) claim: Claim,
     pub(crate) request: Request,
@@ -59,7 +59,7 @@ pub(crate) struct Waiting {
     pub(crate) joins: bool,
 }
 
-impl Waiting {
+impl QueuedRequest {
     fn step(&self) -> Step<'_> {
         let payload = Slice(&self.request.payload);
         match self.request.kind {
@@ -70,11 +70,11 @@ impl Waiting {
 }
 
 /// The waiting requests that have become ready to send, and the way to send them.
-pub(crate) enum Ready {
+pub(crate) enum ReadyRequests {
     /// Requests to send individually.
-    Single(Vec<Waiting>),
+    Single(Vec<QueuedRequest>),
     /// Requests to send together, as the steps of one `Command::Exec`.
-    Joined(Vec<Waiting>),
+    Joined(Vec<QueuedRequest>),
 }
 
 /// The fate of an answer to a read.
@@ -130,7 +130,7 @@ pub(crate) struct GroupOrder {
     writes: Vec<u64>,
     /// Whether a write to several keys is outstanding.
     several: bool,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedRequest>,
 }
 
 impl GroupOrder {
@@ -149,7 +149,7 @@ impl GroupOrder {
         self.reads.is_empty() && self.writes.is_empty() && !self.several
     }
 
-    fn enter(&mut self, next: &Waiting) {
+    fn enter(&mut self, next: &QueuedRequest) {
         match (next.claim.kind, next.claim.keys) {
             (Kind::Read, keys) => self.reads.push_back(Read {
                 number: next.number,
@@ -285,7 +285,7 @@ impl GroupOrder {
     }
 
     /// Adds a request. Returns the request if it can be sent immediately, and queues it otherwise.
-    pub(crate) fn take(&mut self, next: Waiting) -> Option<Waiting> {
+    pub(crate) fn take(&mut self, next: QueuedRequest) -> Option<QueuedRequest> {
         if self.waiting.is_empty() && self.admits(&next.claim) {
             self.enter(&next);
             return Some(next);
@@ -296,9 +296,9 @@ impl GroupOrder {
 
     /// Puts the requests of a combined command that was not executed back at the front of the queue, to be
     /// sent individually.
-    pub(crate) fn put_back(&mut self, members: Vec<Waiting>) {
+    pub(crate) fn put_back(&mut self, members: Vec<QueuedRequest>) {
         for member in members.into_iter().rev() {
-            self.waiting.push_front(Waiting {
+            self.waiting.push_front(QueuedRequest {
                 joins: false,
                 ..member
             });
@@ -307,15 +307,15 @@ impl GroupOrder {
 
     /// Returns the waiting requests that can be sent after an answer has arrived. `usual` is the expected
     /// size of one answer in bytes. `may_join` returns whether all nodes support joined requests.
-    pub(crate) fn next(&mut self, usual: usize, may_join: impl FnOnce() -> bool) -> Ready {
+    pub(crate) fn next(&mut self, usual: usize, may_join: impl FnOnce() -> bool) -> ReadyRequests {
         let joined = self.joinable(JOINED_ANSWER_BYTES_MAX / (usual + ANSWER_FRAME_BYTES));
         if joined > 1 && may_join() {
             return match self.is_idle() {
                 true => {
                     self.several = true;
-                    Ready::Joined(self.waiting.drain(..joined).collect())
+                    ReadyRequests::Joined(self.waiting.drain(..joined).collect())
                 }
-                false => Ready::Single(Vec::new()),
+                false => ReadyRequests::Single(Vec::new()),
             };
         }
         let mut ready = Vec::new();
@@ -324,7 +324,7 @@ impl GroupOrder {
             self.enter(&next);
             ready.push(next);
         }
-        Ready::Single(ready)
+        ReadyRequests::Single(ready)
     }
 
     /// Returns how many requests at the front of the queue can be combined into one command. Returns 0 if
@@ -347,15 +347,15 @@ impl GroupOrder {
 const ANSWER_FRAME_BYTES: usize = 8;
 
 /// Several requests that are sent as one command.
-pub(crate) struct Joined {
-    members: Vec<Waiting>,
+pub(crate) struct JoinedRequests {
+    members: Vec<QueuedRequest>,
     /// The ordering properties of the combined request. It counts as a write to several keys, so all other
     /// requests to the group wait for it.
     pub(crate) claim: Claim,
 }
 
-impl Joined {
-    pub(crate) fn new(members: Vec<Waiting>) -> Joined {
+impl JoinedRequests {
+    pub(crate) fn new(members: Vec<QueuedRequest>) -> JoinedRequests {
         let answers = members.iter().map(|member| member.claim.answer_bytes).sum();
         let claim = Claim {
             group: members[0].claim.group,
@@ -364,7 +364,7 @@ impl Joined {
             bytes: 0, // Each member's payload is already counted in its own claim.
             answer_bytes: JOINED_ANSWER_BYTES_MAX.min(answers),
         };
-        Joined { members, claim }
+        JoinedRequests { members, claim }
     }
 
     /// Returns the one request that combines all members. It is addressed to the group instead of a key. If
@@ -373,7 +373,7 @@ impl Joined {
     pub(crate) fn request(&self) -> Request {
         let command = Command::Exec {
             watched: Vec::new(),
-            steps: self.members.iter().map(Waiting::step).collect(),
+            steps: self.members.iter().map(QueuedRequest::step).collect(),
             bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
         };
         Request {
@@ -386,7 +386,7 @@ impl Joined {
 
     /// Splits the `outcome` of the joined request. Returns the members that have an outcome, and the members
     /// that had no effect and must be resent individually.
-    pub(crate) fn part(self, outcome: Outcome) -> (Vec<(Waiting, Outcome)>, Vec<Waiting>) {
+    pub(crate) fn part(self, outcome: Outcome) -> (Vec<(QueuedRequest, Outcome)>, Vec<QueuedRequest>) {
         let count = self.members.len();
         let outcomes = match outcome {
             // The members have used up their timeout. If they were resent individually, each one on the locked
@@ -411,11 +411,11 @@ impl Joined {
         }
         // The outcome of the combined request is unknown. Reads after its last write can be repeated. Earlier
         // reads cannot, because they could see writes that follow them in the pipeline.
-        let is_read = |member: &Waiting| member.claim.kind == Kind::Read;
+        let is_read = |member: &QueuedRequest| member.claim.kind == Kind::Read;
         let last_write = self.members.iter().rposition(|member| !is_read(member));
         let mut members = self.members;
         let again = members.split_off(last_write.map_or(0, |at| at + 1));
-        let outcome = |member: &Waiting| match is_read(member) {
+        let outcome = |member: &QueuedRequest| match is_read(member) {
             true => Outcome::Refused(Refusal::NotLeader(None)),
             false => Outcome::Unknown,
         };

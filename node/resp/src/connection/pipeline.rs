@@ -35,9 +35,9 @@
 //! first. If no request is in flight and the next reply is still incomplete, the first waiting request is
 //! sent anyway, because the connection would otherwise deadlock.
 
-use super::group_order::{Arrival, Claim, GroupOrder, Joined, Ready, Waiting};
+use super::group_order::{Arrival, Claim, GroupOrder, JoinedRequests, QueuedRequest, ReadyRequests};
 use super::lane::Lane;
-use super::slot::{ReplyFormat, Sequel, Slot, Start, payload_bytes};
+use super::slot::{FollowUp, ReplyFormat, Slot, Start, payload_bytes};
 use crate::commands::call::Work;
 use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
@@ -73,7 +73,7 @@ pub(crate) struct Pipeline {
     orders: BTreeMap<GroupId, GroupOrder>,
     /// The requests in flight that each combine several pipelined requests, keyed by the number of the first
     /// of those.
-    joined: BTreeMap<u64, Joined>,
+    joined: BTreeMap<u64, JoinedRequests>,
     /// The version of the route table (`Service::layout`) when the outstanding commands started. `None` if
     /// the table changed while a command was being routed.
     layout: Option<u64>,
@@ -87,7 +87,7 @@ pub(crate) struct Pipeline {
     joining_writes: u8,
     /// The commands that wait for all outstanding commands, because of their lane or because they were routed
     /// with a different version of the route table.
-    held: VecDeque<Held>,
+    held: VecDeque<HeldCommand>,
     /// The groups in which a read has ended, so that a parked answer may have become usable.
     unblocked: Vec<GroupId>,
     /// The total payload size of the unanswered requests and tasks, in bytes.
@@ -111,7 +111,7 @@ pub(crate) struct Pipeline {
 }
 
 /// A command whose requests wait until all earlier commands are answered.
-struct Held {
+struct HeldCommand {
     /// The number of the command's first request.
     number: u64,
     start: Start,
@@ -222,7 +222,7 @@ impl Pipeline {
         };
         self.add(slot);
         self.bytes += start.bytes();
-        let held = Held {
+        let held = HeldCommand {
             number,
             start,
             layout: (self.service.layout() == layout).then_some(layout),
@@ -272,7 +272,7 @@ impl Pipeline {
     }
 
     /// Returns the lane that `held` shares with the outstanding commands, or `None` if it must wait for them.
-    fn lane_with(&self, held: &Held) -> Option<Lane> {
+    fn lane_with(&self, held: &HeldCommand) -> Option<Lane> {
         if self.tasks > 0 {
             let overlaps = |task: &Task| task.class == self.task_class && task.class != Class::Alone;
             return matches!(&held.start, Start::Task(task) if overlaps(task)).then_some(held.lane);
@@ -288,7 +288,7 @@ impl Pipeline {
         self.lane.shared_with(held.lane).filter(|_| is_routed_alike)
     }
 
-    fn start(&mut self, held: Held, lane: Lane) {
+    fn start(&mut self, held: HeldCommand, lane: Lane) {
         (self.layout, self.lane) = (held.layout, lane);
         match held.start {
             Start::Requests(parts) => self.send_all(held.number, parts),
@@ -363,13 +363,13 @@ impl Pipeline {
         let claim = self.slots[at].claim(number);
         self.expected -= claim.answer_bytes;
         match self.fill(number, outcome) {
-            Sequel::Request(next) => self.go_on_with(number, &claim, next),
-            Sequel::Stage(parts) => {
+            FollowUp::Request(next) => self.send_follow_up(number, &claim, next),
+            FollowUp::Stage(parts) => {
                 self.leave(number, &claim);
                 self.bytes += payload_bytes(&parts);
                 self.send_all(first_of(number), parts);
             }
-            Sequel::None => match self.slots[at].provisional() {
+            FollowUp::None => match self.slots[at].provisional() {
                 None => self.leave(number, &claim),
                 Some(_) if !self.slots[at].is_complete() => self.order(claim.group).linger(number),
                 Some((reading, claims)) => {
@@ -393,7 +393,7 @@ impl Pipeline {
 
     /// Handles the outcome of a request that combines several pipelined requests. Each of those either gets
     /// its own outcome or is queued again.
-    fn on_joined(&mut self, number: u64, joined: Joined, outcome: Outcome) {
+    fn on_joined(&mut self, number: u64, joined: JoinedRequests, outcome: Outcome) {
         let claim = joined.claim;
         self.expected -= claim.answer_bytes;
         let (answered, again) = joined.part(outcome);
@@ -414,7 +414,7 @@ impl Pipeline {
     }
 
     /// Stores the outcome of request `number` with its command. Returns the requests that follow it.
-    fn fill(&mut self, number: u64, outcome: Outcome) -> Sequel {
+    fn fill(&mut self, number: u64, outcome: Outcome) -> FollowUp {
         let at = self.position(number);
         let slot = &mut self.slots[at];
         let length = match &outcome {
@@ -431,7 +431,7 @@ impl Pipeline {
 
     /// Sends `next`, the follow-up to the answered request `number`. If both have the same group, kind and
     /// keys, the follow-up keeps the answered request's position among the connection's requests.
-    fn go_on_with(&mut self, number: u64, claim: &Claim, next: Part) {
+    fn send_follow_up(&mut self, number: u64, claim: &Claim, next: Part) {
         let following = Claim::of(&next);
         self.bytes += following.bytes;
         if (following.group, following.kind, following.keys) == (claim.group, claim.kind, claim.keys) {
@@ -476,7 +476,7 @@ impl Pipeline {
             Kind::Read => 0,
             Kind::Write => usize::try_from(growth(&part.payload)).unwrap_or(usize::MAX),
         };
-        let waiting = Waiting {
+        let waiting = QueuedRequest {
             weight: claim.bytes.max(grows),
             number,
             claim,
@@ -553,14 +553,14 @@ impl Pipeline {
             self.submit(number, request, answer_bytes);
         }
         match ready {
-            Ready::Single(ready) => {
+            ReadyRequests::Single(ready) => {
                 for next in ready {
                     self.submit(next.number, next.request, next.claim.answer_bytes);
                 }
             }
-            Ready::Joined(members) => {
+            ReadyRequests::Joined(members) => {
                 let number = members[0].number;
-                let joined = Joined::new(members);
+                let joined = JoinedRequests::new(members);
                 let (request, answer_bytes) = (joined.request(), joined.claim.answer_bytes);
                 self.joined.insert(number, joined);
                 self.submit(number, request, answer_bytes);

@@ -4,12 +4,12 @@
 //! buffer in order. `connection.rs` handles the socket and the timeouts, and the `commands` module implements
 //! the commands.
 
-use super::blocked::Blocked;
+use super::blocked::BlockedCommand;
 use super::pipeline::Pipeline;
 use super::slot::ReplyFormat;
 use crate::commands::call::{
-    self, Call, Handler, PendingEdit, Queued, Replies, SessionState, as_c_string, check_length, discarded,
-    wrong_arity,
+    self, Call, Handler, PendingEdit, QueuedCommand, Replies, SessionState, as_c_string, check_length,
+    discarded, wrong_arity,
 };
 use crate::commands::table::{self, COMMANDS, IDS};
 use crate::commands::transaction::{is_done_at_once, queue};
@@ -53,7 +53,7 @@ pub(crate) struct Session {
     /// written directly to `out`, so a change of subscriptions must be confirmed there at the moment it is made.
     awaits_replies: bool,
     /// The blocking command that has not been answered yet.
-    blocked: Option<Blocked>,
+    blocked: Option<BlockedCommand>,
 }
 
 /// The reason why a command that changes users blocks the later commands of its connection.
@@ -352,7 +352,9 @@ impl Session {
         };
         let work = dispatch(&mut call, handler, found.map(|at| IDS[at]));
         if let (Some(call::Work::Task(_)), Some(at)) = (&work, found) {
-            self.blocked = Blocked::of(&self.state, IDS[at], || Queued::new(handler, arguments.iter()));
+            self.blocked = BlockedCommand::of(&self.state, IDS[at], || {
+                QueuedCommand::new(handler, arguments.iter())
+            });
         }
         // As in Redis, CLIENT REPLY does not suppress the confirmations of subscriptions.
         let silent = matches!(self.state.replies, Replies::Off | Replies::Skip)
@@ -417,7 +419,7 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
         call.out.truncate(start);
         call.reply().error(&refused.0);
         if spoils {
-            call.session.spoil();
+            call.session.fail_transaction();
         }
         None
     })

@@ -4,8 +4,8 @@ use super::group_order::Claim;
 use crate::commands::call::Work;
 use crate::fanout::exec::Exec;
 use crate::fanout::gather::Gather;
-use crate::fanout::part::{Next, Part};
-use crate::fanout::reading::Reading;
+use crate::fanout::part::{NextAction, Part};
+use crate::fanout::reading::MultiKeyRead;
 use crate::limits::PARTS_MAX;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::shape::{Shape, refusal_text, write_outcome};
@@ -36,7 +36,7 @@ enum State {
     Ready(Bytes),
     One(Claim, Shape),
     Answered(Shape, Outcome),
-    Many(Box<Many>),
+    Many(Box<MultiStep>),
     /// A task that has not been answered, with its size in bytes.
     Task(usize),
     /// A request that runs as a program and has not been answered, with its size in bytes.
@@ -44,7 +44,7 @@ enum State {
 }
 
 /// A command with several requests, or with several steps.
-struct Many {
+struct MultiStep {
     /// The claim of the latest request of each part.
     parts: Vec<Claim>,
     /// The number of parts that are not complete.
@@ -81,7 +81,7 @@ pub(crate) fn payload_bytes(parts: &[Part]) -> usize {
 }
 
 /// The requests that follow an answer.
-pub(crate) enum Sequel {
+pub(crate) enum FollowUp {
     /// The answered part is complete.
     None,
     /// The answered part continues with this request.
@@ -90,21 +90,21 @@ pub(crate) enum Sequel {
     Stage(Vec<Part>),
 }
 
-impl Many {
+impl MultiStep {
     fn begin(&mut self, parts: &[Part]) {
         assert!(parts.len() <= PARTS_MAX, "{} parts", parts.len());
         self.parts = parts.iter().map(Claim::of).collect();
         self.outstanding = parts.len();
     }
 
-    fn on_answer(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Sequel {
+    fn on_answer(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> FollowUp {
         let next = match &mut self.collector {
             Collector::Gather(gather) => gather.take(part, outcome, service),
             Collector::Exec(exec) => exec.take(part, outcome, service),
         };
-        if let Next::More(next) = next {
+        if let NextAction::More(next) = next {
             self.parts[part] = Claim::of(&next);
-            return Sequel::Request(next);
+            return FollowUp::Request(next);
         }
         self.outstanding -= 1;
         let stage = match &mut self.collector {
@@ -112,10 +112,10 @@ impl Many {
             _ => Vec::new(),
         };
         if stage.is_empty() {
-            return Sequel::None;
+            return FollowUp::None;
         }
         self.begin(&stage);
-        Sequel::Stage(stage)
+        FollowUp::Stage(stage)
     }
 }
 
@@ -152,7 +152,7 @@ impl Slot {
                 return (Slot { format, state }, Start::Task(task));
             }
         };
-        let mut many = Box::new(Many {
+        let mut many = Box::new(MultiStep {
             parts: Vec::new(),
             outstanding: 0,
             collector,
@@ -207,7 +207,7 @@ impl Slot {
     }
 
     /// Returns the state and the claims of a read that may be repeated after some of its ranges have answered.
-    pub(crate) fn provisional(&self) -> Option<(&Reading, &[Claim])> {
+    pub(crate) fn provisional(&self) -> Option<(&MultiKeyRead, &[Claim])> {
         let State::Many(many) = &self.state else {
             return None;
         };
@@ -219,7 +219,7 @@ impl Slot {
     }
 
     /// Stores the outcome of request `number`, and returns the requests that follow it.
-    pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> Sequel {
+    pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome, service: &dyn Service) -> FollowUp {
         if let State::Many(many) = &mut self.state {
             return many.on_answer(part_of(number), outcome, service);
         }
@@ -228,7 +228,7 @@ impl Slot {
             State::Task(_) => self.state = State::Ready(self.task_reply(outcome)),
             _ => panic!("request {number} was answered twice"),
         }
-        Sequel::None
+        FollowUp::None
     }
 
     /// Returns the encoded reply of a task that has ended with `outcome`.

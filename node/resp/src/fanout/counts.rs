@@ -5,7 +5,7 @@
 //! rest of the range has few, it subtracts the rest from the range's total instead. So DBSIZE stays cheap
 //! unless two large databases share a range.
 
-use super::part::{Next, Part, count_part, weigh_part};
+use super::part::{NextAction, Part, count_part, weigh_part};
 use crate::database::{Database, piece_of};
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
@@ -85,13 +85,13 @@ impl Tally {
     }
 
     /// Handles the answer to the latest request, and returns the next request, if any.
-    pub(crate) fn take(&mut self, answer: Answer) -> Next {
+    pub(crate) fn take(&mut self, answer: Answer) -> NextAction {
         let weight = match answer {
             Answer::Integer(total) => {
                 self.keys = self
                     .keys
                     .max(total.cast_unsigned().saturating_sub(self.other_keys));
-                return Next::Done;
+                return NextAction::Done;
             }
             Answer::Values(weight) => weight,
             other => unreachable!("{other:?}"),
@@ -107,13 +107,13 @@ impl Tally {
             None => drop(pieces.remove(0)),
         }
         self.stage = match (self.stage, next) {
-            _ if self.own.is_empty() => return Next::Done,
+            _ if self.own.is_empty() => return NextAction::Done,
             (Stage::First, Some(_)) => Stage::Others,
             (Stage::Others, Some(_)) => Stage::Pages,
             (Stage::Others, None) if self.others.is_empty() => Stage::Total,
             (stage, _) => stage,
         };
-        Next::More(self.part())
+        NextAction::More(self.part())
     }
 
     /// Returns a fallback request after the latest one failed with `failure`, or `None` if there is no
@@ -144,7 +144,7 @@ impl Count {
         (Count { tallies }, parts)
     }
 
-    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
+    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> NextAction {
         self.tallies[part].take(answer)
     }
 

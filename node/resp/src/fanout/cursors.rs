@@ -10,7 +10,7 @@
 //! A client can compute the hash of a guessed name. For a user who may not read all keys, a cursor therefore
 //! stands only for a visible key. The gateway issues no other cursor, and treats any other as unknown.
 
-use super::part::{Filter, Next, Part, range_of, scan_part};
+use super::part::{Filter, NextAction, Part, range_of, scan_part};
 use crate::database::{Database, user_key};
 use crate::limits::{CURSOR_BYTES_MAX, CURSORS_MAX, TRAILS_LOOKED_AT_MAX, TRAILS_MAX};
 use crate::protocol::reply::Reply;
@@ -301,39 +301,41 @@ impl ScanStep {
     /// Handles one page of keys from the range. If the page reaches the end of its range without a key to
     /// return, the scan continues in the next range. It also continues behind the keys of other databases,
     /// because a cursor must stand for a key or a border that other nodes can find.
-    pub(crate) fn take(&mut self, mut page: Page, service: &dyn Service) -> Next {
+    pub(crate) fn take(&mut self, mut page: Page, service: &dyn Service) -> NextAction {
         if let Some(search) = &mut self.search {
             let Some(start) = search.take(page, &self.cursors, &self.visibility) else {
-                return Next::More(search.part());
+                return NextAction::More(search.part());
             };
             self.search = None;
-            return Next::More(self.part(&start, service));
+            return NextAction::More(self.part(&start, service));
         }
         let has_skipped = self.visibility.clip(&mut page);
         self.keys.extend(page.rows.into_iter().map(|(key, _)| key));
-        let Some(next) = page.next else { return Next::Done };
+        let Some(next) = page.next else {
+            return NextAction::Done;
+        };
         if self.visibility.is_restricted() && (has_skipped || !self.visibility.shows(&next)) {
             return self.pass_hidden(&next, service);
         }
         let is_through = Some(&next) == self.range.end.as_ref() && service.layout() == self.layout;
         if has_skipped || (self.keys.is_empty() && is_through) {
-            return Next::More(self.part(&next, service));
+            return NextAction::More(self.part(&next, service));
         }
         self.cursor = self.cursors.number(service.group_of(&next), next);
-        Next::Done
+        NextAction::Done
     }
 
     /// Handles a page that ended at a position which no cursor may stand for. The last key that was found
     /// becomes the cursor instead, if another key before it ensures progress. Otherwise the scan continues at
     /// `next`, with larger pages.
-    fn pass_hidden(&mut self, next: &Bytes, service: &dyn Service) -> Next {
+    fn pass_hidden(&mut self, next: &Bytes, service: &dyn Service) -> NextAction {
         let has_several = self.keys.len() > 1;
         let Some(last) = self.keys.pop_if(|_| has_several) else {
             self.examine = SCAN_EXAMINED_MAX.min(self.examine * 2);
-            return Next::More(self.part(next, service));
+            return NextAction::More(self.part(next, service));
         };
         self.cursor = self.cursors.number(service.group_of(&last), last);
-        Next::Done
+        NextAction::Done
     }
 
     /// Returns the total size of the keys held for the reply, in bytes.

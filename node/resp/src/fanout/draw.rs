@@ -4,7 +4,7 @@
 //! range uniformly at random. In a range with many keys, it jumps forward a few times by a random distance,
 //! and picks a key from the last page that it read.
 
-use super::part::{Filter, Next, Part, range_of, scan_part};
+use super::part::{Filter, NextAction, Part, range_of, scan_part};
 use crate::database::user_key;
 use crate::protocol::reply::Reply;
 use crate::visibility::Visibility;
@@ -53,7 +53,7 @@ impl Draw {
         (draw, part)
     }
 
-    pub(crate) fn take(&mut self, mut page: Page, service: &dyn Service) -> Next {
+    pub(crate) fn take(&mut self, mut page: Page, service: &dyn Service) -> NextAction {
         let database = self.visibility.database;
         self.visibility.clip(&mut page);
         if let Some((last, _)) = page.rows.last() {
@@ -62,21 +62,21 @@ impl Draw {
             self.jumps -= 1;
             let is_here = self.range.end.as_ref().is_none_or(|end| start < *end);
             return match self.jumps > 0 && page.next.is_some() && is_here {
-                true => Next::More(scan_part(&self.range, database, &start, &Filter::default(), KEYS)),
-                false => Next::Done,
+                true => NextAction::More(scan_part(&self.range, database, &start, &Filter::default(), KEYS)),
+                false => NextAction::Done,
             };
         }
         let start = match page.next {
-            _ if !self.keys.is_empty() => return Next::Done,
+            _ if !self.keys.is_empty() => return NextAction::Done,
             Some(next) => next,
-            None if self.has_wrapped => return Next::Done,
+            None if self.has_wrapped => return NextAction::Done,
             None => {
                 self.has_wrapped = true;
                 database.start()
             }
         };
         self.range = range_of(service, &start);
-        Next::More(scan_part(&self.range, database, &start, &Filter::default(), KEYS))
+        NextAction::More(scan_part(&self.range, database, &start, &Filter::default(), KEYS))
     }
 
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {

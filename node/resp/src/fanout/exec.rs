@@ -8,7 +8,7 @@
 //! An error that invites a retry, such as `-TRYAGAIN`, is returned only if no stage has changed anything.
 
 use super::gather::Gather;
-use super::part::{Next, Part};
+use super::part::{NextAction, Part};
 use super::reading::TOO_LONG;
 use crate::limits::{EXEC_BYTES_MAX, GATHERED_BYTES_MAX};
 use crate::protocol::reply::{Refused, Reply};
@@ -158,7 +158,7 @@ impl Exec {
 
     /// Handles the outcome of the current stage's request with index `part`, and returns the follow-up
     /// request, if any.
-    pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Next {
+    pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> NextAction {
         if let Some(StepReply::Separate(_, gather)) = self.separate.map(|at| &mut self.steps[at]) {
             return gather.take(part, outcome, service);
         }
@@ -176,13 +176,13 @@ impl Exec {
             Outcome::Refused(_) => self.reject(refusal_text(&outcome).into()),
             Outcome::Unknown => self.abort = Some(Abort::Unknown(refusal_text(&outcome).into())),
         }
-        Next::Done
+        NextAction::Done
     }
 
     /// Assigns `answers` to the steps of the atomic part in order. If that part has not been sent yet
     /// (`held_back`), the answers are instead the lengths of the values that it would return, and it is sent
     /// if their sum is within `EXEC_BYTES_MAX`.
-    pub(crate) fn take_answers(&mut self, answers: Vec<Answer>, service: &dyn Service) -> Next {
+    pub(crate) fn take_answers(&mut self, answers: Vec<Answer>, service: &dyn Service) -> NextAction {
         if let Some(transaction) = self.held_back.take() {
             const AROUND_BYTES: u64 = 16;
             let length = |answer: &Answer| match answer {
@@ -190,10 +190,10 @@ impl Exec {
                 _ => AROUND_BYTES,
             };
             if answers.iter().map(length).sum::<u64>() <= EXEC_BYTES_MAX as u64 {
-                return Next::More(transaction);
+                return NextAction::More(transaction);
             }
             self.reject(too_long().into());
-            return Next::Done;
+            return NextAction::Done;
         }
         self.is_committed = true;
         let mut answers = answers.into_iter();
@@ -208,7 +208,7 @@ impl Exec {
                 StepReply::Answered(..) => unreachable!("answers come once"),
             }
         }
-        Next::Done
+        NextAction::Done
     }
 
     /// Stores the encoded reply of the `Awaited` command at index `at`.

@@ -6,7 +6,7 @@
 //! and could overfill a disk that is nearly full. It is therefore sent only at the end, to delete expired
 //! keys and keys that were written during the flush.
 
-use super::part::{Keys, Next, Part, read_part};
+use super::part::{Keys, NextAction, Part, read_part};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::{Answer, Command, KeyCommand, Query, Scan, Slice};
@@ -57,15 +57,15 @@ impl Flush {
 
     /// Handles the answer to the latest request to the range with index `part`, and returns the next request,
     /// if any.
-    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
+    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> NextAction {
         let progress = &mut self.ranges[part];
         match (answer, progress.after_delete.take()) {
-            (Answer::Page(page), _) => return Next::More(progress.delete(page)),
+            (Answer::Page(page), _) => return NextAction::More(progress.delete(page)),
             (_, Some(next)) => progress.next = next,
-            (Answer::Integer(0), None) => return Next::Done,
+            (Answer::Integer(0), None) => return NextAction::Done,
             (_, None) => {}
         }
-        Next::More(progress.begin_step())
+        NextAction::More(progress.begin_step())
     }
 }
 

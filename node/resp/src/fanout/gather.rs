@@ -9,8 +9,8 @@ use super::cursors::ScanStep;
 use super::draw::Draw;
 use super::flush::Flush;
 use super::keyspace::Info;
-use super::part::{Next, Part, keys_part, read_part};
-use super::reading::{Reading, TOO_LONG};
+use super::part::{NextAction, Part, keys_part, read_part};
+use super::reading::{MultiKeyRead, TOO_LONG};
 use super::watch::Watch;
 use crate::database::user_key;
 use crate::limits::{GATHERED_BYTES_MAX, WALK_BYTES_SOFT, WALK_KEYS_DEFAULT};
@@ -32,7 +32,7 @@ pub(crate) enum Join {
     /// The sum of the integer answers, for DEL.
     Sum(i64),
     /// The state of an MGET, or of an EXISTS that may need several requests.
-    Reading(Box<Reading>),
+    Reading(Box<MultiKeyRead>),
     /// The state of a DBSIZE command.
     Count(Count),
     /// The state of a KEYS command.
@@ -141,7 +141,7 @@ impl Gather {
     }
 
     /// Returns the state of the command if it is an MGET or an EXISTS.
-    pub(crate) fn reading(&self) -> Option<&Reading> {
+    pub(crate) fn reading(&self) -> Option<&MultiKeyRead> {
         match &self.join {
             Join::Reading(reading) => Some(reading),
             _ => None,
@@ -160,7 +160,7 @@ impl Gather {
 
     /// Handles the outcome of the command's request with index `part`, and returns the follow-up request, if
     /// any.
-    pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> Next {
+    pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> NextAction {
         let bytes = match outcome {
             Outcome::Answered(bytes) => bytes,
             other => return self.miss(part, other),
@@ -190,19 +190,19 @@ impl Gather {
 
     /// Handles the decoded answer to the command's request with index `part`, and returns the follow-up
     /// request, if any.
-    pub(crate) fn take_answer(&mut self, part: usize, answer: Answer, service: &dyn Service) -> Next {
+    pub(crate) fn take_answer(&mut self, part: usize, answer: Answer, service: &dyn Service) -> NextAction {
         if let Answer::Failed(failure) = answer {
             let instead = match self.error {
                 None => self.join.instead(part, failure),
                 Some(_) => None,
             };
-            return instead.map_or_else(|| self.fail(Problem::Failed(failure)), Next::More);
+            return instead.map_or_else(|| self.fail(Problem::Failed(failure)), NextAction::More);
         }
         self.is_begun |= !matches!((&self.join, &answer), (Join::Flush(_), Answer::Page(_)));
         match (&mut self.join, answer) {
-            _ if self.error.is_some() => Next::Done,
+            _ if self.error.is_some() => NextAction::Done,
             (Join::Reading(reading), Answer::Values(values)) => match reading.take(part, values, service) {
-                Ok(next) => next.map_or(Next::Done, Next::More),
+                Ok(next) => next.map_or(NextAction::Done, NextAction::More),
                 Err(text) => self.fail(Problem::Other(text)),
             },
             (join, answer) => join.take(part, answer, service),
@@ -212,7 +212,7 @@ impl Gather {
     /// Handles a request that was rejected or has an unknown outcome. A step of FLUSHALL with an unknown
     /// outcome is retried, which is safe because fencing prevents the first attempt from taking effect after
     /// the second.
-    fn miss(&mut self, part: usize, outcome: Outcome) -> Next {
+    fn miss(&mut self, part: usize, outcome: Outcome) -> NextAction {
         self.is_begun |= outcome == Outcome::Unknown;
         match &mut self.join {
             Join::Flush(flush)
@@ -220,20 +220,20 @@ impl Gather {
                     && self.error.is_none()
                     && self.heard.elapsed() < flush.retry_time =>
             {
-                Next::More(flush.repeat(part))
+                NextAction::More(flush.repeat(part))
             }
             _ => self.fail(Problem::Refused(outcome)),
         }
     }
 
-    fn fail(&mut self, problem: Problem) -> Next {
+    fn fail(&mut self, problem: Problem) -> NextAction {
         // A read that is too large to be repeated as a transaction keeps the values that it already has.
-        if problem.is_limit() && self.reading().is_some_and(Reading::is_repeated) {
-            return Next::Done;
+        if problem.is_limit() && self.reading().is_some_and(MultiKeyRead::is_repeated) {
+            return NextAction::Done;
         }
         self.join.forget();
         self.error.get_or_insert(problem);
-        Next::Done
+        NextAction::Done
     }
 
     /// Returns the text of the first error that occurred, if the command `spec` has failed.
@@ -275,7 +275,7 @@ impl Join {
         visibility.is_restricted().then_some(visibility)
     }
 
-    pub(crate) fn take(&mut self, part: usize, answer: Answer, service: &dyn Service) -> Next {
+    pub(crate) fn take(&mut self, part: usize, answer: Answer, service: &dyn Service) -> NextAction {
         match (self, answer) {
             (Join::Info(info), answer) => return info.take(part, answer),
             (Join::Count(count), answer) => return count.take(part, answer),
@@ -293,7 +293,7 @@ impl Join {
                 let end = ranges[part].end.as_ref();
                 keys.extend(page.rows.into_iter().map(|(key, _)| key));
                 if let Some(next) = page.next.filter(|next| end.is_none_or(|end| next < end)) {
-                    return Next::More(keys_part(&ranges[part], &next, pattern));
+                    return NextAction::More(keys_part(&ranges[part], &next, pattern));
                 }
             }
             (Join::Flush(flush), answer) => return flush.take(part, answer),
@@ -303,7 +303,7 @@ impl Join {
             (Join::Watch(watches), Answer::Values(versions)) => watches[part].settle(Some(versions)),
             (_, other) => unreachable!("{other:?}"),
         }
-        Next::Done
+        NextAction::Done
     }
 
     /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
@@ -350,7 +350,7 @@ impl Join {
 impl Walk {
     /// Adds one page of keys to the result of FLOTILLA.SCAN. Requests another page unless the scan is
     /// complete or has reached a limit, or the route table has changed.
-    fn take(&mut self, mut page: Page, service: &dyn Service) -> Next {
+    fn take(&mut self, mut page: Page, service: &dyn Service) -> NextAction {
         self.visibility.clip(&mut page);
         let room = self.limit as usize - self.rows.len();
         if let Some((first_omitted, _)) = page.rows.drain(room.min(page.rows.len())..).next() {
@@ -367,13 +367,13 @@ impl Walk {
                 // The reply must not name a hidden key, so it continues right after its last key instead.
                 (Some(next), Some((last, _))) if !self.visibility.shows(next) => {
                     self.next = Some([&last[..], &[0]].concat().into());
-                    return Next::Done;
+                    return NextAction::Done;
                 }
                 (Some(next), None) if !self.visibility.shows(next) => {}
-                _ => return Next::Done,
+                _ => return NextAction::Done,
             }
         }
-        Next::More(self.part(self.next.as_deref().unwrap_or_default(), service))
+        NextAction::More(self.part(self.next.as_deref().unwrap_or_default(), service))
     }
 
     /// Returns the request for the page of keys that begins at `start`.

@@ -5,7 +5,7 @@
 //! does not answer, INFO omits the section.
 
 use super::counts::{Tally, number_at};
-use super::part::{Next, Part, count_part, read_part};
+use super::part::{NextAction, Part, count_part, read_part};
 use crate::database::{Database, piece_of};
 use crate::limits::EXPIRING_STEPS_MAX;
 use crate::protocol::reply::Reply;
@@ -73,14 +73,14 @@ impl Info {
         (info, parts)
     }
 
-    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Next {
+    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> NextAction {
         let survey = &mut self.surveys[part];
         let next = match (&mut survey.step, answer) {
             (Step::Find, Answer::Page(page)) => survey.find(page),
             (Step::Count(database, tally), answer) => match (*database, tally.take(answer)) {
-                (_, Next::More(next)) => Some(next),
-                (_, Next::Done) if tally.keys == 0 => None,
-                (database, Next::Done) => {
+                (_, NextAction::More(next)) => Some(next),
+                (_, NextAction::Done) if tally.keys == 0 => None,
+                (database, NextAction::Done) => {
                     self.lines.entry(database).or_default().keys += tally.keys;
                     Some(survey.count_expiring(database, 1, b""))
                 }
@@ -99,7 +99,7 @@ impl Info {
             _ => None,
         };
         next.or_else(|| survey.count_next())
-            .map_or(Next::Done, Next::More)
+            .map_or(NextAction::Done, NextAction::More)
     }
 
     /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if

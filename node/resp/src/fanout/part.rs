@@ -71,7 +71,7 @@ impl Keys {
 }
 
 /// The action to take after one of a command's requests has been answered.
-pub(crate) enum Next {
+pub(crate) enum NextAction {
     /// No follow-up request is needed.
     Done,
     /// The command continues with this follow-up request.

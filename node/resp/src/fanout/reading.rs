@@ -38,8 +38,8 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// The state of one MGET or EXISTS command that reads its keys in batches.
-pub(crate) struct Reading {
-    courses: Vec<Course>,
+pub(crate) struct MultiKeyRead {
+    courses: Vec<RangeRead>,
     /// For each key argument, the index of its range in `courses`, and its index among the keys that are read
     /// from that range.
     places: Vec<(u32, u32)>,
@@ -63,7 +63,7 @@ pub(crate) struct Reading {
     transactions: Transactions,
 }
 
-/// The effect that concurrent transactions have had on a `Reading`.
+/// The effect that concurrent transactions have had on a `MultiKeyRead`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Transactions {
     /// No transaction has changed a key during the command.
@@ -75,11 +75,11 @@ enum Transactions {
 }
 
 /// The progress of reading the command's keys from one range.
-struct Course {
+struct RangeRead {
     /// The range's group, which is used to order the requests relative to the connection's other commands.
     group: GroupId,
     /// The keys to read, sorted and without duplicates.
-    keys: Vec<Sought>,
+    keys: Vec<KeyRead>,
     names: Vec<u8>,
     pass: Pass,
     /// The indexes in `keys` of the keys to read in the current pass over the range.
@@ -98,23 +98,23 @@ struct Course {
 }
 
 /// One key to read, and its result.
-struct Sought {
-    /// The offset in `Course::names` at which the key's name ends.
+struct KeyRead {
+    /// The offset in `RangeRead::names` at which the key's name ends.
     end: usize,
     /// The number of times that the command names the key.
     uses: u32,
-    found: Option<Found>,
+    found: Option<FoundValue>,
 }
 
 /// The version and the value of a key that exists.
 #[derive(Default)]
-struct Found {
+struct FoundValue {
     version: u64,
     /// The key's string, or `None` if it holds a collection.
     value: Option<Bytes>,
 }
 
-/// The kind of pass that a `Course` is making over its keys.
+/// The kind of pass that a `RangeRead` is making over its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pass {
     /// Reads all keys in a single request.
@@ -134,7 +134,7 @@ const NEVER_STILL: &str = "TRYAGAIN keys with the same tag kept changing while t
 const NO_ANSWER: &str =
     "ERR this node cannot decode the range's answer: check that all nodes run the same version";
 
-impl Reading {
+impl MultiKeyRead {
     /// Returns the state for reading the keys in `arguments`. `groups` lists the indexes of the arguments
     /// that each group serves according to version `layout` of the route table.
     pub(crate) fn new(
@@ -143,8 +143,8 @@ impl Reading {
         layout: u64,
         values: bool,
         value_bytes_max: usize,
-    ) -> Reading {
-        let mut reading = Reading {
+    ) -> MultiKeyRead {
+        let mut reading = MultiKeyRead {
             courses: Vec::new(),
             places: vec![(0, 0); arguments.len() - 1],
             values,
@@ -159,7 +159,7 @@ impl Reading {
         };
         for (group, mut places) in groups {
             places.sort_unstable_by_key(|at| arguments.get(*at));
-            let mut course = Course::new(group);
+            let mut course = RangeRead::new(group);
             for at in places {
                 let place = course.add(arguments.get(at));
                 reading.places[at - 1] = (reading.courses.len() as u32, place);
@@ -184,7 +184,7 @@ impl Reading {
         self.is_dated = parts.len() > 1 && service.allows(TRANSACTION_LEVEL);
         for (at, part) in parts.iter_mut().enumerate() {
             self.courses[at].begin(Pass::Read);
-            *part = self.look(at);
+            *part = self.next_read(at);
         }
     }
 
@@ -206,7 +206,7 @@ impl Reading {
             return None;
         }
         self.courses[course].begin(Pass::Whole);
-        Some(self.look(course))
+        Some(self.next_read(course))
     }
 
     /// Handles an answer from the range with index `course`. Returns the next request to that range, or
@@ -233,7 +233,7 @@ impl Reading {
         if now.done < now.todo.len() || now.next_pass()? {
             // The other ranges of a command have requests in flight, so their form must not change.
             self.is_dated |= self.courses.len() == 1 && service.allows(TRANSACTION_LEVEL);
-            return Ok(Some(self.look(course)));
+            return Ok(Some(self.next_read(course)));
         }
         self.unfinished -= 1;
         Ok(self.repeat(course))
@@ -249,7 +249,7 @@ impl Reading {
         if !is_torn && !self.courses.iter().any(|course| course.is_blurred) {
             return None;
         }
-        let keys: Vec<Slice<'_>> = self.courses.iter().flat_map(Course::names).collect();
+        let keys: Vec<Slice<'_>> = self.courses.iter().flat_map(RangeRead::names).collect();
         let fits = keys.len() <= TRANSACTION_KEYS_MAX
             && self.courses.len() <= TRANSACTION_RANGES_MAX
             && self.kept_bytes <= GET_AT_ONCE_BYTES_MAX;
@@ -290,17 +290,17 @@ impl Reading {
         for answer in answers {
             let at = now.todo[now.done];
             now.done += 1;
-            let found = answer.map(|bytes| Found::read(bytes, now.pass, self.values));
+            let found = answer.map(|bytes| FoundValue::read(bytes, now.pass, self.values));
             let found = found.map(|found| found.ok_or(NO_ANSWER)).transpose()?;
             let key = &mut now.keys[at as usize];
             if now.pass == Pass::Check {
-                let version = |found: &Option<Found>| found.as_ref().map(|found| found.version);
+                let version = |found: &Option<FoundValue>| found.as_ref().map(|found| found.version);
                 if version(&found) != version(&key.found) {
                     now.changed.push(at);
                 }
                 continue;
             }
-            let length = |found: &Option<Found>| {
+            let length = |found: &Option<FoundValue>| {
                 found
                     .iter()
                     .flat_map(|found| &found.value)
@@ -319,7 +319,7 @@ impl Reading {
     }
 
     /// Returns the next request to the range with index `at` in `courses`.
-    fn look(&self, at: usize) -> Part {
+    fn next_read(&self, at: usize) -> Part {
         let course = &self.courses[at];
         let left = &course.todo[course.done..];
         let first = course.name(left[0]);
@@ -376,7 +376,7 @@ impl Reading {
         for place in std::mem::take(&mut self.places) {
             let key = &mut self.courses[place.0 as usize].keys[place.1 as usize];
             match &key.found {
-                Some(Found {
+                Some(FoundValue {
                     value: Some(value), ..
                 }) => reply.bulk(value),
                 _ => reply.null(),
@@ -388,7 +388,7 @@ impl Reading {
         }
     }
 
-    fn sought(&self, (course, key): (u32, u32)) -> &Sought {
+    fn sought(&self, (course, key): (u32, u32)) -> &KeyRead {
         &self.courses[course as usize].keys[key as usize]
     }
 }
@@ -405,9 +405,9 @@ fn whole(keys: Vec<Slice<'_>>, values: bool) -> Bytes {
 /// The approximate RESP overhead for each value in a reply, in bytes.
 const VALUE_FRAME_BYTES: usize = 8;
 
-impl Course {
-    fn new(group: GroupId) -> Course {
-        Course {
+impl RangeRead {
+    fn new(group: GroupId) -> RangeRead {
+        RangeRead {
             group,
             keys: Vec::new(),
             names: Vec::new(),
@@ -429,7 +429,7 @@ impl Course {
             return last - 1;
         }
         self.names.extend_from_slice(name);
-        self.keys.push(Sought {
+        self.keys.push(KeyRead {
             end: self.names.len(),
             uses: 1,
             found: None,
@@ -467,8 +467,8 @@ impl Course {
                 self.rounds += 1;
                 let mut changed = std::mem::take(&mut self.changed);
                 if self.rounds > 1 {
-                    self.is_blurred = changed.iter().any(|key| !self.has_kin(*key));
-                    changed.retain(|key| self.has_kin(*key));
+                    self.is_blurred = changed.iter().any(|key| !self.shares_tag(*key));
+                    changed.retain(|key| self.shares_tag(*key));
                 }
                 if changed.is_empty() {
                     return Ok(false);
@@ -485,29 +485,29 @@ impl Course {
 
     /// Returns `true` if another key of the command shares this key's tag. The keys are sorted, so only its
     /// neighbours need to be checked.
-    fn has_kin(&self, key: u32) -> bool {
+    fn shares_tag(&self, key: u32) -> bool {
         let beside = [key.checked_sub(1), Some(key + 1)].into_iter().flatten();
         let mut beside = beside.filter(|other| (*other as usize) < self.keys.len());
         beside.any(|other| tag::together(self.name(key), self.name(other)))
     }
 }
 
-impl Found {
+impl FoundValue {
     /// Decodes the answer for one key. Returns `None` if `bytes` is not in the format that the pass expects.
-    fn read(bytes: Bytes, pass: Pass, values: bool) -> Option<Found> {
+    fn read(bytes: Bytes, pass: Pass, values: bool) -> Option<FoundValue> {
         match pass {
-            Pass::Whole if values => Some(Found {
+            Pass::Whole if values => Some(FoundValue {
                 version: 0,
                 value: Some(bytes),
             }),
             Pass::Read if values => {
                 let record = Record::decode(bytes)?;
                 let (version, value) = (record.version, (!record.is_collection).then_some(record.value));
-                Some(Found { version, value })
+                Some(FoundValue { version, value })
             }
             _ => {
                 let version = u64::from_le_bytes(bytes[..].try_into().ok()?);
-                Some(Found { version, value: None })
+                Some(FoundValue { version, value: None })
             }
         }
     }

@@ -6,7 +6,7 @@
 
 use super::job::{Environment, Job, Limit};
 use super::memory::Memory;
-use super::remote::{Fault, Remote, Reservations, wait_for};
+use super::remote::{Fault, RemoteRows, Reservations, wait_for};
 use crate::limits::{
     BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, LATER_PROGRAM_TIME_MAX, SHARED_FETCH_TIMEOUT,
 };
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a batch.
-pub(super) struct Ended {
+pub(super) struct BatchResult {
     /// The number of programs that were finished.
     pub(super) finished: u64,
     pub(super) has_succeeded: bool,
@@ -34,7 +34,7 @@ pub(super) struct Ended {
 }
 
 /// Runs `jobs`, and finishes at least the first.
-pub(super) fn run(service: &dyn Service, marker: &Marker, memory: &Memory, jobs: Vec<Job>) -> Ended {
+pub(super) fn run(service: &dyn Service, marker: &Marker, memory: &Memory, jobs: Vec<Job>) -> BatchResult {
     let mut batch = Batch {
         service,
         marker,
@@ -76,7 +76,7 @@ pub(super) fn run(service: &dyn Service, marker: &Marker, memory: &Memory, jobs:
         .jobs
         .into_iter()
         .for_each(|job| job.program.finish(result.clone()));
-    Ended {
+    BatchResult {
         finished,
         has_succeeded: result.is_ok(),
         retries,
@@ -117,7 +117,7 @@ impl Batch<'_> {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let remote = Remote::new(self.service, reservations, self.memory, deadline);
+        let remote = RemoteRows::new(self.service, reservations, self.memory, deadline);
         let mut keys: Vec<Bytes> = self.jobs.iter().flat_map(|job| &job.keys).cloned().collect();
         keys.extend(std::mem::take(&mut self.found_keys));
         let foreign = self.first_foreign();
@@ -149,7 +149,11 @@ impl Batch<'_> {
     }
 
     /// Runs the programs until one is deferred. Returns the limit that the first one has exceeded, if any.
-    fn run_programs<'s>(&mut self, workspace: &mut Workspace<'s>, remote: &'s Remote<'s>) -> Option<Limit> {
+    fn run_programs<'s>(
+        &mut self,
+        workspace: &mut Workspace<'s>,
+        remote: &'s RemoteRows<'s>,
+    ) -> Option<Limit> {
         let started = Instant::now();
         remote.waited.take();
         for at in 0..self.jobs.len() {
@@ -214,7 +218,7 @@ impl Batch<'_> {
 }
 
 /// Checks that the keys which programs without changes have read had their versions at one moment.
-fn confirm(workspace: &Workspace<'_>, remote: &Remote<'_>) -> Result<(), Fault> {
+fn confirm(workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> Result<(), Fault> {
     // One read of heads shows one moment, and each read of members has checked its key's version.
     if remote.head_reads.get() <= 1 {
         return Ok(());

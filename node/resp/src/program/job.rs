@@ -1,7 +1,7 @@
 //! The interface between a program and the threads that run it.
 
 use super::memory::Charge;
-use super::remote::Remote;
+use super::remote::RemoteRows;
 use crate::limits::{
     GATHERED_BYTES_MAX, PROGRAM_CHANGED_BYTES_MAX, PROGRAM_FETCHED_BYTES_MAX, PUBLISHED_BYTES_MAX,
     SCRIPT_BYTES_MAX,
@@ -121,7 +121,7 @@ impl Limit {
 /// The keys as one run of a program sees them.
 pub(crate) struct Environment<'e, 's> {
     pub(super) workspace: &'e mut Workspace<'s>,
-    pub(super) remote: &'s Remote<'s>,
+    pub(super) remote: &'s RemoteRows<'s>,
     /// The time at which this run must end.
     pub(crate) deadline: Instant,
 }

@@ -30,7 +30,7 @@ impl Charge {
     /// Returns `reply` in a form that keeps the charge until the connection has copied it to its output.
     pub(crate) fn attach(self, reply: Bytes) -> Bytes {
         match self.0 {
-            Some(_) => Bytes::from_owner(Charged { reply, _charge: self }),
+            Some(_) => Bytes::from_owner(ChargedBytes { reply, _charge: self }),
             None => reply,
         }
     }
@@ -44,12 +44,12 @@ impl Drop for Charge {
     }
 }
 
-struct Charged {
+struct ChargedBytes {
     reply: Bytes,
     _charge: Charge,
 }
 
-impl AsRef<[u8]> for Charged {
+impl AsRef<[u8]> for ChargedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.reply
     }

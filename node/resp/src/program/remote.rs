@@ -13,7 +13,7 @@ use flotilla_kv::program::{FetchedHead, Source};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, Query, Slice};
-use flotilla_service::{Kind, Request, Service, Target, oneshot_ticket, unheard};
+use flotilla_service::{Kind, Request, Service, Target, discarding_ticket, oneshot_ticket};
 use multiraft::{GroupId, Outcome, Refusal, Ticket};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ impl Drop for Reservations<'_> {
                 kind: Kind::Read,
                 timeout: RELEASE_TIMEOUT,
             };
-            self.service.submit(release, unheard());
+            self.service.submit(release, discarding_ticket());
         }
     }
 }
@@ -86,7 +86,7 @@ pub(super) enum Fault {
 }
 
 /// The source of one attempt's rows.
-pub(super) struct Remote<'s> {
+pub(super) struct RemoteRows<'s> {
     service: &'s dyn Service,
     reservations: Option<&'s Reservations<'s>>,
     deadline: Instant,
@@ -107,14 +107,14 @@ pub(super) struct Remote<'s> {
     charge: Cell<Charge>,
 }
 
-impl<'s> Remote<'s> {
+impl<'s> RemoteRows<'s> {
     pub(super) fn new(
         service: &'s dyn Service,
         reservations: Option<&'s Reservations<'s>>,
         memory: &'s Memory,
         deadline: Instant,
     ) -> Self {
-        Remote {
+        RemoteRows {
             service,
             reservations,
             deadline,
@@ -232,7 +232,7 @@ impl<'s> Remote<'s> {
     }
 }
 
-impl Source for Remote<'_> {
+impl Source for RemoteRows<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
         let waits = self
             .reservations

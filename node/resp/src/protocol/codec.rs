@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_the_protocol_is_named() {
+    fn protocol_errors_name_their_cause() {
         let long = vec![b'x'; LINE_BYTES_MAX + 1];
         let long_count = [b"*", &long[..]].concat();
         let long_bulk = [b"*1\r\n$", &long[..]].concat();

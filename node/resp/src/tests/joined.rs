@@ -58,7 +58,7 @@ fn reads_alone_need_no_place_in_the_log() {
 }
 
 #[test]
-fn where_there_is_no_room_reads_and_deletes_are_served() {
+fn reads_and_deletes_are_served_without_disk_space() {
     let mut rig = held();
     rig.send("SET a 1\nSET a 2\nGET a\nDEL a\nGET a\n");
     assert_eq!(rig.release(0), "+OK\r\n");
@@ -73,7 +73,7 @@ fn where_there_is_no_room_reads_and_deletes_are_served() {
 }
 
 #[test]
-fn where_the_outcome_is_not_known_reads_are_repeated() {
+fn reads_are_repeated_after_an_unknown_outcome() {
     let mut rig = held();
     rig.send("SET a 1\nINCR a\nGET a\n");
     rig.release(0);
@@ -83,7 +83,7 @@ fn where_the_outcome_is_not_known_reads_are_repeated() {
 }
 
 #[test]
-fn keys_that_a_split_took_apart_find_their_ways() {
+fn joined_commands_are_rerouted_when_a_split_separates_their_keys() {
     let mut rig = held();
     rig.send("SET a 1\nSET a 2\nSET c 3\nGET c\nINCR a\n");
     rig.release(0);
@@ -114,7 +114,7 @@ impl Draws {
 }
 
 #[test]
-fn whatever_is_joined_replies_as_if_it_had_gone_alone() {
+fn joined_commands_get_the_replies_of_separate_ones() {
     for seed in 0..300 {
         let mut draws = Draws(seed);
         let key = |draws: &mut Draws| ["a", "b", "{t}c", "{t}d", "z"][draws.below(5) as usize];

@@ -6,7 +6,7 @@ use mlua::{LuaString, MultiValue, Result, Value};
 
 use super::call::{Call, Library};
 use crate::errors::until_nul;
-use crate::pattern::{Captured, Matcher};
+use crate::pattern::{CaptureValue, Matcher};
 
 pub(super) fn fill(library: &Library<'_>) -> Result<()> {
     library.add("find", find)?;
@@ -57,8 +57,8 @@ fn with_captures(
 ) -> Result<MultiValue> {
     for index in 0..matcher.capture_count().max(usize::from(needs_one)) {
         values.push_back(match matcher.capture(index, whole)? {
-            Captured::Text(text) => Value::String(call.lua.create_string(text)?),
-            Captured::Position(position) => Value::Number(position as f64),
+            CaptureValue::Text(text) => Value::String(call.lua.create_string(text)?),
+            CaptureValue::Position(position) => Value::Number(position as f64),
         });
     }
     Ok(values)
@@ -128,8 +128,8 @@ pub(super) fn replace(call: &Call<'_>) -> Result<(LuaString, i64)> {
             match rest.get(percent + 1).copied().unwrap_or(0) {
                 b'0' => call.context.append(&mut output, &subject[whole.clone()])?,
                 digit @ b'1'..=b'9' => match matcher.capture(usize::from(digit - b'1'), &whole)? {
-                    Captured::Text(text) => call.context.append(&mut output, text)?,
-                    Captured::Position(position) => output.extend(position.to_string().as_bytes()),
+                    CaptureValue::Text(text) => call.context.append(&mut output, text)?,
+                    CaptureValue::Position(position) => output.extend(position.to_string().as_bytes()),
                 },
                 other => output.push(other),
             }

@@ -1,7 +1,7 @@
 //! Applies an edit to the meta group's table, and sends the result to all nodes.
 
 use super::Synchronizer;
-use super::exchange::Exchanged;
+use super::exchange::ExchangeResult;
 use flotilla_access::{
     Actor, Applied, CommandId, Edit, EditDone, EditError, EditErrorKind, Editor, Judgement, Policy, Port,
     Refusal, Right, Table, User,
@@ -63,7 +63,7 @@ impl Synchronizer {
             timeout(CONFIRM_TIMEOUT, self.local.store()),
             self.exchange_with_all(version.saturating_sub(1), CONFIRM_TIMEOUT)
         );
-        let has_it = |exchanged: &Exchanged| matches!(exchanged, Exchanged::Compared { version: theirs, .. } if *theirs >= version);
+        let has_it = |exchanged: &ExchangeResult| matches!(exchanged, ExchangeResult::Compared { version: theirs, .. } if *theirs >= version);
         let unconfirmed = peers
             .iter()
             .filter(|(_, exchanged)| version > 0 && !has_it(exchanged));

@@ -29,7 +29,7 @@ pub(crate) struct Message {
 
 /// The result of an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Exchanged {
+pub(super) enum ExchangeResult {
     /// The peer has this version, and this node has it or a newer one.
     Compared { version: u64, is_confirmed: bool },
     /// The call failed, or the peer is too old for users.
@@ -67,29 +67,29 @@ impl LocalTable {
         transport: &Transport,
         peer: NodeId,
         assumed: u64,
-    ) -> Exchanged {
+    ) -> ExchangeResult {
         match self.call(transport, peer, assumed).await {
-            Exchanged::Compared { version, .. } if version < self.guard.version() => {
+            ExchangeResult::Compared { version, .. } if version < self.guard.version() => {
                 self.call(transport, peer, version).await
             }
             exchanged => exchanged,
         }
     }
 
-    async fn call(self: &Arc<Self>, transport: &Transport, peer: NodeId, assumed: u64) -> Exchanged {
+    async fn call(self: &Arc<Self>, transport: &Transport, peer: NodeId, assumed: u64) -> ExchangeResult {
         let (done, response) = oneshot::channel();
         transport.call(peer, self.message(assumed), |response| drop(done.send(response)));
         let Ok(Ok(response)) = response.await else {
-            return Exchanged::Failed;
+            return ExchangeResult::Failed;
         };
         let Some(theirs) = Message::decode(&response) else {
-            return Exchanged::Failed;
+            return ExchangeResult::Failed;
         };
         // The synchronizer stores the table, so that this node need not wait for its disk to start serving.
         if let Some(table) = theirs.table {
             self.guard.install(table);
         }
-        Exchanged::Compared {
+        ExchangeResult::Compared {
             version: theirs.version,
             is_confirmed: theirs.is_confirmed,
         }

@@ -11,7 +11,7 @@
 //! * after [`PATIENCE`], if it knows no users and holds the only replica of a range, which needs no link.
 
 use super::LocalTable;
-use super::exchange::Exchanged;
+use super::exchange::ExchangeResult;
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::live_peers;
 use crate::meta_client::MetaClient;
@@ -154,7 +154,7 @@ impl Synchronizer {
         &self,
         assumed: u64,
         limit: Duration,
-    ) -> BTreeMap<NodeId, Exchanged> {
+    ) -> BTreeMap<NodeId, ExchangeResult> {
         let mut calls = JoinSet::new();
         for peer in self.peers() {
             calls.spawn(self.exchange(peer, assumed, limit));
@@ -167,14 +167,14 @@ impl Synchronizer {
         peer: NodeId,
         assumed: u64,
         limit: Duration,
-    ) -> impl Future<Output = (NodeId, Exchanged)> + use<> {
+    ) -> impl Future<Output = (NodeId, ExchangeResult)> + use<> {
         let (local, transport) = (self.local.clone(), self.transport.upgrade());
         async move {
             let Some(transport) = transport else {
-                return (peer, Exchanged::Failed);
+                return (peer, ExchangeResult::Failed);
             };
             let exchanged = timeout(limit, local.exchange(&transport, peer, assumed)).await;
-            (peer, exchanged.unwrap_or(Exchanged::Failed))
+            (peer, exchanged.unwrap_or(ExchangeResult::Failed))
         }
     }
 
@@ -194,20 +194,20 @@ impl Synchronizer {
     /// hangs does not delay the others.
     async fn first_from_peers(&self) {
         let (started, mut calls) = (Instant::now(), JoinSet::new());
-        let mut results: BTreeMap<NodeId, Option<Exchanged>> = BTreeMap::new();
+        let mut results: BTreeMap<NodeId, Option<ExchangeResult>> = BTreeMap::new();
         loop {
             while let Some(Ok((peer, exchanged))) = calls.try_join_next() {
                 match exchanged {
-                    Exchanged::Failed => results.remove(&peer),
+                    ExchangeResult::Failed => results.remove(&peer),
                     exchanged => results.insert(peer, Some(exchanged)),
                 };
             }
             let peers = self.peers();
-            let responses: Vec<Exchanged> = results.values().flatten().copied().collect();
+            let responses: Vec<ExchangeResult> = results.values().flatten().copied().collect();
             if responses.iter().any(|it| {
                 matches!(
                     it,
-                    Exchanged::Compared {
+                    ExchangeResult::Compared {
                         is_confirmed: true,
                         ..
                     }

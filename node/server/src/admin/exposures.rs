@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_other_hosts_reach_is_exposed() {
+    fn only_ports_that_other_hosts_can_reach_count_as_exposed() {
         let open = "listen.http = '0.0.0.0:1'\npage.access = 'any'\n";
         assert_eq!(found("page.access = 'any'"), [""; 0]);
         assert_eq!(found("listen.resp_tls = '0.0.0.0:1'"), [""; 0]);

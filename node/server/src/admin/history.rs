@@ -3,11 +3,11 @@
 
 use super::Overview;
 use super::heat::{Heat, Span};
-use super::inquiry::{IDLE, Question, Used};
+use super::inquiry::{IDLE, Question, RangeLoad};
 use super::leaders::Leaders;
 use super::stats::Mark;
 use super::traffic::{Curve, TrafficMeter};
-use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_request::time::{every, wall_clock};
 use flotilla_telemetry::checks::Kind;
@@ -68,7 +68,7 @@ impl Overview {
         tokio::join!(
             self.each_second(),
             self.each_look(),
-            self.look_at_files(),
+            self.check_files(),
             self.sample_traffic()
         );
     }
@@ -82,7 +82,9 @@ impl Overview {
         loop {
             interval.tick().await;
             self.top.tick(Instant::now());
-            leaders.look(self.view.led(), Instant::now()).tell(self.node);
+            leaders
+                .update(self.view.led(), Instant::now())
+                .log_changes(self.node);
         }
     }
 
@@ -112,7 +114,7 @@ impl Overview {
 
     /// Adds one sample to the history. Every node stores the load of all ranges, so that its history does not
     /// change when another node is lost.
-    fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, Used>) {
+    fn remember(&self, mark: Mark, behind: BTreeMap<u64, u64>, used: &BTreeMap<u64, RangeLoad>) {
         let hottest = self.top.hottest(Instant::now());
         let hottest = [hottest.keys, hottest.tags, hottest.clients];
         for (gauge, hottest) in self.metrics.own.hottest.iter().zip(hottest) {
@@ -138,7 +140,7 @@ impl Overview {
 
     /// Periodically checks the disk size and the data files. A file system may hang, so only one check runs
     /// at a time and requests never trigger one.
-    async fn look_at_files(self: &Arc<Self>) {
+    async fn check_files(self: &Arc<Self>) {
         let mut interval = every(LOOK);
         loop {
             interval.tick().await;
@@ -187,7 +189,7 @@ impl Overview {
             .collect();
         let (mut behind, until) = (BTreeMap::new(), Instant::now() + STATUS_TIMEOUT);
         for (group, state) in asked {
-            for (node, entries) in told(Some(state), until).await.iter().flat_map(lacking) {
+            for (node, entries) in await_status(Some(state), until).await.iter().flat_map(lacking) {
                 let most: &mut u64 = behind.entry(node).or_default();
                 *most = entries.max(*most);
                 lagging.extend((entries > 0).then_some(group));
@@ -198,8 +200,8 @@ impl Overview {
 
     /// Collects the load of each range from its leader, by range ID. Idle ranges are included only if `idle`
     /// is set.
-    pub(super) async fn all_used(self: &Arc<Self>, idle: bool) -> BTreeMap<u64, Used> {
-        let told = self.ask_all::<Vec<Used>>(&Question::Loads { idle }).await;
+    pub(super) async fn all_used(self: &Arc<Self>, idle: bool) -> BTreeMap<u64, RangeLoad> {
+        let told = self.ask_all::<Vec<RangeLoad>>(&Question::Loads { idle }).await;
         let used = told.into_values().flatten().flatten();
         used.map(|used| (used.0, used)).collect()
     }

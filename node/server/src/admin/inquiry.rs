@@ -100,7 +100,7 @@ impl Question {
 
 /// The load of one range: its ID, its reads, writes and bytes written per second, and its size in bytes if
 /// known.
-pub type Used = (u64, [f32; 3], Option<u64>);
+pub type RangeLoad = (u64, [f32; 3], Option<u64>);
 
 /// The reason why a node did not respond to an admin query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -223,7 +223,7 @@ impl Overview {
     }
 
     /// Returns the load of the ranges that this node leads. Idle ranges are included only if `idle` is set.
-    pub(super) fn used(&self, idle: bool) -> Vec<Used> {
+    pub(super) fn used(&self, idle: bool) -> Vec<RangeLoad> {
         let rates = self.loads.rates().into_iter();
         let rates = rates.filter(|(_, load)| idle || load.reads + load.writes >= IDLE);
         let led = rates.filter(|(group, _)| *group != GroupId::META && self.view.leads(*group).is_some());

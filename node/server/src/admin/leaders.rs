@@ -1,7 +1,7 @@
 //! Logs ranges that lose their leader or get a new one. When a node fails, this happens to thousands of
 //! ranges, so one line summarises all changes since the previous check.
 
-use flotilla_request::view::Led;
+use flotilla_request::view::LeaderInfo;
 use multiraft::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -34,9 +34,9 @@ pub(super) struct Changes {
 }
 
 impl Leaders {
-    pub(super) fn look(&mut self, led: BTreeMap<GroupId, Led>, now: Instant) -> Changes {
+    pub(super) fn update(&mut self, led: BTreeMap<GroupId, LeaderInfo>, now: Instant) -> Changes {
         let mut changes = Changes::default();
-        let next = |(group, led): (GroupId, Led)| {
+        let next = |(group, led): (GroupId, LeaderInfo)| {
             let before = self.0.get(&group).copied().unwrap_or(State::New(now));
             (group, changes.follow(group, before, led.by, now))
         };
@@ -61,7 +61,7 @@ impl Changes {
         leader.map_or(State::Lost(now), State::Led)
     }
 
-    pub(super) fn tell(&self, node: NodeId) {
+    pub(super) fn log_changes(&self, node: NodeId) {
         let node = node.0;
         if let count @ 1.. = self.lost.len() {
             let ranges = named(self.lost.iter().map(|group| group.0.to_string()));
@@ -89,14 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_loss_and_change_is_told_once_and_a_first_election_is_no_news() {
+    fn leader_losses_and_changes_are_reported_once_and_first_elections_are_not() {
         let (mut leaders, start, group) = (Leaders::default(), Instant::now(), GroupId(2));
         let mut look = |second, by: Option<u64>| {
-            let led = Led {
+            let led = LeaderInfo {
                 by: by.map(NodeId),
                 here: false,
             };
-            let changes = leaders.look([(group, led)].into(), start + Duration::from_secs(second));
+            let changes = leaders.update([(group, led)].into(), start + Duration::from_secs(second));
             (
                 changes.lost.len(),
                 changes.got.len(),

@@ -3,7 +3,7 @@
 //! Such a leader samples its followers every five seconds, and only gives the largest number of entries that each node lacks. So a node that
 //! lags in one of its ranges counts as lagging in all of them.
 
-use crate::admin::inquiry::{Responses, Used};
+use crate::admin::inquiry::{RangeLoad, Responses};
 use crate::admin::stats::Stats;
 use flotilla_placement::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,7 @@ pub fn report(
     node: u64,
     led: Vec<LegacyRange>,
     stats: &BTreeMap<u64, Stats>,
-    loads: &Responses<Vec<Used>>,
+    loads: &Responses<Vec<RangeLoad>>,
 ) -> NodeReport {
     let own = stats.get(&node);
     // A follower counts as lagging only if it lacks more entries than the leader's busiest range writes in

@@ -36,7 +36,7 @@ const NOT_READY: &str = "this node is not ready yet";
 
 /// The latest verdict and the latest report of this node.
 pub(crate) struct Monitor {
-    latest: watch::Sender<Latest>,
+    latest: watch::Sender<LatestSurvey>,
     report: Mutex<Option<Arc<SharedReport>>>,
     wanted: Notify,
 }
@@ -47,7 +47,7 @@ struct SharedReport {
     result: OnceCell<Arc<NodeReport>>,
 }
 
-struct Latest {
+struct LatestSurvey {
     /// The start and the end of the survey. `None` before the first one.
     surveyed: Option<(Instant, Instant)>,
     verdict: Arc<Verdict>,
@@ -57,7 +57,7 @@ struct Latest {
     settled: Result<(), String>,
 }
 
-impl Latest {
+impl LatestSurvey {
     /// Returns the shortest pause before the next survey. A node that is not ready may survey more often, so that it
     /// becomes ready soon.
     fn least_pause(&self) -> Duration {
@@ -72,7 +72,7 @@ impl Default for Monitor {
     fn default() -> Monitor {
         let verdict = judge(Facts::default());
         Monitor {
-            latest: watch::Sender::new(Latest {
+            latest: watch::Sender::new(LatestSurvey {
                 surveyed: None,
                 readiness: Readiness::of(&verdict, Stage::Connecting),
                 verdict: Arc::new(verdict),
@@ -153,7 +153,7 @@ impl Monitor {
     /// Returns a verdict that is about a second old at most, or as old as the [`survey_pause`] of a large cluster. If a survey takes long
     /// because a node hangs, it returns the previous one.
     pub(crate) async fn recent(&self) -> Arc<Verdict> {
-        let is_recent = |latest: &Latest| {
+        let is_recent = |latest: &LatestSurvey| {
             let max_age = RECENT.max(latest.least_pause());
             latest
                 .surveyed

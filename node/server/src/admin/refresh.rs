@@ -4,7 +4,7 @@ use super::Overview;
 use crate::turns::Turns;
 use flotilla_config::options::NodeOptions;
 use flotilla_placement::health::Verdict;
-use flotilla_request::view::{Led, View};
+use flotilla_request::view::{LeaderInfo, View};
 use flotilla_resp::RespCounters;
 use flotilla_telemetry::memory;
 use flotilla_telemetry::metrics::{Api, Metrics, Raft, raise};
@@ -157,7 +157,7 @@ fn shown(number: u64) -> i64 {
 
 fn leaders(raft: &Raft, view: &View) {
     let led = view.led();
-    let count = |wanted: fn(&Led) -> bool| led.values().filter(|led| wanted(led)).count() as i64;
+    let count = |wanted: fn(&LeaderInfo) -> bool| led.values().filter(|led| wanted(led)).count() as i64;
     raft.groups_leader.set(count(|led| led.here));
     raft.groups_follower
         .set(count(|led| !led.here && led.by.is_some()));

@@ -77,7 +77,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn members_say_whether_they_vote_and_how_far_they_are() {
+    fn member_rows_show_voting_rights_and_progress() {
         let nodes = [(1, 1), (2, 2), (3, 3)].map(|(replica, node)| (ReplicaId(replica), NodeId(node)));
         let status = Status {
             id: ReplicaId(1),

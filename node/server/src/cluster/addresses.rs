@@ -91,12 +91,12 @@ impl Endpoint {
 /// A name that could not be resolved.
 #[derive(Debug, thiserror::Error)]
 #[error("{name}: {error}")]
-pub(super) struct Unresolved {
+pub(super) struct UnresolvedName {
     name: String,
     error: io::Error,
 }
 
-impl Unresolved {
+impl UnresolvedName {
     /// Returns `true` if the resolver reports that the host has no address, and `false` if the resolver is
     /// unreachable. The standard library does not distinguish these cases, so this function repeats the
     /// lookup.
@@ -117,7 +117,7 @@ impl Unresolved {
 }
 
 /// Returns every address of `names` once, and the names that cannot be resolved.
-pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<Unresolved>) {
+pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<UnresolvedName>) {
     let (mut endpoints, mut errors, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for name in names {
         match tokio::net::lookup_host(name).await {
@@ -128,7 +128,7 @@ pub(super) async fn resolve(names: &[String]) -> (Vec<Endpoint>, Vec<Unresolved>
                     address,
                 }));
             }
-            Err(error) => errors.push(Unresolved {
+            Err(error) => errors.push(UnresolvedName {
                 name: name.clone(),
                 error,
             }),

@@ -188,7 +188,7 @@ impl Gate for Admission {
             return Err(format!("node {} {wrong}", node.0));
         }
         if known.is_none_or(|known| known.starts != shown.starts) {
-            self.cluster_file.meet(node, shown);
+            self.cluster_file.record_identity(node, shown);
         }
         Ok(())
     }
@@ -265,7 +265,7 @@ mod tests {
         let first = admission(directory.path());
         assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
         let old = disk.copy();
-        first.cluster_file.hear_record(NodeId(2), 50);
+        first.cluster_file.record_position(NodeId(2), 50);
         let admit = |admission: &Admission, incarnation, said: &[u8]| {
             let refused = admission.admit(NodeId(2), incarnation, said).err();
             refused.map(|why| why.contains("rolled back") && why.contains(MUST_END))
@@ -282,12 +282,12 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_was_found_out_stays_out_and_does_not_keep_the_original_out() {
+    fn a_detected_copy_stays_rejected_and_the_original_is_admitted() {
         let (directory, disk) = (tempfile::tempdir().unwrap(), Disk::new());
         let first = admission(directory.path());
         assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
         let copy = disk.copy();
-        first.cluster_file.hear_record(NodeId(2), 10);
+        first.cluster_file.record_position(NodeId(2), 10);
         first.copied(NodeId(2), 2, 0, &copy.start(2, 9));
         let later = admission(directory.path());
         let why = later.admit(NodeId(2), 3, &copy.start(3, 9)).unwrap_err();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_declared_lost_is_told_to_wipe_its_disk() {
+    fn a_node_that_was_declared_lost_is_rejected_with_a_hint_to_wipe_its_disk() {
         let (directory, disk) = (tempfile::tempdir().unwrap(), Disk::new());
         let first = admission(directory.path());
         assert_eq!(first.admit(NodeId(2), 1, &disk.start(1, 0)), Ok(()));
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_process_with_the_known_file_speaks_for_a_node() {
+    fn only_the_newest_process_with_the_known_file_is_admitted_as_a_node() {
         let directory = tempfile::tempdir().unwrap();
         let admission = || admission(directory.path());
         let says = |admission: &Admission, origin, file, incarnation| {

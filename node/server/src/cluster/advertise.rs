@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 /// The result of probing the address that a node advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Occupant {
+pub(super) enum ProbeResult {
     /// The probing node itself answers at the address.
     Own,
     /// No answer arrives. The host may be down, or the network may not let this host reach its own public address.
@@ -24,32 +24,32 @@ pub(super) enum Occupant {
 
 /// The address that a node advertises.
 #[derive(Clone)]
-pub(super) struct Advertised {
+pub(super) struct AdvertisedAddress {
     pub(super) node: NodeId,
     pub(super) address: String,
 }
 
-impl Advertised {
+impl AdvertisedAddress {
     /// Finds out which node, if any, listens at the advertised address.
     ///
     /// # Errors
     ///
     /// Fails if another node answers there.
-    pub(super) async fn check(&self, tls: &Tls) -> Result<Occupant, Failure> {
+    pub(super) async fn check(&self, tls: &Tls) -> Result<ProbeResult, Failure> {
         let mut asked = JoinSet::new();
         for endpoint in resolve(std::slice::from_ref(&self.address)).await.0 {
             asked.spawn(occupant(endpoint, tls.clone(), self.node));
         }
-        let mut found = Occupant::Nothing;
+        let mut found = ProbeResult::Nothing;
         while let Some(occupant) = asked.join_next().await {
             match occupant {
-                Ok(Occupant::Own) => return Ok(Occupant::Own),
-                Ok(Occupant::Silent) if found == Occupant::Nothing => found = Occupant::Silent,
-                Ok(Occupant::Other(node)) => found = Occupant::Other(node),
-                Ok(Occupant::Nothing | Occupant::Silent) | Err(_) => {}
+                Ok(ProbeResult::Own) => return Ok(ProbeResult::Own),
+                Ok(ProbeResult::Silent) if found == ProbeResult::Nothing => found = ProbeResult::Silent,
+                Ok(ProbeResult::Other(node)) => found = ProbeResult::Other(node),
+                Ok(ProbeResult::Nothing | ProbeResult::Silent) | Err(_) => {}
             }
         }
-        let Occupant::Other(other) = found else {
+        let ProbeResult::Other(other) = found else {
             return Ok(found);
         };
         let (node, address) = (self.node.0, &self.address);
@@ -61,11 +61,11 @@ impl Advertised {
     /// Returns a reason not to join yet if one of `members` has the advertised address. `found` is the result
     /// of probing that address, either `Nothing` or `Silent`. Silence at the address of a member that is down
     /// is no conflict, because this node may be replacing that member.
-    pub(super) async fn conflict(&self, members: &[NodeRow], found: Occupant) -> Option<String> {
+    pub(super) async fn conflict(&self, members: &[NodeRow], found: ProbeResult) -> Option<String> {
         let ours = addresses_of(&self.address).await;
         for member in members
             .iter()
-            .filter(|member| member.id != self.node.0 && (member.live || found == Occupant::Nothing))
+            .filter(|member| member.id != self.node.0 && (member.live || found == ProbeResult::Nothing))
         {
             let theirs = addresses_of(&member.address).await;
             if member.address == self.address || theirs.iter().any(|address| ours.contains(address)) {
@@ -80,7 +80,7 @@ impl Advertised {
     }
 }
 
-async fn occupant(endpoint: Endpoint, tls: Tls, own: NodeId) -> Occupant {
+async fn occupant(endpoint: Endpoint, tls: Tls, own: NodeId) -> ProbeResult {
     let identify = async {
         let client = endpoint.connect(&tls).await.ok()?;
         match client.status().await {
@@ -89,11 +89,11 @@ async fn occupant(endpoint: Endpoint, tls: Tls, own: NodeId) -> Occupant {
         }
     };
     tokio::select! {
-        true = endpoint.is_closed() => Occupant::Nothing,
+        true = endpoint.is_closed() => ProbeResult::Nothing,
         node = identify => match node {
-            Some(node) if node == own.0 => Occupant::Own,
-            Some(node) => Occupant::Other(node),
-            None => Occupant::Silent,
+            Some(node) if node == own.0 => ProbeResult::Own,
+            Some(node) => ProbeResult::Other(node),
+            None => ProbeResult::Silent,
         },
     }
 }

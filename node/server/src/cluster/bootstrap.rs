@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_start_and_an_interrupted_one_make_what_is_missing_and_later_ones_nothing() {
+    fn only_a_first_or_interrupted_start_creates_missing_groups() {
         let founding = founding(3, &["40"]);
         let all: Vec<RangeDescriptor> = founding.placement.groups().cloned().collect();
         let begin = |is_born, stored: &[RangeDescriptor]| {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_became_of_a_range_counts_and_not_what_it_began_as() {
+    fn stored_descriptors_override_the_founding_ones() {
         let founding = founding(3, &["40"]);
         let mut split = founding.placement.ranges[0].clone();
         (split.end, split.generation) = (Some("20".into()), 2);

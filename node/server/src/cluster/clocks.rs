@@ -59,7 +59,7 @@ pub(crate) fn cluster_size(cluster_file: &ClusterFile, node: NodeId) -> usize {
 
 /// Returns `true` if a request must wait because this node has no usable time yet, and leads `group` or may be elected.
 pub(crate) fn must_wait(expiries: &Expiries, view: &View, group: GroupId) -> bool {
-    expiries.wall.is_doubtful() && view.of(group).is_some() && !view.is_led_elsewhere(group)
+    expiries.wall.is_unconfirmed() && view.of(group).is_some() && !view.is_led_elsewhere(group)
 }
 
 /// Returns the refusal for a request that [must wait](must_wait): `Overloaded` on the group's leader, and
@@ -88,7 +88,7 @@ pub(crate) struct Clocks {
     pub(crate) transport: Weak<Transport>,
     pub confirmation: Mutex<Confirmation>,
     /// The result of the latest comparison.
-    pub(crate) compared: Mutex<Compared>,
+    pub(crate) compared: Mutex<ClockComparison>,
     pub step: Mutex<Step>,
 }
 
@@ -101,7 +101,7 @@ impl Step {
     /// Returns the time to use. `shown` is the median wall clock, and `kept` is the time that a majority
     /// currently uses, if there is one. If the two differ, returns `kept` until the difference has persisted
     /// for `LASTING`.
-    fn believed(&mut self, shown: i64, kept: Option<i64>, now: Instant) -> i64 {
+    fn accepted_time(&mut self, shown: i64, kept: Option<i64>, now: Instant) -> i64 {
         let Some(kept) = kept.filter(|kept| (kept - shown).abs() > RIGHT_MS) else {
             self.0 = None;
             return shown;
@@ -130,11 +130,11 @@ fn nearest_possible(own: i64, measured: i64, round_trip: Duration) -> i64 {
 }
 
 /// For each node, the milliseconds by which its clock is ahead of the median, and the verdict on that clock.
-type Compared = BTreeMap<NodeId, (i64, ClockVerdict)>;
+type ClockComparison = BTreeMap<NodeId, (i64, ClockVerdict)>;
 
 /// Compares clocks that are given as offsets from a common reference. Returns the median and the verdicts, or
 /// `None` if `clocks` is empty.
-fn compare(clocks: &BTreeMap<NodeId, i64>) -> Option<(i64, Compared)> {
+fn compare(clocks: &BTreeMap<NodeId, i64>) -> Option<(i64, ClockComparison)> {
     let mut sorted: Vec<i64> = clocks.values().copied().collect();
     sorted.sort_unstable();
     let middle = *sorted.get(sorted.len() / 2)?;
@@ -153,16 +153,16 @@ fn compare(clocks: &BTreeMap<NodeId, i64>) -> Option<(i64, Compared)> {
 
 /// This node's verdict on its own clock. It changes only after `LOOKS` consecutive comparisons contradict it.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Standing {
+struct ClockStatus {
     is_wrong: bool,
     is_unclear: bool,
     /// The number of consecutive comparisons that contradicted the current verdict.
     against: u32,
 }
 
-impl Standing {
+impl ClockStatus {
     /// Records the result of one comparison. Returns `true` if the verdict changed.
-    fn look(&mut self, ahead_ms: i64, verdict: ClockVerdict) -> bool {
+    fn check(&mut self, ahead_ms: i64, verdict: ClockVerdict) -> bool {
         let now = match verdict {
             ClockVerdict::Wrong => (true, false),
             // A wrong clock stays wrong until it is within `RIGHT_MS`, and also while the verdict is unclear.
@@ -208,12 +208,12 @@ impl Clocks {
     /// Compares the clocks after each heartbeat, until the node has a time that it can use.
     pub(crate) async fn wait_for_time(&self) {
         let mut heartbeats = self.heartbeats.clone();
-        self.look();
+        self.check();
         while self.confidence() == Confidence::Waiting {
             // Wait for the next heartbeat or a timeout. The result is ignored, because the clocks are
             // compared in both cases, and the sender of `heartbeats` outlives this task.
             let _ = tokio::time::timeout(CONFIRMATION_INTERVAL, heartbeats.changed()).await;
-            self.look();
+            self.check();
         }
     }
 
@@ -221,12 +221,12 @@ impl Clocks {
     pub(crate) async fn watch(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut standing = Standing::default();
+        let mut standing = ClockStatus::default();
         loop {
             interval.tick().await;
-            let (ahead_ms, verdict) = self.look()[&self.node];
-            if standing.look(ahead_ms, verdict) {
-                self.tell(&standing, ahead_ms);
+            let (ahead_ms, verdict) = self.check()[&self.node];
+            if standing.check(ahead_ms, verdict) {
+                self.log_status(&standing, ahead_ms);
                 self.fitness.set(Fault::Clock, standing.is_wrong);
             }
         }
@@ -234,7 +234,7 @@ impl Clocks {
 
     /// Compares the clocks using the latest heartbeats, updates the node's time and the metric, and returns
     /// the result.
-    fn look(&self) -> Compared {
+    fn check(&self) -> ClockComparison {
         let (now, shown) = (self.clock.now(), self.clock.stamp());
         let wall = &self.expiries.wall;
         let mut clocks = BTreeMap::from([(self.node, shown_ahead(now, shown))]);
@@ -248,7 +248,7 @@ impl Clocks {
                 let measured = shown_ahead(then, Stamp(heard.heartbeat.clock));
                 rough.push(nearest_possible(shown_ahead(now, shown), measured, heard.took));
             } else if age < FRESH {
-                wall.hear(node, then, Stamp(heard.heartbeat.time));
+                wall.record_time(node, then, Stamp(heard.heartbeat.time));
                 times.insert(node, shown_ahead(then, Stamp(heard.heartbeat.time)));
                 clocks.insert(node, shown_ahead(then, Stamp(heard.heartbeat.clock)));
             }
@@ -257,8 +257,8 @@ impl Clocks {
         let confidence = self.confirm(now, clocks.values().copied().chain(rough).collect(), nodes);
         let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
         let middle = agreed(&clocks, nodes).filter(|_| confidence == Confidence::Confirmed);
-        match middle.map(|middle| step.believed(middle, agreed(&times, nodes), Instant::now())) {
-            Some(believed) => wall.believe(now, believed, RIGHT_MS),
+        match middle.map(|middle| step.accepted_time(middle, agreed(&times, nodes), Instant::now())) {
+            Some(believed) => wall.adopt_offset(now, believed, RIGHT_MS),
             None => *step = Step::default(),
         }
         let (_, compared) = compare(&clocks).expect("this node has a clock");
@@ -305,16 +305,16 @@ impl Clocks {
         after
     }
 
-    fn tell(&self, standing: &Standing, ahead_ms: i64) {
+    fn log_status(&self, standing: &ClockStatus, ahead_ms: i64) {
         self.metrics.clock.wrong.set(i64::from(standing.is_wrong));
         let node = self.node.0;
         match standing {
-            Standing { is_unclear: true, .. } => tracing::warn!(
+            ClockStatus { is_unclear: true, .. } => tracing::warn!(
                 node,
                 "the wall clocks of the nodes differ, and no majority agrees on the time; see `flotilla \
                  status` and synchronise the clocks"
             ),
-            Standing { is_wrong: true, .. } => tracing::warn!(
+            ClockStatus { is_wrong: true, .. } => tracing::warn!(
                 node,
                 ahead_ms,
                 "this node's wall clock differs from the majority's; the node gives up leadership until its \
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_wrong_that_most_others_are_far_from() {
+    fn a_clock_is_wrong_if_it_is_far_from_most_others() {
         const HOUR: i64 = 3_600_000;
         assert_eq!(verdicts(&[5]), [Right]);
         assert_eq!(verdicts(&[0, 9000]), [Right, Right]);
@@ -371,28 +371,28 @@ mod tests {
     }
 
     #[test]
-    fn what_most_clocks_are_set_to_is_believed_when_it_lasts() {
+    fn a_step_of_most_clocks_is_accepted_once_it_has_lasted() {
         const HOUR: i64 = 3_600_000;
         let (mut step, begun) = (Step::default(), Instant::now());
-        assert_eq!(step.believed(HOUR, Some(0), begun), 0);
-        assert_eq!(step.believed(7, Some(0), begun + LASTING / 2), 7, "set back");
+        assert_eq!(step.accepted_time(HOUR, Some(0), begun), 0);
+        assert_eq!(step.accepted_time(7, Some(0), begun + LASTING / 2), 7, "set back");
         assert_eq!(
-            step.believed(HOUR, Some(0), begun + LASTING),
+            step.accepted_time(HOUR, Some(0), begun + LASTING),
             0,
             "it begins again"
         );
-        assert_eq!(step.believed(HOUR, Some(0), begun + 2 * LASTING), HOUR);
+        assert_eq!(step.accepted_time(HOUR, Some(0), begun + 2 * LASTING), HOUR);
         assert_eq!(
-            Step::default().believed(HOUR, None, begun),
+            Step::default().accepted_time(HOUR, None, begun),
             HOUR,
             "there is no other"
         );
     }
 
     #[test]
-    fn a_node_changes_its_mind_after_a_few_looks_and_not_at_the_border() {
-        let mut standing = Standing::default();
-        let mut look = |ahead_ms, verdict| standing.look(ahead_ms, verdict);
+    fn the_clock_verdict_changes_after_several_checks_and_has_hysteresis() {
+        let mut standing = ClockStatus::default();
+        let mut look = |ahead_ms, verdict| standing.check(ahead_ms, verdict);
         assert!(!look(WRONG_MS + 1, Wrong) && !look(WRONG_MS + 1, Wrong));
         assert!(!look(0, Right), "it begins again");
         assert!(!look(WRONG_MS + 1, Wrong) && !look(WRONG_MS + 1, Wrong) && look(WRONG_MS + 1, Wrong));

@@ -169,7 +169,7 @@ impl Notes {
 
     /// Merges the meta group's record of a node. The UUID of its state file is stored only once, whereas its
     /// address is updated.
-    fn hear(&mut self, node: &NodeRecord) {
+    fn apply_update(&mut self, node: &NodeRecord) {
         if node.state == NodeState::Left {
             self.left.insert(node.member.node.0);
         }
@@ -213,11 +213,11 @@ pub struct ClusterFile {
     rules: AtomicU16,
     /// The time of the last failed attempt to record a newer feature level. It delays the next attempt.
     unwritten: Mutex<Option<Instant>>,
-    heard: Mutex<Heard>,
+    heard: Mutex<PeerReports>,
 }
 
 /// The information from peers that this process keeps in memory.
-struct Heard {
+struct PeerReports {
     /// The newest durable log record that each peer has reported.
     records: BTreeMap<u64, u64>,
     has_grown: bool,
@@ -226,9 +226,9 @@ struct Heard {
     since: Instant,
 }
 
-impl Default for Heard {
-    fn default() -> Heard {
-        Heard {
+impl Default for PeerReports {
+    fn default() -> PeerReports {
+        PeerReports {
             records: BTreeMap::new(),
             has_grown: false,
             met: BTreeSet::new(),
@@ -242,7 +242,7 @@ impl ClusterFile {
     pub fn open(directory: &Path, node: NodeId) -> Result<ClusterFile, Failure> {
         let path = directory.join(FILE);
         let notes = match std::fs::read(&path) {
-            Ok(text) => understand(&text).map_err(|why| unreadable(&path, &why))?,
+            Ok(text) => parse_notes(&text).map_err(|why| unreadable(&path, &why))?,
             Err(error) if error.kind() == ErrorKind::NotFound => Notes {
                 format: FORMAT,
                 founding: None,
@@ -349,7 +349,7 @@ impl ClusterFile {
         if unwritten.is_some_and(|at| at.elapsed() < RULES_PAUSE) {
             return false;
         }
-        let uptime = self.heard().since.elapsed();
+        let uptime = self.peer_reports().since.elapsed();
         // Fences are used within seconds after an upgrade, so they take the later levels along. A node that joins
         // afterwards learns those from the others, even if it cannot meet one of them.
         let highest = if rules == FENCING_LEVEL {
@@ -365,7 +365,7 @@ impl ClusterFile {
 
     /// Returns `true` if every other node supports the feature level `rules` or is gone.
     fn all_have(&self, rules: u16, uptime: Duration) -> bool {
-        let (heard, notes) = (self.heard(), self.lock());
+        let (heard, notes) = (self.peer_reports(), self.lock());
         let begun = notes.founding.iter().flat_map(|founding| founding.nodes.keys());
         let mut others = begun.chain(notes.met.keys()).filter(|node| **node != self.node.0);
         others.all(|node| {
@@ -514,7 +514,7 @@ impl ClusterFile {
             notes.joined = Some(welcome.origin);
             notes.meta = Some(hex(&welcome.meta.encode()));
             for node in &welcome.nodes {
-                notes.hear(node);
+                notes.apply_update(node);
             }
         })
     }
@@ -607,10 +607,10 @@ impl ClusterFile {
 
     /// Records the nodes and the meta group's descriptor from `news`. Writes the file only if something
     /// changed.
-    pub(crate) fn hear(&self, news: &News) {
+    pub(crate) fn apply_update(&self, news: &News) {
         let before = self.lock().clone();
         let mut after = before.clone();
-        news.nodes.iter().for_each(|node| after.hear(node));
+        news.nodes.iter().for_each(|node| after.apply_update(node));
         if let Some(meta) = &news.meta {
             after.meta = Some(hex(&meta.encode()));
         }
@@ -618,7 +618,7 @@ impl ClusterFile {
             return;
         }
         let heard = self.change(|notes| {
-            news.nodes.iter().for_each(|node| notes.hear(node));
+            news.nodes.iter().for_each(|node| notes.apply_update(node));
             notes.meta = after.meta;
         });
         if let Err(error) = heard {
@@ -669,15 +669,15 @@ impl ClusterFile {
     /// Returns the record of the peer `node`, including a reported log position that is not in the file yet.
     pub(crate) fn met(&self, node: NodeId) -> Option<KnownPeer> {
         let mut met = self.lock().met.get(&node.0).cloned()?;
-        let heard = self.heard().records.get(&node.0).copied();
+        let heard = self.peer_reports().records.get(&node.0).copied();
         met.record = met.record.max(heard.unwrap_or_default());
         Some(met)
     }
 
     /// Records in memory that the log of `node` is durable up to `record`.
     /// [`keep_records`](ClusterFile::keep_records) writes it to the file later.
-    pub(crate) fn hear_record(&self, node: NodeId, record: u64) {
-        let mut heard = self.heard();
+    pub(crate) fn record_position(&self, node: NodeId, record: u64) {
+        let mut heard = self.peer_reports();
         let newest = heard.records.entry(node.0).or_default();
         if record > *newest {
             *newest = record;
@@ -688,7 +688,7 @@ impl ClusterFile {
     /// Writes the reported log positions of the peers to the file, if any has advanced.
     pub(crate) fn keep_records(&self) {
         let records = {
-            let mut heard = self.heard();
+            let mut heard = self.peer_reports();
             if !std::mem::take(&mut heard.has_grown) {
                 return;
             }
@@ -727,14 +727,14 @@ impl ClusterFile {
         }
     }
 
-    fn heard(&self) -> MutexGuard<'_, Heard> {
+    fn peer_reports(&self) -> MutexGuard<'_, PeerReports> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the identity that a peer presented in its hello. If the file cannot be written, the record is
     /// still kept in memory.
-    pub(crate) fn meet(&self, node: NodeId, shown: KnownPeer) {
-        self.heard().met.insert(node.0);
+    pub(crate) fn record_identity(&self, node: NodeId, shown: KnownPeer) {
+        self.peer_reports().met.insert(node.0);
         let meet = |notes: &mut Notes| {
             let known = notes.met.entry(node.0).or_insert_with(|| shown.clone());
             *known = KnownPeer {
@@ -765,7 +765,7 @@ impl ClusterFile {
     }
 }
 
-fn understand(text: &[u8]) -> Result<Notes, String> {
+fn parse_notes(text: &[u8]) -> Result<Notes, String> {
     let notes: Notes = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if ![FORMAT, FORMAT_WITH_LEVEL].contains(&notes.format) {
         return Err(format!("unknown format {}", notes.format));
@@ -819,7 +819,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_cluster_began_with_is_remembered_and_damage_is_named() {
+    fn the_founding_is_stored_and_damage_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let open = || ClusterFile::open(directory.path(), NodeId(1));
         let cluster_file = open().unwrap();
@@ -846,7 +846,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_first_version_would_skip_it_does_not_open() {
+    fn the_format_rises_once_a_newer_feature_level_is_used() {
         let directory = tempfile::tempdir().unwrap();
         let format = || {
             let text = std::fs::read(directory.path().join(FILE)).unwrap();
@@ -895,7 +895,7 @@ mod tests {
             !cluster_file.all_have(CURRENT_LEVEL, Duration::ZERO)
                 && cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER)
         );
-        cluster_file.meet(NodeId(2), old(7));
+        cluster_file.record_identity(NodeId(2), old(7));
         assert!(!cluster_file.all_have(CURRENT_LEVEL, GONE_AFTER), "it is there");
     }
 
@@ -910,7 +910,7 @@ mod tests {
         cluster_file
             .change(|notes| drop(notes.met.insert(2, old())))
             .unwrap();
-        cluster_file.meet(NodeId(2), old());
+        cluster_file.record_identity(NodeId(2), old());
         assert!(!cluster_file.use_level(CURRENT_LEVEL));
         cluster_file.change(|notes| notes.left.extend([2])).unwrap();
         assert!(cluster_file.use_level(CURRENT_LEVEL));
@@ -927,7 +927,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_was_given_up_stays_so() {
+    fn an_abandoned_cluster_stays_abandoned() {
         let directory = tempfile::tempdir().unwrap();
         let open = || ClusterFile::open(directory.path(), NodeId(1)).unwrap();
         open().give_up("another one was first");

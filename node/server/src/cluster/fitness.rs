@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_as_fit_as_it_says() {
+    fn the_condition_lists_the_faults_that_are_set() {
         let fitness = Fitness::default();
         assert!(fitness.set(Fault::Clock, true) && !fitness.set(Fault::Clock, true));
         assert!(fitness.set(Fault::FullDisk, true));

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_one_node_wins_whatever_is_lost_or_late() {
+    fn exactly_one_node_wins_despite_lost_and_late_messages() {
         for seed in 0..2000 {
             let nodes = 2 + seed as usize % 5;
             assert_eq!(winners(seed, nodes, 200), 1, "seed {seed}");

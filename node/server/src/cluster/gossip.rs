@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_newer_is_told_and_only_to_who_asks() {
+    fn the_node_list_is_sent_only_to_a_valid_request_with_an_older_version() {
         let node_list = NodeList {
             version: 7,
             ..NodeList::default()

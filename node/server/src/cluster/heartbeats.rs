@@ -72,7 +72,7 @@ impl Heartbeat {
 
 /// A peer's response to a heartbeat. The peer produced it between `asked` and `asked + took`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heard {
+pub(crate) struct HeartbeatResponse {
     pub(crate) heartbeat: Heartbeat,
     pub condition: Condition,
     pub asked: Instant,
@@ -81,7 +81,7 @@ pub(crate) struct Heard {
 }
 
 /// The latest heartbeat response of every node that has ever responded.
-pub(crate) type Heartbeats = BTreeMap<NodeId, Heard>;
+pub(crate) type Heartbeats = BTreeMap<NodeId, HeartbeatResponse>;
 
 /// Sends heartbeats to the linked nodes and responds to theirs.
 pub(crate) struct Heartbeater {
@@ -95,7 +95,7 @@ pub(crate) struct Heartbeater {
 }
 
 impl Heartbeater {
-    fn ours(&self) -> Bytes {
+    fn own_heartbeat(&self) -> Bytes {
         let ours = Heartbeat {
             clock: wall_clock(),
             record: self.store.upgrade().map_or(0, |store| store.last_record()),
@@ -110,11 +110,11 @@ impl Heartbeater {
     /// heartbeat.
     pub(crate) fn answer(&self, from: NodeId, call: &[u8]) -> Option<Bytes> {
         self.note(from, &Heartbeat::decode(call)?.0);
-        Some(self.ours())
+        Some(self.own_heartbeat())
     }
 
     fn note(&self, from: NodeId, theirs: &Heartbeat) {
-        self.cluster_file.hear_record(from, theirs.record);
+        self.cluster_file.record_position(from, theirs.record);
         self.cluster_file.need_rules(theirs.needed);
     }
 
@@ -140,7 +140,7 @@ impl Heartbeater {
     pub(crate) async fn run(self: &Arc<Self>) {
         let mut greetings = JoinSet::new();
         for node in self.cluster_file.nodes().into_keys() {
-            greetings.spawn(self.clone().greet(node));
+            greetings.spawn(self.clone().send_first_heartbeat(node));
         }
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -159,7 +159,7 @@ impl Heartbeater {
             };
             let mut asked = JoinSet::new();
             for node in live_peers(&transport) {
-                let answer = ask(&transport, node, self.ours(), ANSWER_TIMEOUT);
+                let answer = ask(&transport, node, self.own_heartbeat(), ANSWER_TIMEOUT);
                 asked.spawn(async move { Some((node, answer.await?)) });
             }
             self.part_from_outdated(&transport);
@@ -174,8 +174,8 @@ impl Heartbeater {
 
     /// Sends a first heartbeat to `node` as soon as its link is up, because requests wait after a start until
     /// the clocks are compared.
-    async fn greet(self: Arc<Self>, node: NodeId) {
-        while self.expiries.wall.is_doubtful() {
+    async fn send_first_heartbeat(self: Arc<Self>, node: NodeId) {
+        while self.expiries.wall.is_unconfirmed() {
             let link = self
                 .transport
                 .upgrade()
@@ -187,7 +187,7 @@ impl Heartbeater {
                 .is_ok();
             let transport = self.transport.upgrade().filter(|_| is_up);
             let Some(answer) =
-                transport.map(|transport| ask(&transport, node, self.ours(), GREETING_TIMEOUT))
+                transport.map(|transport| ask(&transport, node, self.own_heartbeat(), GREETING_TIMEOUT))
             else {
                 return;
             };
@@ -205,7 +205,7 @@ impl Heartbeater {
         }
     }
 
-    fn record(&self, node: NodeId, heard: Heard) {
+    fn record(&self, node: NodeId, heard: HeartbeatResponse) {
         let (Heartbeat { clock, rules, .. }, age) = (heard.heartbeat, heard.asked.elapsed());
         tracing::trace!(node = node.0, clock, rules, took = ?heard.took, ?age, "received a heartbeat");
         self.note(node, &heard.heartbeat);
@@ -222,7 +222,7 @@ fn ask(
     node: NodeId,
     ours: Bytes,
     timeout: Duration,
-) -> impl Future<Output = Option<Heard>> + use<> {
+) -> impl Future<Output = Option<HeartbeatResponse>> + use<> {
     let (waiter, answer) = oneshot::channel();
     let asked = Instant::now();
     transport.call(node, ours, move |answered| {
@@ -233,7 +233,7 @@ fn ask(
     async move {
         let (answer, took) = tokio::time::timeout(timeout, answer).await.ok()?.ok()?.ok()?;
         let (heartbeat, condition) = Heartbeat::decode(&answer)?;
-        Some(Heard {
+        Some(HeartbeatResponse {
             heartbeat,
             condition,
             asked,
@@ -248,7 +248,7 @@ mod tests {
     use crate::cluster::cluster_file::KnownPeer;
 
     #[test]
-    fn a_pulse_is_answered_with_ones_own_and_nothing_else_is() {
+    fn only_a_valid_heartbeat_is_answered_with_a_heartbeat() {
         let directory = tempfile::tempdir().unwrap();
         let heartbeater = Heartbeater {
             heard: watch::Sender::default(),
@@ -266,7 +266,9 @@ mod tests {
             needed: CURRENT_LEVEL,
             time: 1,
         };
-        heartbeater.cluster_file.meet(NodeId(2), KnownPeer::of(7, 1));
+        heartbeater
+            .cluster_file
+            .record_identity(NodeId(2), KnownPeer::of(7, 1));
         let condition = Condition {
             faults: 5,
             log_write_us: 300,

@@ -4,8 +4,8 @@
 //! group, which decides whether the node may join, and responds with a [`Reception`]. After it has joined, a
 //! node uses the same addresses to find members that have moved.
 
-use crate::cluster::addresses::{Endpoint, NoAnswer, Unresolved, addresses_of, resolve};
-use crate::cluster::advertise::{Advertised, Occupant};
+use crate::cluster::addresses::{Endpoint, NoAnswer, UnresolvedName, addresses_of, resolve};
+use crate::cluster::advertise::{AdvertisedAddress, ProbeResult};
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::disk_history::Rejection;
 use crate::cluster::messages::Welcome;
@@ -93,7 +93,7 @@ impl Reception {
 #[derive(Clone)]
 pub(crate) struct Joins {
     others: Vec<String>,
-    advertised: Advertised,
+    advertised: AdvertisedAddress,
     data_dir: PathBuf,
     certs: CertOptions,
     /// The certificates as they were when the node started.
@@ -107,7 +107,7 @@ impl Joins {
             .map_err(|error| Failure::new(Code::Configuration, error.to_string()))?;
         let others = options.join.iter().filter(|at| **at != options.advertise);
         let others = others.cloned().collect();
-        let advertised = Advertised {
+        let advertised = AdvertisedAddress {
             node: options.node_id,
             address: options.advertise.clone(),
         };
@@ -130,7 +130,7 @@ impl Joins {
     }
 
     /// Resolves the names again. Returns all their addresses except this node's, and the errors of the resolver.
-    pub(super) async fn endpoints(&self) -> (Vec<Endpoint>, Vec<Unresolved>) {
+    pub(super) async fn endpoints(&self) -> (Vec<Endpoint>, Vec<UnresolvedName>) {
         let (mut endpoints, errors) = resolve(&self.others).await;
         // Exclude the advertised address only if its name resolves to a single address. A name with several
         // addresses may stand for other nodes too.
@@ -234,10 +234,10 @@ impl Joins {
         &self,
         endpoint: &Endpoint,
         newcomer: &Newcomer,
-        own: Occupant,
+        own: ProbeResult,
     ) -> Result<Reception, NoAnswer> {
         let client = endpoint.connect(&self.tls).await?;
-        if own != Occupant::Own
+        if own != ProbeResult::Own
             && let Ok(members) = client.nodes().await
             && let Some(conflict) = self.advertised.conflict(&members, own).await
         {
@@ -309,7 +309,7 @@ pub(crate) async fn join(
     loop {
         let own = joins.advertised.check(&joins.tls).await?;
         let (endpoints, unresolved) = joins.endpoints().await;
-        let mut reasons: Vec<String> = unresolved.iter().map(Unresolved::to_string).collect();
+        let mut reasons: Vec<String> = unresolved.iter().map(UnresolvedName::to_string).collect();
         let mut certificate_errors = 0;
         let mut asked = JoinSet::new();
         for endpoint in endpoints {

@@ -26,7 +26,7 @@ pub use session::{Principal, Session};
 use crate::attribution::attribute;
 use bytes::Bytes;
 use checks::{Checks, Scope};
-use commands::Asked;
+use commands::RequestKind;
 use databases::{ScanWindow, with_stored_keys};
 use flotilla_access::{Actor, KeyAccess};
 use flotilla_client::protocol::spans::SpanRequest;
@@ -54,14 +54,14 @@ pub trait Admin: Send + Sync {
     /// Returns a summary of the cluster's status.
     fn status(&self) -> Status;
     /// Lists all ranges in key order. `done` is called exactly once, from any thread.
-    fn ranges(&self, done: Done);
+    fn ranges(&self, done: ResponseCallback);
     /// Returns the routing information that clients need to find leaders. It includes the ranges only if
     /// `with_ranges` is set.
     fn routes(&self, with_ranges: bool) -> Routes;
     /// Returns all nodes, sorted by ID.
     fn nodes(&self) -> Vec<NodeRow>;
     /// Passes a description of this node's replica of `range` to `done`.
-    fn replica(&self, range: GroupId, done: Done);
+    fn replica(&self, range: GroupId, done: ResponseCallback);
     /// Returns the load of each range that this node leads.
     fn loads(&self) -> Vec<LoadRow>;
     /// Returns the result of the latest audit of each range on this node.
@@ -69,26 +69,26 @@ pub trait Admin: Send + Sync {
     /// Returns a comparison of the nodes' wall clocks.
     fn clocks(&self) -> Vec<ClockRow>;
     /// Passes the encoded cluster state, on which the placement of replicas and leaders is based, to `done`.
-    fn cluster_state(&self, client: Option<SocketAddr>, done: Done);
+    fn cluster_state(&self, client: Option<SocketAddr>, done: ResponseCallback);
     /// Validates an admin request that an older client sent without a precondition, adds the precondition,
     /// and submits the request to the meta group.
-    fn order(self: Arc<Self>, actor: Actor, command: meta::Command, timeout: Duration, done: Ordered);
+    fn order(self: Arc<Self>, actor: Actor, command: meta::Command, timeout: Duration, done: OrderCallback);
     /// Sends the encoded `question` to all nodes if `principal` may ask it, and passes their answers to `done`.
-    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: Done);
+    fn inquire(self: Arc<Self>, principal: Arc<Principal>, question: Bytes, done: ResponseCallback);
     /// Handles a node's request to join the cluster. `caller` is the node ID in the sender's certificate, if
     /// it has one.
-    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done);
+    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback);
     /// Splits ranges as `order` specifies, and reports the result to `done` within `timeout`.
-    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: Done);
+    fn split(&self, actor: &Actor, order: SplitOrder, timeout: Duration, done: ResponseCallback);
     /// Serves a request for a span of keys, and passes the encoded response to `done`.
     fn span(self: Arc<Self>, request: SpanRequest, timeout: Duration, done: Box<dyn FnOnce(Bytes) + Send>);
 }
 
 /// A callback that receives the response to an asynchronous request.
-pub type Done = Box<dyn FnOnce(Response<'static>) + Send>;
+pub type ResponseCallback = Box<dyn FnOnce(Response<'static>) + Send>;
 
 /// A callback that receives the outcome of an admin request to the meta group.
-pub type Ordered = Box<dyn FnOnce(Outcome) + Send>;
+pub type OrderCallback = Box<dyn FnOnce(Outcome) + Send>;
 
 /// A handle for sending the response to one request. If it is dropped without a response, the client sees an
 /// unknown outcome.
@@ -113,21 +113,21 @@ struct Inner<R> {
     /// The number of databases.
     databases: u16,
     top: Arc<Top>,
-    waiting: Mutex<Slab<Waiting<R>>>,
+    waiting: Mutex<Slab<PendingRequest<R>>>,
 }
 
 /// A request whose outcome is not known yet.
-struct Waiting<R> {
+struct PendingRequest<R> {
     reply: R,
-    asked: Asked,
+    asked: RequestKind,
     version: Version,
 }
 
-/// A request to submit to the service, or an `Aside` if the request is handled in another way.
-type Prepared = Result<(service::Request, Asked), Aside>;
+/// A request to submit to the service, or an `SideAction` if the request is handled in another way.
+type PreparedRequest = Result<(service::Request, RequestKind), SideAction>;
 
 /// The action for a request that is not submitted directly to the service.
-enum Aside {
+enum SideAction {
     /// Send this response immediately.
     Answer(Box<Response<'static>>),
     /// List the ranges, which requires a query to this node's workers.
@@ -152,14 +152,14 @@ enum Aside {
     Hold(Duration),
 }
 
-impl From<Rejection> for Aside {
-    fn from(rejection: Rejection) -> Aside {
-        Aside::Answer(Box::new(Response::Rejected(rejection)))
+impl From<Rejection> for SideAction {
+    fn from(rejection: Rejection) -> SideAction {
+        SideAction::Answer(Box::new(Response::Rejected(rejection)))
     }
 }
 
-fn at_once(response: Response<'static>) -> Prepared {
-    Err(Aside::Answer(Box::new(response)))
+fn at_once(response: Response<'static>) -> PreparedRequest {
+    Err(SideAction::Answer(Box::new(response)))
 }
 
 impl<R: Reply> Native<R> {
@@ -201,7 +201,7 @@ impl<R: Reply> Native<R> {
                     command: asked.name(),
                     client: Some(session.clone()),
                 };
-                let number = self.0.lock().insert(Waiting {
+                let number = self.0.lock().insert(PendingRequest {
                     reply,
                     asked,
                     version,
@@ -228,34 +228,36 @@ impl<R: Reply> Native<R> {
         }
     }
 
-    fn answer_aside(&self, session: &Arc<Session>, payload: &Bytes, aside: Aside, reply: R) {
+    fn answer_aside(&self, session: &Arc<Session>, payload: &Bytes, aside: SideAction, reply: R) {
         let (admin, version, principal) = (&self.0.admin, Version::of(payload), session.principal());
         let client = Some(principal.actor.address);
-        let done = |reply: R| -> Done { Box::new(move |response| reply.send(response.encode_in(version))) };
+        let done = |reply: R| -> ResponseCallback {
+            Box::new(move |response| reply.send(response.encode_in(version)))
+        };
         match aside {
-            Aside::Answer(response) => reply.send(response.encode_in(version)),
-            Aside::Ranges => admin.ranges(done(reply)),
-            Aside::Replica(range) => admin.replica(range, done(reply)),
-            Aside::Picture => admin.cluster_state(client, done(reply)),
-            Aside::Order(command, timeout) => {
-                let done = move |outcome| reply.send(answers::encode(&Asked::Meta, outcome, version));
+            SideAction::Answer(response) => reply.send(response.encode_in(version)),
+            SideAction::Ranges => admin.ranges(done(reply)),
+            SideAction::Replica(range) => admin.replica(range, done(reply)),
+            SideAction::Picture => admin.cluster_state(client, done(reply)),
+            SideAction::Order(command, timeout) => {
+                let done = move |outcome| reply.send(answers::encode(&RequestKind::Meta, outcome, version));
                 admin
                     .clone()
                     .order(principal.actor.clone(), *command, timeout, Box::new(done));
             }
-            Aside::Inquire(question) => admin.clone().inquire(principal.clone(), question, done(reply)),
-            Aside::Join(newcomer) => admin.receive(session.node(), newcomer, done(reply)),
-            Aside::Split(order, timeout) => admin.split(&principal.actor, order, timeout, done(reply)),
-            Aside::Span(request, timeout) => {
+            SideAction::Inquire(question) => admin.clone().inquire(principal.clone(), question, done(reply)),
+            SideAction::Join(newcomer) => admin.receive(session.node(), newcomer, done(reply)),
+            SideAction::Split(order, timeout) => admin.split(&principal.actor, order, timeout, done(reply)),
+            SideAction::Span(request, timeout) => {
                 admin
                     .clone()
                     .span(*request, timeout, Box::new(|response| reply.send(response)))
             }
-            Aside::LimitedScan(scan) => {
+            SideAction::LimitedScan(scan) => {
                 let service = self.0.service.clone();
                 tokio::spawn(async move { reply.send(scan.run(&service, version).await) });
             }
-            Aside::Hold(timeout) => {
+            SideAction::Hold(timeout) => {
                 tokio::spawn(
                     self.clone()
                         .hold(session.clone(), payload.clone(), timeout, reply),
@@ -287,21 +289,21 @@ impl<R: Reply> AnswerSink for Inner<R> {
 }
 
 impl<R> Inner<R> {
-    fn lock(&self) -> MutexGuard<'_, Slab<Waiting<R>>> {
+    fn lock(&self) -> MutexGuard<'_, Slab<PendingRequest<R>>> {
         self.waiting
             .lock()
             .expect("nothing panics while it holds the slab")
     }
 
     /// Decodes, authorizes and validates a request. `waited` is subtracted from its timeout.
-    fn prepare(&self, session: &Session, payload: &Bytes, waited: Duration) -> Prepared {
+    fn prepare(&self, session: &Session, payload: &Bytes, waited: Duration) -> PreparedRequest {
         let mut envelope = Envelope::read(payload).map_err(unreadable)?;
         envelope.timeout_ms = envelope
             .timeout_ms
             .saturating_sub(u32::try_from(waited.as_millis()).unwrap_or(u32::MAX));
         let need = Need::of(&envelope.action);
         if need.is_sensitive() && !session.guard().is_synchronized() {
-            return Err(Aside::Hold(timeout_of(&envelope)));
+            return Err(SideAction::Hold(timeout_of(&envelope)));
         }
         let principal = session.principal();
         need.check(&principal, &envelope)?;
@@ -324,33 +326,33 @@ impl<R> Inner<R> {
         envelope: Envelope<'_>,
         scope: Scope,
         payload: &Bytes,
-    ) -> Prepared {
+    ) -> PreparedRequest {
         let timeout = timeout_of(&envelope);
         let Action::Request(request) = &envelope.action else {
             return match envelope.action {
-                Action::Span(request) => Err(Aside::Span(Box::new(request), timeout)),
+                Action::Span(request) => Err(SideAction::Span(Box::new(request), timeout)),
                 _ => for_keys(envelope, scope, payload),
             };
         };
         match request {
             Request::Ping => at_once(Response::Done),
             Request::Status => at_once(Response::Status(self.admin.status())),
-            Request::RangeLs => Err(Aside::Ranges),
+            Request::RangeLs => Err(SideAction::Ranges),
             Request::NodeLs => at_once(Response::Nodes(self.admin.nodes())),
-            Request::ReplicaShow { range } => Err(Aside::Replica(GroupId(*range))),
-            Request::RangeSplit(order) => Err(Aside::Split(order.clone(), timeout)),
+            Request::ReplicaShow { range } => Err(SideAction::Replica(GroupId(*range))),
+            Request::RangeSplit(order) => Err(SideAction::Split(order.clone(), timeout)),
             Request::Routes { with_ranges } => at_once(Response::Routes(self.admin.routes(*with_ranges))),
             Request::RangeLoads => at_once(Response::Loads(self.admin.loads())),
             Request::Audits => at_once(Response::Audits(self.admin.audits())),
             Request::Clock => at_once(Response::Clock(self.admin.clock())),
             Request::Clocks => at_once(Response::Clocks(self.admin.clocks())),
             Request::Init => at_once(Response::Founded(false)),
-            Request::Join { newcomer } => Err(Aside::Join(payload.slice_ref(newcomer.0))),
-            Request::Picture => Err(Aside::Picture),
-            Request::Inquire { question } => Err(Aside::Inquire(payload.slice_ref(question.0))),
+            Request::Join { newcomer } => Err(SideAction::Join(payload.slice_ref(newcomer.0))),
+            Request::Picture => Err(SideAction::Picture),
+            Request::Inquire { question } => Err(SideAction::Inquire(payload.slice_ref(question.0))),
             Request::Meta { query } => Ok(to_meta(Kind::Read, payload.slice_ref(query.0), timeout)),
             Request::MetaOrder { command } => match meta::Command::decode(command.0) {
-                Ok(order) if order.needs_condition() => Err(Aside::Order(Box::new(order), timeout)),
+                Ok(order) if order.needs_condition() => Err(SideAction::Order(Box::new(order), timeout)),
                 Ok(order) => Ok(to_meta(
                     Kind::Write,
                     attribute(order, &principal.actor.user).encode(),
@@ -367,7 +369,7 @@ impl<R> Inner<R> {
                 let (start, end) = (start.0, end.map(|end| end.0));
                 match principal.limited_user("scan")? {
                     Some(user) if !user.rights.allows_all_keys(KeyAccess::Read) => {
-                        Err(Aside::LimitedScan(Box::new(LimitedScan {
+                        Err(SideAction::LimitedScan(Box::new(LimitedScan {
                             user: user.clone(),
                             database: scope.database,
                             start: start.to_vec(),
@@ -393,7 +395,7 @@ fn scan(
     limit: u32,
     values: bool,
     timeout: Duration,
-) -> Prepared {
+) -> PreparedRequest {
     let Some((window, bounds)) = ScanWindow::open(scope.database, start, end) else {
         let (rows, next) = (Vec::new(), None);
         return at_once(Response::Page { rows, next });
@@ -404,11 +406,11 @@ fn scan(
         kind: Kind::Read,
         timeout,
     };
-    Ok((request, Asked::Scan { window, values }))
+    Ok((request, RequestKind::Scan { window, values }))
 }
 
 /// Prepares a valid request that names its keys. `envelope` borrows from `payload`.
-fn for_keys(envelope: Envelope<'_>, scope: Scope, payload: &Bytes) -> Prepared {
+fn for_keys(envelope: Envelope<'_>, scope: Scope, payload: &Bytes) -> PreparedRequest {
     let (timeout, mark) = (timeout_of(&envelope), envelope.mark);
     with_stored_keys(scope.database, envelope.action, |action| {
         let Some((key, body, asked)) = commands::body(action) else {
@@ -458,14 +460,14 @@ fn timeout_of(envelope: &Envelope<'_>) -> Duration {
 }
 
 /// Prepares a request to the meta group, whose payload is forwarded unchanged.
-fn to_meta(kind: Kind, payload: Bytes, timeout: Duration) -> (service::Request, Asked) {
+fn to_meta(kind: Kind, payload: Bytes, timeout: Duration) -> (service::Request, RequestKind) {
     let request = service::Request {
         target: Target::Group(GroupId::META),
         kind,
         payload,
         timeout,
     };
-    (request, Asked::Meta)
+    (request, RequestKind::Meta)
 }
 
 #[cfg(test)]

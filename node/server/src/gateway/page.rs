@@ -115,30 +115,30 @@ fn refusal(access: PageAccess, caller: IpAddr, host: Option<&str>) -> Option<&'s
     }
 }
 
-type Shown = State<Option<Arc<dyn PageSource>>>;
+type PageState = State<Option<Arc<dyn PageSource>>>;
 
-async fn cluster(State(source): Shown) -> Response {
+async fn cluster(State(source): PageState) -> Response {
     let Some(source) = source else {
         return json(None);
     };
     json(source.cluster().await)
 }
 
-async fn ranges(State(source): Shown) -> Response {
+async fn ranges(State(source): PageState) -> Response {
     let Some(source) = source else {
         return json(None);
     };
     json(source.ranges().await)
 }
 
-async fn requests(State(source): Shown) -> Response {
+async fn requests(State(source): PageState) -> Response {
     let Some(source) = source else {
         return json(None);
     };
     json(source.requests().await)
 }
 
-async fn heat(State(source): Shown, RawQuery(query): RawQuery) -> Response {
+async fn heat(State(source): PageState, RawQuery(query): RawQuery) -> Response {
     let of_hours = match query.as_deref() {
         None | Some("span=minutes") => false,
         Some("span=hours") => true,

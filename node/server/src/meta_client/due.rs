@@ -13,12 +13,12 @@ use tokio::sync::Notify;
 
 /// The groups whose descriptor or leader has changed and that have not been processed yet.
 #[derive(Default)]
-pub struct Due {
+pub struct DueGroups {
     groups: Mutex<BTreeSet<GroupId>>,
     wake: Notify,
 }
 
-impl Due {
+impl DueGroups {
     /// Marks `group` as due and wakes the task that processes the set. Cheap, and callable from any thread.
     pub fn note(&self, group: GroupId) {
         self.groups().insert(group);

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_wish_is_asked_for_and_blocks_in_a_row_are_one() {
+    fn a_large_shortage_is_requested_and_adjacent_blocks_are_joined() {
         let ids = Ids::default();
         ids.refill(0..BLOCK_IDS);
         assert_eq!(

@@ -44,7 +44,7 @@ impl Auditor {
     /// because other nodes may start them.
     pub(crate) async fn run(self) {
         let (found, findings) = unbounded_channel();
-        self.audits.tell(move |finding| {
+        self.audits.subscribe(move |finding| {
             // A failed send is ignored, because the receiver is dropped only when the node stops.
             let _ = found.send(finding);
         });
@@ -65,7 +65,7 @@ impl Auditor {
                         replica: replica.0,
                         sum,
                     };
-                    tokio::spawn(say(self.service.clone(), group, step.encode()));
+                    tokio::spawn(propose_checksum(self.service.clone(), group, step.encode()));
                 }
                 Finding::Ended {
                     group,
@@ -184,7 +184,7 @@ impl Auditor {
 }
 
 /// Proposes the local replica's checksum to its group, with retries. A duplicate has no effect.
-async fn say(service: Arc<dyn Service>, group: GroupId, step: Bytes) {
+async fn propose_checksum(service: Arc<dyn Service>, group: GroupId, step: Bytes) {
     for _ in 0..SAYINGS_MAX {
         if ask(&service, group, step.clone()).await.is_some() {
             return;

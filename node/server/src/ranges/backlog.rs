@@ -18,7 +18,7 @@ pub(super) struct Backlog {
 impl Backlog {
     /// Returns `true` if checkpoints are falling behind. The arguments are running totals of completed
     /// checkpoints, and of writes that were rejected because the store was full.
-    pub(super) fn look(&mut self, checkpoints: u64, refusals: u64) -> bool {
+    pub(super) fn check(&mut self, checkpoints: u64, refusals: u64) -> bool {
         let is_full = checkpoints == self.checkpoints && (self.looks > 0 || refusals > self.refusals);
         *self = Backlog {
             checkpoints,
@@ -34,15 +34,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_store_is_behind_from_some_looks_after_a_refusal_until_its_next_checkpoint() {
+    fn a_store_is_behind_from_a_few_checks_after_a_refusal_until_a_checkpoint() {
         let mut backlog = Backlog::default();
-        assert!((0..9).all(|_| !backlog.look(1, 0)), "it is idle");
-        assert!((2..9).all(|count| !backlog.look(count, count)), "it is busy");
-        assert!((0..LOOKS).all(|_| !backlog.look(8, 9)));
+        assert!((0..9).all(|_| !backlog.check(1, 0)), "it is idle");
+        assert!((2..9).all(|count| !backlog.check(count, count)), "it is busy");
+        assert!((0..LOOKS).all(|_| !backlog.check(8, 9)));
         assert!(
-            (0..9).all(|_| backlog.look(8, 9)),
+            (0..9).all(|_| backlog.check(8, 9)),
             "also when nobody asks it any more"
         );
-        assert!(!backlog.look(9, 9));
+        assert!(!backlog.check(9, 9));
     }
 }

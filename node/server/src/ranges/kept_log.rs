@@ -7,7 +7,7 @@
 //! A follower with a full disk rejects entries that grow its state, so it never reaches the deletes behind them. Once the
 //! range has shrunk, the leader truncates the log, and the follower gets a snapshot that is smaller than its own state.
 
-use crate::cluster::heartbeats::{Heard, Heartbeats};
+use crate::cluster::heartbeats::{HeartbeatResponse, Heartbeats};
 use crate::ranges::replicas::STATUS_TIMEOUT;
 use flotilla_meta::fault::Fault;
 use flotilla_request::apply::Loads;
@@ -86,7 +86,8 @@ impl LogTrimmer {
 
     fn is_full_peer_away(&self) -> bool {
         let heartbeats = self.heartbeats.borrow();
-        let is_away = |heard: &Heard| (AWAY_AFTER..FULL_PEER_GRACE).contains(&heard.asked.elapsed());
+        let is_away =
+            |heard: &HeartbeatResponse| (AWAY_AFTER..FULL_PEER_GRACE).contains(&heard.asked.elapsed());
         heartbeats.values().any(|heard| is_full(heard) && is_away(heard))
     }
 
@@ -163,7 +164,7 @@ impl LogTrimmer {
     }
 }
 
-fn is_full(heard: &Heard) -> bool {
+fn is_full(heard: &HeartbeatResponse) -> bool {
     heard.condition.faults & Fault::FullDisk as u8 != 0
 }
 

@@ -4,7 +4,7 @@
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
 use crate::cluster::{catch_up, gossip, live_peers};
-use crate::ranges::replicas::{STATUS_TIMEOUT, told};
+use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use flotilla_meta::fault::Fault;
 use flotilla_request::apply::Loads;
 use flotilla_request::view::space_rejections::SpaceRejections;
@@ -20,7 +20,7 @@ use transport_quic::Transport;
 const LOOK: Duration = Duration::from_millis(100);
 
 /// The parts of the local node that the task that changes replicas needs.
-pub trait Local {
+pub trait LocalNode {
     /// Returns the current time.
     fn now(&self) -> Instant;
     /// Waits until it is time to check the range again.
@@ -54,7 +54,7 @@ pub trait Local {
     fn reaches(&self, node: NodeId, others: &BTreeSet<NodeId>) -> impl Future<Output = bool>;
 }
 
-/// The implementation of [`Local`] for a real server process.
+/// The implementation of [`LocalNode`] for a real server process.
 pub(crate) struct Process {
     pub(crate) rafts: Rafts,
     pub(crate) loads: Arc<Loads>,
@@ -66,7 +66,7 @@ pub(crate) struct Process {
     pub(crate) space_rejections: Arc<SpaceRejections>,
 }
 
-impl Local for Process {
+impl LocalNode for Process {
     fn now(&self) -> Instant {
         Instant::now()
     }
@@ -78,7 +78,7 @@ impl Local for Process {
 
     async fn status(&self, group: GroupId) -> Option<Status> {
         let until = Instant::now() + STATUS_TIMEOUT;
-        let status = told(Some(self.rafts.of(group).metrics()), until).await?;
+        let status = await_status(Some(self.rafts.of(group).metrics()), until).await?;
         self.notes.members(group, &status.membership);
         Some(status)
     }

@@ -45,21 +45,21 @@ pub struct Merger {
 
 /// The reason why a merge did not complete.
 #[derive(Debug)]
-pub enum Stopped {
+pub enum MergeFailure {
     /// Another node has taken over the merge, as after a leader change. This node must not interfere.
     Superseded,
     /// The merge failed for the given reason.
     Failed(String),
 }
 
-impl From<String> for Stopped {
-    fn from(why: String) -> Stopped {
-        Stopped::Failed(why)
+impl From<String> for MergeFailure {
+    fn from(why: String) -> MergeFailure {
+        MergeFailure::Failed(why)
     }
 }
 
 /// A range that has been frozen for a merge.
-struct Frozen {
+struct FrozenSource {
     /// The log index of the entry that froze the range.
     at: u64,
     range: Described,
@@ -80,7 +80,7 @@ impl Merger {
     ///
     /// After an error, `right` either serves its keys as before, or stays frozen until a later attempt
     /// resolves the merge.
-    pub async fn merge(&self, right: GroupId, into: GroupId, generation: u64) -> Result<(), Stopped> {
+    pub async fn merge(&self, right: GroupId, into: GroupId, generation: u64) -> Result<(), MergeFailure> {
         // Check the neighbour before the freeze, because the keys would stay unavailable while it does not
         // respond.
         let nothing = Query::Exists { keys: Vec::new() }.encode();
@@ -100,7 +100,7 @@ impl Merger {
                 frozen,
                 range,
                 totals,
-            } => Frozen {
+            } => FrozenSource {
                 at: frozen,
                 range,
                 totals,
@@ -119,7 +119,7 @@ impl Merger {
                 );
                 Ok(self.end(right, into).await?)
             }
-            Err(Stopped::Superseded) => Err(Stopped::Superseded),
+            Err(MergeFailure::Superseded) => Err(MergeFailure::Superseded),
             Err(why) => match self.abort(right, into, frozen.at).await? {
                 true => Ok(()),
                 false => Err(why),
@@ -147,14 +147,14 @@ impl Merger {
         self.abort(right, into, frozen)
             .await
             .map_err(|stopped| match stopped {
-                Stopped::Superseded => format!("range {}: {}", right.0, Refused::NotFrozen),
-                Stopped::Failed(why) => why,
+                MergeFailure::Superseded => format!("range {}: {}", right.0, Refused::NotFrozen),
+                MergeFailure::Failed(why) => why,
             })
     }
 
-    /// Aborts a merge for [`Merger::give_up`]. Returns [`Stopped::Superseded`] if a later leader has thawed
+    /// Aborts a merge for [`Merger::give_up`]. Returns [`MergeFailure::Superseded`] if a later leader has thawed
     /// the range and frozen it again.
-    async fn abort(&self, right: GroupId, into: GroupId, frozen: u64) -> Result<bool, Stopped> {
+    async fn abort(&self, right: GroupId, into: GroupId, frozen: u64) -> Result<bool, MergeFailure> {
         let decline = Merge::Decline {
             right: right.0,
             frozen,
@@ -221,9 +221,9 @@ impl Merger {
         &self,
         right: GroupId,
         into: GroupId,
-        frozen: &Frozen,
+        frozen: &FrozenSource,
         attempt: u64,
-    ) -> Result<u64, Stopped> {
+    ) -> Result<u64, MergeFailure> {
         let begin = Merge::Begin {
             right: frozen.range.clone(),
             frozen: frozen.at,
@@ -262,7 +262,7 @@ impl Merger {
 
     /// Reads the page of the frozen range that starts at the row key `from`. Returns `None` if `from` is
     /// `None`.
-    async fn read_page(&self, right: GroupId, from: Option<&[u8]>) -> Result<Option<Page>, Stopped> {
+    async fn read_page(&self, right: GroupId, from: Option<&[u8]>) -> Result<Option<Page>, MergeFailure> {
         let Some(from) = from else {
             return Ok(None);
         };
@@ -282,7 +282,7 @@ impl Merger {
     }
 
     /// Proposes a step to the left range. Returns `true` if that range has already absorbed the right one.
-    async fn taken(&self, left: GroupId, step: &Merge<'_>) -> Result<bool, Stopped> {
+    async fn taken(&self, left: GroupId, step: &Merge<'_>) -> Result<bool, MergeFailure> {
         match self.step(left, step).await? {
             Answer::Done(_) => Ok(false),
             Answer::Absorbed(_) => Ok(true),
@@ -330,13 +330,13 @@ fn answer_of(group: GroupId, outcome: Option<Outcome>) -> Result<Bytes, String> 
 
 /// Returns the reason why a copy stops at an unexpected `answer`. If the copy was replaced, declined or
 /// thawed, a later leader of the range has done that.
-fn stopped_by(answer: Answer) -> Stopped {
+fn stopped_by(answer: Answer) -> MergeFailure {
     match answer {
         Answer::Refused {
             why: Refused::Superseded | Refused::Declined | Refused::NotFrozen,
             ..
-        } => Stopped::Superseded,
-        other => Stopped::Failed(unexpected(other)),
+        } => MergeFailure::Superseded,
+        other => MergeFailure::Failed(unexpected(other)),
     }
 }
 
@@ -368,7 +368,7 @@ impl Remover {
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             interval.tick().await;
-            let mut groups = self.view.doubtful();
+            let mut groups = self.view.possibly_merged();
             groups.retain(|group| *group != GroupId::META);
             for page in groups.chunks(PAGE_ROWS_MAX as usize) {
                 match self.client.merged(page.to_vec()).await {
@@ -418,9 +418,9 @@ mod tests {
     }
 
     /// A mock service that passes each request to a function.
-    struct Scripted<F>(F);
+    struct MockService<F>(F);
 
-    impl<F: Fn(Request, Ticket) + Send + Sync + 'static> Service for Scripted<F> {
+    impl<F: Fn(Request, Ticket) + Send + Sync + 'static> Service for MockService<F> {
         fn submit(&self, request: Request, ticket: Ticket) {
             self.0(request, ticket);
         }
@@ -438,8 +438,8 @@ mod tests {
         }
     }
 
-    fn frozen() -> Frozen {
-        Frozen {
+    fn frozen() -> FrozenSource {
+        FrozenSource {
             at: 1,
             range: range(),
             totals: Totals::of(&BTreeMap::<Bytes, Bytes>::new()),
@@ -452,7 +452,7 @@ mod tests {
     }
 
     fn merger_with(submit: impl Fn(Request, Ticket) + Send + Sync + 'static) -> Merger {
-        let service: Arc<dyn Service> = Arc::new(Scripted(submit));
+        let service: Arc<dyn Service> = Arc::new(MockService(submit));
         Merger {
             node: NodeId(1),
             client: MetaClient::new(service.clone(), TIMEOUT),
@@ -547,7 +547,7 @@ mod tests {
                 Outcome::Answered(answer.encode())
             });
             let handed = merger.hand_over(RIGHT, GroupId(2), &frozen(), 9).await;
-            assert!(matches!(handed, Err(Stopped::Superseded)), "{handed:?}");
+            assert!(matches!(handed, Err(MergeFailure::Superseded)), "{handed:?}");
         }
     }
 
@@ -575,7 +575,7 @@ mod tests {
         });
         let handed = merger.hand_over(RIGHT, GroupId(2), &frozen(), 9).await;
         assert!(
-            matches!(&handed, Err(Stopped::Failed(why)) if why.contains("32 MiB")),
+            matches!(&handed, Err(MergeFailure::Failed(why)) if why.contains("32 MiB")),
             "{handed:?}"
         );
     }

@@ -11,7 +11,7 @@ use crate::cluster::cluster_file::{ClusterFile, Founding};
 use crate::cluster::disk_history::Rejection;
 use crate::cluster::route_repair::RouteRepair;
 use crate::cluster::{gossip, live_peers, recovery};
-use crate::meta_client::{Due, Ids, MetaClient};
+use crate::meta_client::{DueGroups, Ids, MetaClient};
 use flotilla_config::options::NodeOptions;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::encoding::Described;
@@ -63,7 +63,7 @@ pub(crate) struct MetaSync {
     /// The ID pool, which this task refills for the tasks that create groups and replicas.
     pub(crate) ids: Arc<Ids>,
     /// The ranges that must be reported to the meta group.
-    pub(crate) due: Arc<Due>,
+    pub(crate) due: Arc<DueGroups>,
     /// Publishes the latest node list.
     pub(crate) node_list: watch::Sender<NodeList>,
     /// Publishes the latest running operations and placement rules.
@@ -88,7 +88,7 @@ pub(crate) struct MetaSync {
 
 /// The progress of earlier rounds of synchronization.
 #[derive(Default)]
-struct Done {
+struct SyncProgress {
     has_joined: bool,
     /// The version of the range map that was last read, and the time of that read.
     map: (u64, Option<Instant>),
@@ -101,7 +101,7 @@ impl MetaSync {
     /// Runs all synchronization loops until the future is dropped.
     pub(crate) async fn run(&self) {
         tokio::join!(
-            self.attend(),
+            self.synchronize_forever(),
             self.listen(),
             self.report(),
             self.watch_rejections()
@@ -158,7 +158,7 @@ impl MetaSync {
                     let told = gossip::ask(&transport, peer, known).await;
                     told.and_then(|told| told.node_list)
                         .into_iter()
-                        .for_each(|node_list| self.hear(node_list));
+                        .for_each(|node_list| self.apply_update(node_list));
                 }
             }
             // pace: A rejected node keeps reconnecting, so limit how often it makes this node query its
@@ -167,8 +167,8 @@ impl MetaSync {
         }
     }
 
-    async fn attend(&self) {
-        let mut done = Done::default();
+    async fn synchronize_forever(&self) {
+        let mut done = SyncProgress::default();
         loop {
             self.exit_if_refused(done.has_joined);
             match self.visit(&mut done).await {
@@ -252,7 +252,7 @@ impl MetaSync {
         }
     }
 
-    async fn visit(&self, done: &mut Done) -> Result<(), Failed> {
+    async fn visit(&self, done: &mut SyncProgress) -> Result<(), Failed> {
         let known = self.node_list.borrow().version;
         let mut node_list = self.client.node_list(known).await?;
         if node_list.version == 0 {
@@ -264,7 +264,7 @@ impl MetaSync {
             node_list = self.client.node_list(known).await?;
         }
         let ranges = node_list.ranges;
-        self.hear(node_list);
+        self.apply_update(node_list);
         self.forget_left();
         recovery::finish(&self.client, &self.cluster_file, self.member.node).await?;
         let lost = recovery::undeclared(&self.cluster_file, &self.node_list.borrow());
@@ -367,15 +367,15 @@ impl MetaSync {
         }
     }
 
-    fn hear(&self, mut node_list: NodeList) {
+    fn apply_update(&self, mut node_list: NodeList) {
         if node_list.version < self.node_list.borrow().version {
             return; // A newer node list has already arrived from another node.
         }
         if let Some(news) = &node_list.news {
-            self.cluster_file.hear(news);
+            self.cluster_file.apply_update(news);
             self.view
                 .learn(&news.meta.iter().map(|meta| meta.0.clone()).collect::<Vec<_>>());
-            news.nodes.iter().for_each(|node| self.meet(node));
+            news.nodes.iter().for_each(|node| self.connect_to(node));
         }
         let before = self.node_list.borrow().clone();
         if before.version > 0 && before.resync != node_list.resync {
@@ -408,7 +408,7 @@ impl MetaSync {
     }
 
     /// Makes the transport connect to the node at its advertised address.
-    fn meet(&self, record: &NodeRecord) {
+    fn connect_to(&self, record: &NodeRecord) {
         let Member { node, addresses, .. } = &record.member;
         if let Some(transport) = self.transport.upgrade()
             && !self.fixed.contains(node)

@@ -2,7 +2,7 @@
 //! leads.
 
 use flotilla_request::view::View;
-use flotilla_service::unheard;
+use flotilla_service::discarding_ticket;
 use multiraft::host::{self, Host, Raft};
 use multiraft::{Control, GroupId, NodeId, PeerStatus, ReplicaId, Sending, Status};
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub(crate) fn hand_over(view: &View, host: &Host, live: &BTreeSet<NodeId>, fit: 
             host.intake().order(Control::Transfer {
                 group,
                 target,
-                ticket: unheard(),
+                ticket: discarding_ticket(),
             });
         }
     }
@@ -73,7 +73,10 @@ pub(crate) fn status_of(raft: &Raft) -> Option<Status> {
 
 /// Waits for a replica's status. Returns `None` if there is no replica, or its worker has not responded by
 /// `until`.
-pub(crate) async fn told(state: Option<watch::Receiver<host::Metrics>>, until: Instant) -> Option<Status> {
+pub(crate) async fn await_status(
+    state: Option<watch::Receiver<host::Metrics>>,
+    until: Instant,
+) -> Option<Status> {
     let mut state = state?;
     let known = tokio::time::timeout_at(until.into(), state.wait_for(Option::is_some));
     known.await.ok()?.ok()?.clone()

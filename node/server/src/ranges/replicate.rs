@@ -11,8 +11,8 @@
 mod hand_over;
 mod merging;
 
-use crate::meta_client::{Due, MetaClient};
-use crate::ranges::local::{Local, Process};
+use crate::meta_client::{DueGroups, MetaClient};
+use crate::ranges::local::{LocalNode, Process};
 use crate::ranges::merge::Merger;
 use flotilla_meta::{
     Ending, Failed, NodeList, NodeState, Operation, OperationKind, OperationState, Placement, Planned,
@@ -59,16 +59,16 @@ pub struct Replicator<L> {
     /// The latest running operations and placement rules, or `None` until the meta group has first responded.
     pub placement: watch::Receiver<Option<Placement>>,
     /// The ranges to check because their leader or replicas have changed.
-    pub due: Arc<Due>,
+    pub due: Arc<DueGroups>,
     /// Carries out merge operations.
     pub merger: Merger,
     /// The operations that this node has started or finished since the meta group's last update.
-    pub recent: Mutex<Recent>,
+    pub recent: Mutex<RecentChanges>,
 }
 
 /// Local knowledge that the latest update from the meta group does not include.
 #[derive(Default)]
-pub struct Recent {
+pub struct RecentChanges {
     begun: BTreeMap<GroupId, Operation>,
     ended: BTreeSet<u64>,
     /// The time since which the link to each unreachable member's node has been down.
@@ -98,7 +98,7 @@ struct Task {
 impl Task {
     /// Records that `operation` is the current work, and returns `false` if it has timed out. Work without an
     /// operation times out sooner, but then only yields its slot to other ranges and is retried later.
-    fn goes_on(&mut self, operation: Option<u64>, now: Instant) -> bool {
+    fn is_within_deadline(&mut self, operation: Option<u64>, now: Instant) -> bool {
         if self.operation != operation {
             *self = Task {
                 operation,
@@ -123,11 +123,11 @@ impl Replicator<Process> {
                     if changed.is_err() {
                         return;
                     }
-                    self.look_at_all_if_new(&mut known);
+                    self.mark_all_due_if_changed(&mut known);
                 }
                 Ok(()) = placement.changed() => {
-                    placement.borrow_and_update().iter().for_each(|placement| self.hear(placement));
-                    self.look_at_all_if_new(&mut known);
+                    placement.borrow_and_update().iter().for_each(|placement| self.apply_update(placement));
+                    self.mark_all_due_if_changed(&mut known);
                 }
                 () = self.due.woken() => {}
                 _ = again.tick() => {
@@ -149,7 +149,7 @@ impl Replicator<Process> {
             {
                 if tended.insert(group) {
                     let replicator = self.clone();
-                    at_work.spawn(async move { (group, replicator.tend_until_thawed(group).await) });
+                    at_work.spawn(async move { (group, replicator.advance_until_thawed(group).await) });
                 } else {
                     // Another task is already processing this range, so check it again later.
                     unsettled.insert(group);
@@ -159,10 +159,10 @@ impl Replicator<Process> {
     }
 }
 
-impl<L: Local> Replicator<L> {
+impl<L: LocalNode> Replicator<L> {
     /// Marks all ranges that this node leads as due if the eligible nodes or the replica count have changed,
     /// because any range may then need different replicas.
-    pub fn look_at_all_if_new(&self, known: &mut Option<(Places, usize)>) {
+    pub fn mark_all_due_if_changed(&self, known: &mut Option<(Places, usize)>) {
         let Nodes { places, wanted, .. } = self.nodes();
         let now = Some((places, wanted));
         if *known != now {
@@ -176,7 +176,7 @@ impl<L: Local> Replicator<L> {
 
     /// Processes an update from the meta group. Marks the ranges that this node leads as due if they have an
     /// operation.
-    pub fn hear(&self, placement: &Placement) {
+    pub fn apply_update(&self, placement: &Placement) {
         let running: BTreeSet<u64> = placement.running.iter().map(|operation| operation.id).collect();
         let (live, mut recent) = (self.local.live(), self.recent());
         recent.missed.retain(|node, _| !live.contains(node));
@@ -191,7 +191,7 @@ impl<L: Local> Replicator<L> {
             .for_each(|group| self.due.note(group));
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, RecentChanges> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -208,7 +208,7 @@ impl<L: Local> Replicator<L> {
     }
 
     /// Takes every step that is currently possible for `group`. Returns `false` if work remains.
-    pub async fn tend(&self, group: GroupId) -> bool {
+    pub async fn advance_range(&self, group: GroupId) -> bool {
         if self.placement.borrow().is_none() {
             // Thawing does not need the meta group, which may have had no majority since this process started.
             if self.view.leads(group).is_some() {
@@ -233,7 +233,8 @@ impl<L: Local> Replicator<L> {
             if step == Step::Nothing || step == Step::Nobody {
                 return step == Step::Nothing;
             }
-            let taken = match task.goes_on(operation.as_ref().map(|operation| operation.id), self.local.now())
+            let taken = match task
+                .is_within_deadline(operation.as_ref().map(|operation| operation.id), self.local.now())
             {
                 true => {
                     self.take(group, &status, &mut task, operation.as_ref(), step)
@@ -342,7 +343,7 @@ impl<L: Local> Replicator<L> {
             Err(why) => return Err(why.to_string()),
         }
         task.told = None;
-        self.tell(task, operation, done).await;
+        self.report_step(task, operation, done).await;
         Ok(())
     }
 
@@ -375,12 +376,12 @@ impl<L: Local> Replicator<L> {
             ),
             None => "waiting for a replica to catch up or for a membership change to complete".to_owned(),
         };
-        self.tell(task, operation, &step).await;
+        self.report_step(task, operation, &step).await;
     }
 
     /// Reports the operation's step to the meta group, at a limited rate. The report only informs operators,
     /// and keeps the operation from looking stuck.
-    async fn tell(&self, task: &mut Task, operation: Option<&Operation>, step: &str) {
+    async fn report_step(&self, task: &mut Task, operation: Option<&Operation>, step: &str) {
         let now = self.local.now();
         let is_due = task.told.is_none_or(|told| now - told > NEWS);
         if let Some(operation) = operation.filter(|_| is_due) {

@@ -54,7 +54,7 @@ impl SlowDisk {
 
     /// Compares this disk with the write times of the `others`, and returns `true` if it is slow. Keeps the
     /// previous verdict if no other node has written.
-    pub(super) fn look(&mut self, mut others: Vec<Duration>) -> bool {
+    pub(super) fn check(&mut self, mut others: Vec<Duration>) -> bool {
         others.retain(|took| !took.is_zero());
         others.sort_unstable();
         let Some(middle) = others.get(others.len() / 2) else {
@@ -90,13 +90,13 @@ mod tests {
         for _ in 0..looks {
             let (seconds, writes) = disk.seen;
             disk.measure(seconds + ms(took).as_secs_f64(), writes + 1);
-            disk.look(others.map(ms).to_vec());
+            disk.check(others.map(ms).to_vec());
         }
         disk.is_slow
     }
 
     #[test]
-    fn a_disk_is_slow_when_it_is_by_far_and_for_long() {
+    fn a_disk_is_slow_if_it_is_much_slower_for_a_long_time() {
         let mut disk = SlowDisk::default();
         assert!(!after(&mut disk, 9, 400, [5, 8]));
         assert!(after(&mut disk, 1, 400, [5, 8]));
@@ -112,7 +112,7 @@ mod tests {
             for _ in 0..looks {
                 let (seconds, writes) = disk.seen;
                 disk.measure(seconds, writes);
-                disk.look(vec![ms(5), ms(8)]);
+                disk.check(vec![ms(5), ms(8)]);
             }
             disk.is_slow
         };
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_slow_where_all_are_or_where_it_is_no_trouble() {
+    fn a_disk_is_not_slow_if_all_are_slow_or_its_latency_is_low() {
         let mut disk = SlowDisk::default();
         assert!(!after(&mut disk, 50, 400, [300, 350]));
         assert!(!after(&mut disk, 50, 20, [1, 1]));

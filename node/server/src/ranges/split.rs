@@ -52,7 +52,7 @@ pub(crate) struct Order {
     pub(crate) range: Option<GroupId>,
     /// If set, the split is rejected unless the range has this generation.
     pub(crate) generation: Option<u64>,
-    pub(crate) at: At,
+    pub(crate) at: SplitPoints,
     /// Whether this is a dry run, which only reports what would be done.
     pub(crate) is_dry: bool,
     /// The time that the request had when it was made.
@@ -85,7 +85,7 @@ impl Order {
 
 /// The way in which the split keys are chosen.
 #[derive(Clone, Debug)]
-pub(crate) enum At {
+pub(crate) enum SplitPoints {
     /// Split so that each of these keys starts a range.
     Keys(BTreeSet<Bytes>),
     /// Split into this many parts of about equal size.
@@ -110,9 +110,11 @@ impl Splitter {
     /// effect.
     pub(crate) async fn run(&self, order: Order) -> Outcomes<SplitReport> {
         let keys = match &order.at {
-            At::Keys(keys) => keys.clone(),
-            At::Parts(_) | At::Bytes(_) => self.divide(&order, &WriteSpans::default()).await?,
-            At::Load => unreachable!("the caller resolves a split by load to a key"),
+            SplitPoints::Keys(keys) => keys.clone(),
+            SplitPoints::Parts(_) | SplitPoints::Bytes(_) => {
+                self.divide(&order, &WriteSpans::default()).await?
+            }
+            SplitPoints::Load => unreachable!("the caller resolves a split by load to a key"),
         };
         keys.iter().try_for_each(|key| check_tag(key))?;
         let mut report = SplitReport::default();
@@ -339,9 +341,9 @@ impl Splitter {
         let range = range.ok_or_else(|| unknown(id))?;
         let whole = self.weigh_parts(&range, &[], order).await?[0];
         let (parts, least) = match order.at {
-            At::Parts(parts) => (parts, parts),
-            At::Bytes(bytes) => ((whole.bytes / bytes).clamp(2, split::PARTS_MAX as u64), 2),
-            At::Keys(_) | At::Load => unreachable!("only splits by size search for keys"),
+            SplitPoints::Parts(parts) => (parts, parts),
+            SplitPoints::Bytes(bytes) => ((whole.bytes / bytes).clamp(2, split::PARTS_MAX as u64), 2),
+            SplitPoints::Keys(_) | SplitPoints::Load => unreachable!("only splits by size search for keys"),
         };
         let keys = whole.keys / (parts * LOOKS_PER_PART);
         let keys = u32::try_from(keys).unwrap_or(u32::MAX).clamp(1, WEIGHED_KEYS);
@@ -524,7 +526,7 @@ mod tests {
         let order = Order {
             range: None,
             generation: None,
-            at: At::Parts(2),
+            at: SplitPoints::Parts(2),
             is_dry: false,
             timeout,
             until: start + timeout,

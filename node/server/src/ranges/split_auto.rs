@@ -14,8 +14,8 @@
 //! of all splits across the nodes.
 
 use crate::meta_client::MetaClient;
-use crate::ranges::replicas::{STATUS_TIMEOUT, told};
-use crate::ranges::split::{At, Order, Splitter};
+use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
+use crate::ranges::split::{Order, SplitPoints, Splitter};
 use crate::ranges::split_journal::Reason;
 use bytes::Bytes;
 use flotilla_client::Error;
@@ -27,7 +27,7 @@ use flotilla_placement::contention::is_kept_together;
 use flotilla_placement::words;
 use flotilla_request::apply::{Load, Loads};
 use flotilla_request::range_ops::split::crossings::WriteSpans;
-use flotilla_request::range_ops::split::halves::{ENOUGH, Indivisible, halve};
+use flotilla_request::range_ops::split::halves::{ENOUGH, SplitObstacle, halve};
 use flotilla_request::time::wall_clock;
 use flotilla_request::view::View;
 use flotilla_telemetry::metrics::{Metrics, SplitWhy};
@@ -75,14 +75,14 @@ pub(crate) struct AutoSplit {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) splitter: Splitter,
     pub(crate) meta: MetaClient,
-    pub(crate) known: Mutex<BTreeMap<GroupId, Known>>,
+    pub(crate) known: Mutex<BTreeMap<GroupId, RangeHistory>>,
     /// Whether ranges are split early. It is `false` in clusters founded by a version without early splits.
     pub(crate) spreads: bool,
 }
 
 /// The state that is kept for a range between two checks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct RangeHistory {
     hot_since: Option<Instant>,
     rests_until: Option<Instant>,
     /// The time until which the range's requests are sampled.
@@ -99,7 +99,7 @@ pub(crate) struct Known {
 
 /// The reason why a range should be split.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Need {
+enum SplitCause {
     /// The range exceeds the size limit. Holds its size in bytes.
     Size(u64),
     /// The range exceeds the request limit. Holds its requests per second.
@@ -124,7 +124,7 @@ impl NewRanges {
     ///
     /// `ranges` lists all ranges in key order. `led` has each range with a known leader, and whether that is
     /// this node.
-    fn look(&mut self, ranges: Vec<GroupId>, led: &BTreeMap<GroupId, bool>) -> Vec<GroupId> {
+    fn select_ranges(&mut self, ranges: Vec<GroupId>, led: &BTreeMap<GroupId, bool>) -> Vec<GroupId> {
         let all: BTreeSet<GroupId> = ranges.iter().copied().collect();
         if let Some(before) = &self.known {
             self.waiting.extend(all.difference(before));
@@ -153,7 +153,7 @@ enum Obstacle {
     #[error("{0}")]
     Lasting(String),
     #[error(transparent)]
-    Indivisible(#[from] Indivisible),
+    Indivisible(#[from] SplitObstacle),
     /// Too many writes cross every suitable split key. Holds their percentage at the least crossed key.
     #[error(
         "at least {0} % of its writes have keys on both sides of each split key, and would become transactions"
@@ -163,8 +163,8 @@ enum Obstacle {
     Busy,
 }
 
-impl Known {
-    fn need(&mut self, options: SplitOptions, load: &Load, now: Instant) -> Option<Need> {
+impl RangeHistory {
+    fn need(&mut self, options: SplitOptions, load: &Load, now: Instant) -> Option<SplitCause> {
         let requests = load.reads + load.writes;
         let is_hot = options.requests > 0 && requests > options.requests as f64;
         let large = load
@@ -178,32 +178,32 @@ impl Known {
             return None;
         }
         let is_sustained = self.hot_since.is_some_and(|since| now >= since + SUSTAINED);
-        let load = is_sustained.then_some(Need::Load(requests));
+        let load = is_sustained.then_some(SplitCause::Load(requests));
         let large = large.filter(|bytes| self.size_waits_until <= Some(now) || is_oversized(options, *bytes));
-        large.map(Need::Size).or(load)
+        large.map(SplitCause::Size).or(load)
     }
 
-    /// Returns `Need::Share` if the range's `bytes` are more than half of `all`, unless it is tiny or in a
+    /// Returns `SplitCause::Share` if the range's `bytes` are more than half of `all`, unless it is tiny or in a
     /// cooldown.
-    fn share(&self, bytes: u64, all: u64, now: Instant) -> Option<Need> {
+    fn share(&self, bytes: u64, all: u64, now: Instant) -> Option<SplitCause> {
         let is_most = bytes >= NOTICEABLE && bytes > all / 2;
         let waits_until = self
             .rests_until
             .max(self.share_waits_until)
             .max(self.size_waits_until);
-        (is_most && waits_until <= Some(now)).then_some(Need::Share(bytes))
+        (is_most && waits_until <= Some(now)).then_some(SplitCause::Share(bytes))
     }
 
     /// Starts the cooldown after a split that `why` prevented, and keeps the reason for operators.
-    fn postpone(&mut self, options: SplitOptions, need: Need, why: &Obstacle, now: Instant) {
+    fn postpone(&mut self, options: SplitOptions, need: SplitCause, why: &Obstacle, now: Instant) {
         match (need, why) {
-            (Need::Size(_), Obstacle::Crossed(_)) => {
+            (SplitCause::Size(_), Obstacle::Crossed(_)) => {
                 let most = words::size(options.bytes.saturating_mul(OVERSIZE));
                 self.size_waits_until = Some(now + LONG_REST);
                 self.obstacle = format!("{why}, so the range may grow to {most}");
                 return;
             }
-            (Need::Share(_), Obstacle::Crossed(_) | Obstacle::Indivisible(Indivisible::Merged)) => {
+            (SplitCause::Share(_), Obstacle::Crossed(_) | Obstacle::Indivisible(SplitObstacle::Merged)) => {
                 self.share_waits_until = Some(now + REST);
                 self.obstacle = why.to_string();
                 return;
@@ -213,7 +213,7 @@ impl Known {
             _ => self.rests_until = Some(now + LONG_REST),
         }
         // An early split is optional, so its other failures are not recorded as obstacles.
-        if !matches!(need, Need::Share(_)) {
+        if !matches!(need, SplitCause::Share(_)) {
             self.obstacle = why.to_string();
         }
     }
@@ -234,10 +234,10 @@ impl AutoSplit {
             interval.tick().await;
             let led = self.view.led().into_iter().filter(|(_, led)| led.by.is_some());
             let led = led.map(|(group, led)| (group, led.here)).collect();
-            self.share_out(&newborn.look(self.ranges(), &led), &mut shared)
+            self.share_out(&newborn.select_ranges(self.ranges(), &led), &mut shared)
                 .await;
-            for (group, need, drawn) in self.look(Instant::now()) {
-                let relieved = self.relieve(group, need, &drawn).await;
+            for (group, need, drawn) in self.select_ranges(Instant::now()) {
+                let relieved = self.split_for(group, need, &drawn).await;
                 self.remember(group, need, relieved);
             }
         }
@@ -254,17 +254,17 @@ impl AutoSplit {
     }
 
     /// Carries out a manual split. A split by load works only on the range's leader.
-    pub(crate) async fn obey(&self, mut order: Order) -> Result<SplitReport, Rejection> {
-        if let (At::Load, Some(range)) = (&order.at, order.range) {
+    pub(crate) async fn run_manual_split(&self, mut order: Order) -> Result<SplitReport, Rejection> {
+        if let (SplitPoints::Load, Some(range)) = (&order.at, order.range) {
             let key = self.find_half(range, order.until).await?;
-            order.at = At::Keys(BTreeSet::from([key]));
+            order.at = SplitPoints::Keys(BTreeSet::from([key]));
         }
         self.splitter.run(order).await
     }
 
     /// Returns the ranges that should be split now, each with a sample of its requests. A range that is hot or
     /// needs a split is sampled until the next check, and is returned only once it has been sampled.
-    fn look(&self, now: Instant) -> Vec<(GroupId, Need, Vec<Touch>)> {
+    fn select_ranges(&self, now: Instant) -> Vec<(GroupId, SplitCause, Vec<Touch>)> {
         let loads = self.loads.rates();
         let led: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
         let spreads = self.spreads && self.options.bytes > 0 && FEW_RANGES.contains(&self.ranges().len());
@@ -292,15 +292,20 @@ impl AutoSplit {
         due
     }
 
-    async fn relieve(&self, group: GroupId, need: Need, drawn: &[Touch]) -> Result<Vec<GroupId>, Obstacle> {
+    async fn split_for(
+        &self,
+        group: GroupId,
+        need: SplitCause,
+        drawn: &[Touch],
+    ) -> Result<Vec<GroupId>, Obstacle> {
         let range = self.check(group, need).await.map_err(Obstacle::Passing)?;
-        if !matches!(need, Need::Size(_)) && self.is_kept_together(group).await {
-            return Err(Indivisible::Merged.into());
+        if !matches!(need, SplitCause::Size(_)) && self.is_kept_together(group).await {
+            return Err(SplitObstacle::Merged.into());
         }
         let at = match need {
-            Need::Size(_) => At::Bytes(self.part_bytes()),
-            Need::Load(_) => At::Keys([halve(range.span(), drawn)?].into()),
-            Need::Share(_) => At::Parts(QUARTERS),
+            SplitCause::Size(_) => SplitPoints::Bytes(self.part_bytes()),
+            SplitCause::Load(_) => SplitPoints::Keys([halve(range.span(), drawn)?].into()),
+            SplitCause::Share(_) => SplitPoints::Parts(QUARTERS),
         };
         let mut order = Order {
             range: Some(group),
@@ -314,18 +319,18 @@ impl AutoSplit {
         let obstacle = |why| {
             let is_as_it_was = self.view.of(group).as_ref() == Some(&range);
             match (why, need) {
-                (Rejection::BadRequest(why), Need::Size(_) | Need::Share(_)) if is_as_it_was => {
+                (Rejection::BadRequest(why), SplitCause::Size(_) | SplitCause::Share(_)) if is_as_it_was => {
                     Obstacle::Lasting(why)
                 }
                 (Rejection::Refused(protocol::Reason::Overloaded), _) => Obstacle::Busy,
                 (why, _) => Obstacle::Passing(format!("the split failed: {}", Error::from(why))),
             }
         };
-        if !matches!(need, Need::Load(_)) {
+        if !matches!(need, SplitCause::Load(_)) {
             let spans = WriteSpans::of(drawn);
             let keys = self.splitter.divide(&order, &spans).await.map_err(obstacle)?;
-            let is_forced = matches!(need, Need::Size(bytes) if is_oversized(self.options, bytes));
-            order.at = At::Keys(accept(keys, &spans, is_forced, &mut order.reason)?);
+            let is_forced = matches!(need, SplitCause::Size(bytes) if is_oversized(self.options, bytes));
+            order.at = SplitPoints::Keys(accept(keys, &spans, is_forced, &mut order.reason)?);
         }
         let report = self.splitter.run(order).await.map_err(obstacle)?;
         Ok(report.after.iter().map(|part| GroupId(part.id)).collect())
@@ -340,15 +345,15 @@ impl AutoSplit {
 
     /// Returns the range's descriptor, unless a split would be rejected or would create replicas that first
     /// have to catch up.
-    async fn check(&self, group: GroupId, need: Need) -> Result<RangeDescriptor, String> {
+    async fn check(&self, group: GroupId, need: SplitCause) -> Result<RangeDescriptor, String> {
         let range = self
             .view
             .of(group)
             .ok_or("the range no longer has a replica on this node")?;
         let parts = match need {
-            Need::Size(bytes) => bytes / self.part_bytes(),
-            Need::Load(_) => 2,
-            Need::Share(_) => QUARTERS,
+            SplitCause::Size(bytes) => bytes / self.part_bytes(),
+            SplitCause::Load(_) => 2,
+            SplitCause::Share(_) => QUARTERS,
         };
         if self.splitter.ids.left() < parts * (1 + range.replicas.len() as u64) {
             return Err(
@@ -366,25 +371,25 @@ impl AutoSplit {
                 "the range's membership is changing, or a replica is receiving a snapshot".to_owned(),
             );
         }
-        if matches!(need, Need::Share(_)) && status.membership.voters.len() < 2 {
+        if matches!(need, SplitCause::Share(_)) && status.membership.voters.len() < 2 {
             return Err("the range has only one voter, so no other node could lead a part of it".to_owned());
         }
         Ok(range)
     }
 
-    fn reason(&self, need: Need) -> Reason {
+    fn reason(&self, need: SplitCause) -> Reason {
         let SplitOptions { bytes, requests } = self.options;
         let (why, inputs, text) = match need {
-            Need::Size(size) => (
+            SplitCause::Size(size) => (
                 SplitWhy::Size,
                 words::size(size),
                 format!("split.bytes is {}", words::size(bytes)),
             ),
-            Need::Load(rate) => {
+            SplitCause::Load(rate) => {
                 let inputs = format!("{rate:.0} requests per second for {} s", SUSTAINED.as_secs());
                 (SplitWhy::Load, inputs, format!("split.requests is {requests}"))
             }
-            Need::Share(size) => (
+            SplitCause::Share(size) => (
                 SplitWhy::Size,
                 words::size(size),
                 "the range holds most of the data, and a split lets other nodes lead parts of it".to_owned(),
@@ -402,19 +407,19 @@ impl AutoSplit {
         }
     }
 
-    fn remember(&self, group: GroupId, need: Need, relieved: Result<Vec<GroupId>, Obstacle>) {
+    fn remember(&self, group: GroupId, need: SplitCause, relieved: Result<Vec<GroupId>, Obstacle>) {
         let now = Instant::now();
         let mut known = self.known();
         let why = match relieved {
             Ok(parts) => {
                 let rest = match need {
                     // The cooldown only has to last until the new size of each part is known.
-                    Need::Size(_) | Need::Share(_) => SHORT_REST,
-                    Need::Load(_) => REST,
+                    SplitCause::Size(_) | SplitCause::Share(_) => SHORT_REST,
+                    SplitCause::Load(_) => REST,
                 };
-                let rested = Known {
+                let rested = RangeHistory {
                     rests_until: Some(now + rest),
-                    ..Known::default()
+                    ..RangeHistory::default()
                 };
                 return known.extend(parts.into_iter().map(|part| (part, rested.clone())));
             }
@@ -428,9 +433,9 @@ impl AutoSplit {
             .or_default()
             .postpone(self.options, need, &why, now);
         let need = match need {
-            Need::Size(bytes) => words::size(bytes),
-            Need::Load(requests) => format!("{requests:.0} requests per second"),
-            Need::Share(_) => {
+            SplitCause::Size(bytes) => words::size(bytes),
+            SplitCause::Load(requests) => format!("{requests:.0} requests per second"),
+            SplitCause::Share(_) => {
                 return tracing::debug!(range = group.0, %why, "skipped the early split of a range");
             }
         };
@@ -533,10 +538,10 @@ impl AutoSplit {
 
     async fn status(&self, group: GroupId) -> Option<Status> {
         let state = self.rafts.of(group).metrics();
-        told(Some(state), Instant::now() + STATUS_TIMEOUT).await
+        await_status(Some(state), Instant::now() + STATUS_TIMEOUT).await
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, Known>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, RangeHistory>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -603,26 +608,26 @@ mod tests {
 
     #[test]
     fn a_range_must_be_hot_for_a_while_and_large_only_once() {
-        let (mut known, start) = (Known::default(), Instant::now());
+        let (mut known, start) = (RangeHistory::default(), Instant::now());
         let mut need = |load: Load, seconds| known.need(OPTIONS, &load, start + Duration::from_secs(seconds));
         assert_eq!(need(load(500.0, None), 0), None);
         assert_eq!(need(load(500.0, Some(1000)), 9), None);
-        assert_eq!(need(load(500.0, Some(1000)), 10), Some(Need::Load(500.0)));
+        assert_eq!(need(load(500.0, Some(1000)), 10), Some(SplitCause::Load(500.0)));
         assert_eq!(
             need(load(500.0, Some(1001)), 11),
-            Some(Need::Size(1001)),
+            Some(SplitCause::Size(1001)),
             "size comes first"
         );
         assert_eq!(need(load(100.0, None), 12), None, "not hot any more");
         assert_eq!(need(load(500.0, None), 13), None, "hot again, for no time yet");
-        assert_eq!(need(load(500.0, None), 23), Some(Need::Load(500.0)));
+        assert_eq!(need(load(500.0, None), 23), Some(SplitCause::Load(500.0)));
     }
 
     #[test]
     fn a_range_that_holds_most_of_the_data_is_split_early() {
-        let (mut known, now) = (Known::default(), Instant::now());
-        let share = |known: &Known, bytes, all| known.share(bytes, all, now);
-        assert_eq!(share(&known, 60_000, 100_000), Some(Need::Share(60_000)));
+        let (mut known, now) = (RangeHistory::default(), Instant::now());
+        let share = |known: &RangeHistory, bytes, all| known.share(bytes, all, now);
+        assert_eq!(share(&known, 60_000, 100_000), Some(SplitCause::Share(60_000)));
         assert_eq!(share(&known, 50_000, 100_000), None, "the others hold as much");
         assert_eq!(share(&known, 1_000, 1_000), None, "hardly anything");
         known.rests_until = Some(now + SHORT_REST);
@@ -630,64 +635,71 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_split_made_and_is_led_here_is_newborn() {
+    fn only_children_of_a_split_that_this_node_leads_count_as_new() {
         let groups = |ids: &[u64]| ids.iter().copied().map(GroupId).collect::<Vec<_>>();
         let led = |led: &[(u64, bool)]| led.iter().map(|(id, here)| (GroupId(*id), *here)).collect();
         let mut newborn = NewRanges::default();
-        assert_eq!(newborn.look(groups(&[2, 3]), &led(&[(2, true)])), []);
+        assert_eq!(newborn.select_ranges(groups(&[2, 3]), &led(&[(2, true)])), []);
         let all = groups(&[2, 90, 91, 3, 92]);
         let then = led(&[(2, true), (3, false), (91, false)]);
-        assert_eq!(newborn.look(all.clone(), &then), [], "nobody leads 90 and 92 yet");
+        assert_eq!(
+            newborn.select_ranges(all.clone(), &then),
+            [],
+            "nobody leads 90 and 92 yet"
+        );
         let later = led(&[(2, true), (3, false), (90, true), (91, true), (92, true)]);
-        let parts = newborn.look(all.clone(), &later);
+        let parts = newborn.select_ranges(all.clone(), &later);
         assert_eq!(
             parts,
             [GroupId(90)],
             "91 was led elsewhere, and 92 is a part of 3"
         );
-        assert_eq!(newborn.look(all, &later), [], "once");
+        assert_eq!(newborn.select_ranges(all, &later), [], "once");
     }
 
     #[test]
-    fn a_range_that_rests_is_left_alone_and_zero_means_never() {
+    fn a_range_in_backoff_is_not_split_and_a_limit_of_zero_disables_splits() {
         let now = Instant::now();
-        let mut known = Known {
+        let mut known = RangeHistory {
             rests_until: Some(now + REST),
             obstacle: "why".to_owned(),
-            ..Known::default()
+            ..RangeHistory::default()
         };
         let large = load(0.0, Some(5000));
         assert_eq!(known.need(OPTIONS, &large, now), None);
         assert_eq!(known.obstacle, "why");
-        assert_eq!(known.need(OPTIONS, &large, now + REST), Some(Need::Size(5000)));
+        assert_eq!(
+            known.need(OPTIONS, &large, now + REST),
+            Some(SplitCause::Size(5000))
+        );
         assert_eq!(known.need(SplitOptions::default(), &large, now + REST), None);
         assert_eq!(known.obstacle, "", "nothing is wanted, so nothing is in the way");
     }
 
     #[test]
     fn a_range_whose_split_keys_are_all_crossed_grows_to_four_times_the_limit() {
-        let (mut known, now) = (Known::default(), Instant::now());
-        known.postpone(OPTIONS, Need::Size(1001), &Obstacle::Crossed(40), now);
+        let (mut known, now) = (RangeHistory::default(), Instant::now());
+        known.postpone(OPTIONS, SplitCause::Size(1001), &Obstacle::Crossed(40), now);
         assert_eq!(known.need(OPTIONS, &load(0.0, Some(4000)), now), None);
         assert!(known.obstacle.contains("40 %") && known.obstacle.contains("may grow to"));
         assert_eq!(
             known.need(OPTIONS, &load(0.0, Some(4001)), now),
-            Some(Need::Size(4001))
+            Some(SplitCause::Size(4001))
         );
         let later = known.need(OPTIONS, &load(0.0, Some(1001)), now + LONG_REST);
-        assert_eq!(later, Some(Need::Size(1001)), "the writes may have changed");
+        assert_eq!(later, Some(SplitCause::Size(1001)), "the writes may have changed");
     }
 
     #[test]
     fn a_postponed_early_split_is_explained_and_delays_no_other_split() {
-        let (mut known, now) = (Known::default(), Instant::now());
-        known.postpone(OPTIONS, Need::Share(5000), &Obstacle::Crossed(40), now);
+        let (mut known, now) = (RangeHistory::default(), Instant::now());
+        known.postpone(OPTIONS, SplitCause::Share(5000), &Obstacle::Crossed(40), now);
         assert_eq!(known.share(5000, 5000, now), None);
         assert_eq!(known.need(OPTIONS, &load(0.0, Some(10)), now), None);
         assert!(known.obstacle.contains("40 %"));
         assert_eq!(
             known.need(OPTIONS, &load(0.0, Some(1001)), now),
-            Some(Need::Size(1001))
+            Some(SplitCause::Size(1001))
         );
     }
 

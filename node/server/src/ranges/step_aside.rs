@@ -8,7 +8,7 @@ use crate::cluster::catch_up;
 use crate::cluster::fitness::{Condition, Fitness};
 use crate::cluster::heartbeats::Heartbeats;
 use crate::ranges::backlog::Backlog;
-use crate::ranges::replicas::{STATUS_TIMEOUT, successors, told};
+use crate::ranges::replicas::{STATUS_TIMEOUT, await_status, successors};
 use crate::ranges::slow_disk::SlowDisk;
 use crate::turns::Turns;
 use dashmap::DashSet;
@@ -62,11 +62,11 @@ impl StepAside {
         let mut backlog = Backlog::default();
         loop {
             interval.tick().await;
-            self.look_at_room(&mut backlog);
-            self.look_at_disk(&mut disk);
+            self.check_backlog(&mut backlog);
+            self.check_disk(&mut disk);
             let why = self.reason();
             if why != before {
-                self.tell(why.as_deref());
+                self.log_status(why.as_deref());
                 looks = 0;
             }
             if why.is_some() {
@@ -82,31 +82,31 @@ impl StepAside {
         }
     }
 
-    fn look_at_room(&self, backlog: &mut Backlog) {
+    fn check_backlog(&self, backlog: &mut Backlog) {
         let Some(store) = self.store.upgrade() else { return };
         let stats = store.stats();
         self.fitness.set(Fault::FullDisk, stats.space != Space::Ample);
-        let is_behind = backlog.look(stats.checkpoints, self.turns.refused_as_full());
+        let is_behind = backlog.check(stats.checkpoints, self.turns.refused_as_full());
         if self.fitness.set(Fault::Backlog, is_behind) && is_behind {
             // Only a checkpoint clears the backlog fault, and none may become due while writes are rejected.
             store.want_checkpoint();
         }
     }
 
-    fn look_at_disk(&self, disk: &mut SlowDisk) {
+    fn check_disk(&self, disk: &mut SlowDisk) {
         let writes = &self.metrics.storage.commit_duration;
         let took = disk.measure(writes.get_sample_sum(), writes.get_sample_count());
         self.fitness.set_log_write(took);
-        let is_other = yields(self.node, self.heard());
+        let is_other = yields(self.node, self.peer_conditions());
         let others = self
-            .heard()
+            .peer_conditions()
             .map(|(_, other)| Duration::from_micros(other.log_write_us.into()));
-        let is_slow = disk.look(others.collect());
+        let is_slow = disk.check(others.collect());
         self.fitness.set(Fault::SlowDisk, is_slow && !is_other);
     }
 
     /// Returns the condition of each node with a recent heartbeat.
-    fn heard(&self) -> impl Iterator<Item = (NodeId, Condition)> {
+    fn peer_conditions(&self) -> impl Iterator<Item = (NodeId, Condition)> {
         let heartbeats = self.heartbeats.borrow();
         let fresh = heartbeats
             .iter()
@@ -132,7 +132,7 @@ impl StepAside {
             .map(|record| record.state)
     }
 
-    fn tell(&self, why: Option<&str>) {
+    fn log_status(&self, why: Option<&str>) {
         let node = self.node.0;
         match why {
             // A check can coincide with a shutdown, which is logged elsewhere and is no fault.
@@ -148,7 +148,9 @@ impl StepAside {
 
     /// Returns the joined nodes that have a recent heartbeat and report no fault.
     fn others(&self) -> BTreeSet<NodeId> {
-        let fit = self.heard().filter(|(_, condition)| condition.faults == 0);
+        let fit = self
+            .peer_conditions()
+            .filter(|(_, condition)| condition.faults == 0);
         fit.map(|(node, _)| node)
             .filter(|node| self.state_of(*node) == Some(NodeState::Joined))
             .collect()
@@ -198,7 +200,7 @@ impl Successors {
     /// because any other would serve no request until it has. If none confirms that, it still chooses one,
     /// because this node may be unable to serve the group itself.
     async fn choose(&self, raft: &Raft) -> Option<ReplicaId> {
-        let status = told(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
+        let status = await_status(Some(raft.metrics()), Instant::now() + STATUS_TIMEOUT).await?;
         let (group, index) = (raft.group(), status.commit);
         let candidates = successors(group, &status, &self.nodes);
         if candidates.len() > 1 {

@@ -52,7 +52,7 @@ impl Gatherer {
             .iter()
             .map(|record| (record.member.node.0, self.node_of(record)))
             .collect();
-        self.doubt_deaths(&mut nodes).await;
+        self.downgrade_dead_to_silent(&mut nodes).await;
         let mut cluster_state = compose(nodes, overview.meta.as_ref(), &map, placement);
         cluster_state.dead_after = self.dead_after.as_secs();
         cluster_state.split_bytes = self.split_bytes;
@@ -118,7 +118,7 @@ impl Gatherer {
 
     /// Changes a dead node's health to silent if another node still has a link to it, because then only this
     /// node cannot reach it.
-    async fn doubt_deaths(&self, nodes: &mut BTreeMap<u64, Node>) {
+    async fn downgrade_dead_to_silent(&self, nodes: &mut BTreeMap<u64, Node>) {
         let dead = |node: &Node| node.health == Health::Dead && node.state.serves();
         let Some(transport) = self.transport.upgrade() else {
             return;

@@ -61,16 +61,16 @@ pub fn run_dev(
     {
         return cluster.stop().and(Err(failure));
     }
-    say(&welcome(&options, &nodes, cluster.ranges(), started.elapsed()));
+    print_text(&welcome(&options, &nodes, cluster.ranges(), started.elapsed()));
     cluster
         .nodes
         .iter()
-        .for_each(|node| node.watch_port(signals.teller()));
+        .for_each(|node| node.watch_port(signals.shutdown_sender()));
     let ended = match signals.next() {
         ProcessEvent::GiveUp(why) => Err(why),
         ProcessEvent::Stop | ProcessEvent::Reload => Ok(()),
     };
-    say(&format!(
+    print_text(&format!(
         "stopping; the data stays in {}\n",
         options.data_dir.display()
     ));
@@ -89,7 +89,7 @@ fn room_for_clients(options: &DevOptions) -> usize {
 }
 
 /// Writes `text` to stdout. Ignores errors, so that the cluster keeps running if stdout is closed.
-fn say(text: &str) {
+fn print_text(text: &str) {
     let mut stdout = io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
 }

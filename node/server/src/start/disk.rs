@@ -40,8 +40,8 @@ pub(crate) fn open(plan: &Plan, metrics: &Arc<Metrics>) -> Result<Opened, Failur
             storage.commit_batches.observe(sample.batches as f64);
             storage.commit_bytes.inc_by(sample.bytes as u64);
         })),
-        on_space: Some(Arc::new(move |space| tell_space(node, space))),
-        on_scrub: Some(Arc::new(move |scrubbed| tell_scrub(node, scrubbed))),
+        on_space: Some(Arc::new(move |space| log_space(node, space))),
+        on_scrub: Some(Arc::new(move |scrubbed| log_scrub(node, scrubbed))),
         fatal: log::exit,
         ..plan.store.clone()
     };
@@ -101,7 +101,7 @@ fn refused_log(directory: &Path, message: String, error: &io::Error) -> Failure 
     failure
 }
 
-fn tell_space(node: u64, space: Space) {
+fn log_space(node: u64, space: Space) {
     match space {
         Space::Ample => tracing::info!(node, "there is enough disk space again"),
         Space::Short => tracing::warn!(
@@ -120,7 +120,7 @@ fn tell_space(node: u64, space: Space) {
     }
 }
 
-fn tell_scrub(node: u64, scrubbed: Scrubbed) {
+fn log_scrub(node: u64, scrubbed: Scrubbed) {
     match scrubbed {
         Scrubbed::Pass { bytes, took } => tracing::info!(
             node,

@@ -54,7 +54,7 @@ fn follow(
 }
 
 #[test]
-fn the_step_that_takes_long_is_told_and_nothing_after_the_end() {
+fn a_slow_step_is_reported_and_nothing_after_the_end() {
     let (steps, taken) = channel();
     steps.send("second").unwrap();
     let (mut steps, mut told) = (Some(steps), Vec::new());

@@ -82,13 +82,13 @@ mod tests {
     const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
-    fn it_runs_what_is_spawned_and_drops_it_when_it_stops() {
+    fn a_runtime_runs_its_tasks_and_drops_them_when_it_stops() {
         runs_and_drops_tasks(Runtime::start("runtime-test").expect("a thread"));
         runs_and_drops_tasks(Runtime::start_pool("runtime-test", 3).expect("threads"));
     }
 
     #[test]
-    fn its_threads_run_at_the_same_time() {
+    fn the_threads_of_a_pool_run_concurrently() {
         let runtime = Runtime::start_pool("runtime-test", 3).expect("threads");
         let (barrier, (passed, passes)) = (Arc::new(std::sync::Barrier::new(3)), mpsc::channel());
         for _ in 0..3 {

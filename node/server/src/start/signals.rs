@@ -47,7 +47,7 @@ impl Signals {
             .build()
             .map_err(failed)?;
         let entered = runtime.enter();
-        let incoming = Incoming::new(reloads).map_err(failed)?;
+        let incoming = SignalStreams::new(reloads).map_err(failed)?;
         drop(entered);
         let (tell, wishes) = channel();
         let signals = Signals {
@@ -62,7 +62,7 @@ impl Signals {
     }
 
     /// Returns a sender with which the node's tasks can request a shutdown.
-    pub(crate) fn teller(&self) -> Sender<ProcessEvent> {
+    pub(crate) fn shutdown_sender(&self) -> Sender<ProcessEvent> {
         self.tell.clone()
     }
 
@@ -91,16 +91,16 @@ impl Signals {
     }
 }
 
-struct Incoming {
+struct SignalStreams {
     interrupt: Signal,
     terminate: Signal,
     hangup: Option<Signal>,
 }
 
-impl Incoming {
-    fn new(reloads: bool) -> io::Result<Incoming> {
+impl SignalStreams {
+    fn new(reloads: bool) -> io::Result<SignalStreams> {
         let hangup = reloads.then(|| signal(SignalKind::hangup())).transpose()?;
-        Ok(Incoming {
+        Ok(SignalStreams {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hangup,
@@ -122,12 +122,12 @@ impl Incoming {
     }
 }
 
-async fn relay(mut incoming: Incoming, tell: Sender<ProcessEvent>) {
+async fn relay(mut incoming: SignalStreams, tell: Sender<ProcessEvent>) {
     let mut stopping = false;
     loop {
         let event = incoming.next().await;
         if matches!(event, ProcessEvent::Stop) && std::mem::replace(&mut stopping, true) {
-            log::say("flotilla: stopped immediately; no acknowledged write is lost");
+            log::print_after_log("flotilla: stopped immediately; no acknowledged write is lost");
             std::process::exit(i32::from(Code::Interrupted as u8));
         }
         // The main thread may have dropped the receiver already.

@@ -121,7 +121,7 @@ impl Client {
 }
 
 #[test]
-fn what_one_node_takes_every_node_answers_and_a_restart_finds() {
+fn writes_are_visible_on_every_node_and_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let options = options(directory.path());
     let cluster = started(&options);

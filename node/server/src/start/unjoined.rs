@@ -149,7 +149,7 @@ impl Callers {
     }
 
     /// Returns the advice to show in `/readyz` and to Redis clients.
-    fn what_to_do(&self) -> String {
+    fn advice(&self) -> String {
         self.objection().unwrap_or_else(|| WHAT_TO_DO.to_owned())
     }
 }
@@ -212,7 +212,7 @@ fn listen(
     runtime: &Handle,
 ) -> Result<Arc<Transport>, Failure> {
     let door = Arc::new(ClientHandler {
-        beginner: Arc::new(Beginner {
+        beginner: Arc::new(ClusterCreator {
             founding: Founding::of(&plan.options),
             cluster_file: cluster_file.clone(),
             joins,
@@ -244,12 +244,12 @@ fn listen(
 /// Answers native clients until the node belongs to a cluster. Nodes cannot connect during that time, except
 /// as clients.
 struct ClientHandler {
-    beginner: Arc<Beginner>,
+    beginner: Arc<ClusterCreator>,
     runtime: Handle,
 }
 
 /// Creates a cluster in response to `flotilla init`.
-struct Beginner {
+struct ClusterCreator {
     founding: Founding,
     cluster_file: Arc<ClusterFile>,
     joins: Joins,
@@ -259,7 +259,7 @@ struct Beginner {
     campaigning: tokio::sync::Mutex<()>,
 }
 
-impl Beginner {
+impl ClusterCreator {
     /// Founds a cluster, unless this node joins one within `timeout` or belonged to one before.
     async fn begin(&self, timeout: Duration) -> Response<'static> {
         let has_joined = async {
@@ -391,7 +391,7 @@ fn serve(
     let check = Check {
         kind: Kind::Ready,
         name: "cluster",
-        ask: Box::new(move || Err(asked.what_to_do())),
+        ask: Box::new(move || Err(asked.advice())),
     };
     let pages = Pages {
         health: Arc::new(Health::new(metrics.clone(), vec![check])),
@@ -428,7 +428,7 @@ async fn turn_all_away(listener: tokio::net::TcpListener, tls: Option<Arc<Accept
             tokio::time::sleep(LOOK).await;
             continue;
         };
-        let (tls, why) = (tls.clone(), callers.what_to_do());
+        let (tls, why) = (tls.clone(), callers.advice());
         let answer = async move {
             match tls {
                 Some(acceptor) => turn_away(acceptor.accept(socket).await?, &why).await,

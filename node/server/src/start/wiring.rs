@@ -9,7 +9,7 @@ use crate::cluster::fitness::Fitness;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::{Heartbeater, Heartbeats};
 use crate::cluster::usage::{Notes, UsageSource};
-use crate::meta_client::{Due, Ids};
+use crate::meta_client::{DueGroups, Ids};
 use crate::start::plan::Plan;
 use crate::start::ports::transport_failure;
 use crate::start::runtime::Runtime;
@@ -22,7 +22,7 @@ use flotilla_kv::feature_level::ACCESS_LEVEL;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{LastBackup, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Expiries, Loads, Machine, Watch};
-use flotilla_request::requests::{Call, CallFailed, LevelCheck, Push, Requests, Wiring, WorkerOf};
+use flotilla_request::requests::{Call, CallFailure, LevelCheck, Push, Requests, Wiring, WorkerOf};
 use flotilla_request::view::View;
 use flotilla_resp::RespCounters;
 use flotilla_service::slow::SlowLog;
@@ -62,9 +62,9 @@ pub(super) struct Core {
     /// The UUID of the state file.
     pub(super) file: u128,
     /// The ranges whose changes must be reported to the meta group.
-    pub(super) due: Arc<Due>,
+    pub(super) due: Arc<DueGroups>,
     /// The ranges that must be checked for missing replicas.
-    pub(super) lacking: Arc<Due>,
+    pub(super) lacking: Arc<DueGroups>,
     pub(super) view: View,
     pub(super) turns: Arc<Turns>,
     pub(super) host: Host,
@@ -160,7 +160,7 @@ impl ClusterInfo {
 }
 
 /// The handlers for incoming network traffic.
-struct Incoming {
+struct NetworkSinks {
     intake: Intake,
     calls: Arc<sinks::Calls>,
     clients: Arc<sinks::Clients>,
@@ -168,9 +168,9 @@ struct Incoming {
     rival: Arc<OnceLock<NodeId>>,
 }
 
-impl Incoming {
-    fn new(intake: &Intake, cluster_info: &ClusterInfo, users: &Arc<LocalTable>) -> Incoming {
-        Incoming {
+impl NetworkSinks {
+    fn new(intake: &Intake, cluster_info: &ClusterInfo, users: &Arc<LocalTable>) -> NetworkSinks {
+        NetworkSinks {
             intake: intake.clone(),
             calls: Arc::new(sinks::Calls::new(users.clone())),
             clients: Arc::new(sinks::Clients::new(users.guard.clone())),
@@ -227,7 +227,7 @@ impl Core {
         let intake = Intake::new(workers, InboxLimits::default());
         let (cluster_info, view) = (ClusterInfo::default(), View::default());
         let users = open_users(&plan.options, &opened, &cluster_file);
-        let incoming = Incoming::new(&intake, &cluster_info, &users);
+        let incoming = NetworkSinks::new(&intake, &cluster_info, &users);
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
         let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
         let bootstrap = order_births(&view, &intake, bootstrap);
@@ -350,10 +350,10 @@ fn order_births(view: &View, intake: &Intake, bootstrap: Bootstrap) -> Bootstrap
 
 /// Returns two queues that each receive every range whose descriptor or leader changes. One is for reports to
 /// the meta group, and the other for checks for missing replicas.
-fn watch_changes(view: &View, audits: &Audits) -> [Arc<Due>; 2] {
-    let due = [(); 2].map(|()| Arc::new(Due::default()));
+fn watch_changes(view: &View, audits: &Audits) -> [Arc<DueGroups>; 2] {
+    let due = [(); 2].map(|()| Arc::new(DueGroups::default()));
     let notes = due.clone();
-    view.tell(move |group, _| notes.iter().for_each(|due| due.note(group)));
+    view.subscribe(move |group, _| notes.iter().for_each(|due| due.note(group)));
     audits.barred().keys().for_each(|group| view.end(*group));
     due
 }
@@ -484,13 +484,13 @@ fn caller(transport: &Arc<Transport>) -> Call {
     let transport = Arc::downgrade(transport);
     Arc::new(move |to, request, done| {
         let Some(transport) = transport.upgrade() else {
-            return done(Err(CallFailed::NoLink));
+            return done(Err(CallFailure::NoLink));
         };
         transport.call(to, request, |answered| {
             done(answered.map_err(|error| match error {
-                CallError::NotSent(NotSent::NoLink) => CallFailed::NoLink,
-                CallError::NotSent(NotSent::Full | NotSent::TooLong) => CallFailed::Full,
-                CallError::LinkLost => CallFailed::Lost,
+                CallError::NotSent(NotSent::NoLink) => CallFailure::NoLink,
+                CallError::NotSent(NotSent::Full | NotSent::TooLong) => CallFailure::Full,
+                CallError::LinkLost => CallFailure::Lost,
             }));
         });
     })

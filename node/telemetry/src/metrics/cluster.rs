@@ -43,7 +43,7 @@ pub struct Cluster {
 
 /// The metrics of this node's state, load and resource limits.
 #[derive(Debug)]
-pub struct Own {
+pub struct OwnMetrics {
     pub needing: Gauge,
     pub safe_to_stop: Gauge,
     pub state: [(NodeState, Gauge); STATES.len()],
@@ -61,7 +61,7 @@ pub struct Own {
     options: IntGaugeVec,
 }
 
-impl Own {
+impl OwnMetrics {
     /// Exports an option that was set explicitly as a series of `flotilla_option_info`.
     pub fn option(&self, name: &str, value: &str) {
         self.options.with_label_values(&[name, value]).set(1);
@@ -122,7 +122,7 @@ impl Maker<'_> {
         }
     }
 
-    pub(super) fn own(&self) -> Own {
+    pub(super) fn own(&self) -> OwnMetrics {
         let state = self.gauges(
             "flotilla_node_state",
             "1 for the current membership state of this node.",
@@ -139,7 +139,7 @@ impl Maker<'_> {
              from samples. `flotilla top` names them.",
             "what",
         );
-        Own {
+        OwnMetrics {
             needing: self.gauge(
                 "flotilla_ranges_needing_node",
                 "Number of ranges, including the meta group, that would lose their majority if this node \

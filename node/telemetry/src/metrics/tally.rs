@@ -102,7 +102,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn only_what_happened_since_counts() {
+    fn the_difference_of_two_tallies_counts_only_the_requests_between_them() {
         let metrics = Metrics::new(&Identity {
             cluster: "c".into(),
             node: 1,

@@ -126,7 +126,7 @@ fn a_rotated_file_is_replaced_and_a_stop_writes_the_repeats() {
 }
 
 #[test]
-fn a_full_disk_loses_lines_and_the_next_file_says_how_many() {
+fn a_full_disk_loses_lines_and_the_next_file_records_their_number() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     std::os::unix::fs::symlink("/dev/full", &path).unwrap();

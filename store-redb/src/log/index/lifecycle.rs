@@ -42,7 +42,7 @@ impl Lifecycle {
 
     /// Records `tombstone`. Returns `false` if the group's existing tombstone already forbids the same
     /// replicas.
-    pub(crate) fn bury(&mut self, tombstone: Tombstone) -> bool {
+    pub(crate) fn apply_tombstone(&mut self, tombstone: Tombstone) -> bool {
         let Tombstone { group, lowest } = tombstone;
         let is_news = self.tombstones.get(&group).is_none_or(|known| *known < lowest);
         if is_news {
@@ -81,14 +81,14 @@ impl LogIndex {
     /// and its completion.
     pub(crate) fn take_event(&mut self, event: Event, at: OpId) -> Option<(usize, Completion)> {
         match event {
-            Event::Born(born) => self.bear(&born, at),
+            Event::Born(born) => self.create_replica(&born, at),
             Event::Installed(installed) => return Some(self.install(&installed, at)),
-            Event::Removed(tombstone) => self.bury(tombstone),
+            Event::Removed(tombstone) => self.apply_tombstone(tombstone),
         }
         None
     }
 
-    fn bear(&mut self, born: &BirthEvent, at: OpId) {
+    fn create_replica(&mut self, born: &BirthEvent, at: OpId) {
         let birth = &born.birth;
         let group = birth.group;
         self.lifecycle.expected.remove(&group);
@@ -139,9 +139,9 @@ impl LogIndex {
         (installed.worker, completion)
     }
 
-    fn bury(&mut self, tombstone: Tombstone) {
+    fn apply_tombstone(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
-        if !self.lifecycle.bury(tombstone) {
+        if !self.lifecycle.apply_tombstone(tombstone) {
             return;
         }
         if self.groups.get(&group).is_some_and(|log| log.replica < lowest) {
@@ -209,7 +209,7 @@ impl LogIndex {
                 }
             }
             _ => match moved {
-                Some(moved) => self.bear_by_row(row, moved),
+                Some(moved) => self.create_from_row(row, moved),
                 None => return false,
             },
         }
@@ -219,7 +219,7 @@ impl LogIndex {
     /// Creates the log of a split's child from its frozen `row`, before the record of its creation is
     /// durable. The checkpoint must include the child's row, because the parent's row no longer maps the
     /// child's keys.
-    fn bear_by_row(&mut self, row: &GroupRow, places: &Arc<Places>) {
+    fn create_from_row(&mut self, row: &GroupRow, places: &Arc<Places>) {
         let mut log = GroupLog::of_row(row, Arc::clone(places), self.durable);
         if let Some(before) = self.groups.remove(&row.group) {
             log.succeed(&before);

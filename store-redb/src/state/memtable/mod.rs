@@ -85,7 +85,7 @@ pub(crate) struct Memtable {
 
 /// A memtable that was frozen for a checkpoint, and accepts no more writes.
 #[derive(Clone, Debug)]
-pub(crate) struct Frozen {
+pub(crate) struct FrozenMemtable {
     pub(crate) cut: CutId,
     pub(crate) table: Memtable,
 }
@@ -97,7 +97,7 @@ pub(crate) struct WorkerMemtables {
     pub(crate) places: FxHashMap<GroupId, Arc<Places>>,
     pub(crate) active: Memtable,
     /// The memtable that a checkpoint is storing. It is cleared under the same lock that replaces `version`.
-    pub(crate) frozen: Option<Arc<Frozen>>,
+    pub(crate) frozen: Option<Arc<FrozenMemtable>>,
     /// The version of the runs that this worker reads, or `None` once the store is closed.
     pub(crate) version: Option<Arc<Version>>,
     /// The ranges of deleted keys that scans can skip.
@@ -220,7 +220,7 @@ impl WorkerMemtables {
             cut.0
         );
         let table = std::mem::take(&mut self.active);
-        self.frozen = Some(Arc::new(Frozen { cut, table }));
+        self.frozen = Some(Arc::new(FrozenMemtable { cut, table }));
     }
 
     /// Merges the frozen memtable back into the active one, whose newer writes take precedence. Called when a

@@ -30,7 +30,7 @@ impl Answers {
         self.waiting.retain(|_, (at, _)| *at != node);
     }
 
-    pub(super) fn is_someone_waiting(&self) -> bool {
+    pub(super) fn has_open_requests(&self) -> bool {
         !self.waiting.is_empty()
     }
 

@@ -2,7 +2,7 @@
 //! membership in force holds it durably (Raft §5.3, §6). The check reads the disks themselves.
 
 use super::{Verdict, View, require};
-use crate::disk::Held;
+use crate::disk::LogContents;
 use multiraft::{EntryId, GroupId, GroupWrite, Membership, Payload, ReplicaId, RoleKind, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,5 +77,5 @@ fn holds(view: &View, membership: &Membership, group: GroupId, id: ReplicaId, to
     let held = view.durable(membership.nodes[&id], group, |log| {
         (log.replica == id).then(|| log.held(top.index))
     });
-    matches!(held.flatten(), Some(Held::Truncated)) || held.flatten() == Some(Held::Entry(top))
+    matches!(held.flatten(), Some(LogContents::Truncated)) || held.flatten() == Some(LogContents::Entry(top))
 }

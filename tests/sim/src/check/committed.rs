@@ -2,7 +2,7 @@
 //! a term holds every entry that was committed in an earlier term (Raft §5.4).
 
 use super::{Verdict, View, require, show};
-use crate::disk::Held;
+use crate::disk::LogContents;
 use multiraft::{Birth, EntryId, GroupId, GroupWrite, Index, NodeId, RoleKind, Status, Term};
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ const COMPLETENESS: &str = "I5 leader completeness";
 
 /// The committed log of each group, which all replicas must agree with.
 #[derive(Debug, Default)]
-pub(super) struct Committed {
-    logs: BTreeMap<GroupId, Vec<Agreed>>,
+pub(super) struct CommittedLogs {
+    logs: BTreeMap<GroupId, Vec<CommittedEntry>>,
     /// The index up to which each replica's commits were compared since it last started.
     known: BTreeMap<(NodeId, GroupId), Index>,
 }
 
 /// One committed entry.
 #[derive(Clone, Copy, Debug)]
-struct Agreed {
+struct CommittedEntry {
     id: EntryId,
     /// The term in which the entry was committed. A leader commits only through an entry of its own term.
     in_term: Term,
@@ -29,11 +29,11 @@ fn at(index: Index) -> usize {
     usize::try_from(index.0).expect("a short run")
 }
 
-impl Committed {
+impl CommittedLogs {
     /// If a split created the group, records the group's base entry as the first entry of its committed log.
-    pub(super) fn on_born(&mut self, birth: &Birth) {
+    pub(super) fn on_created(&mut self, birth: &Birth) {
         if birth.split.is_some() {
-            let begun = Agreed {
+            let begun = CommittedEntry {
                 id: birth.base,
                 in_term: birth.base.term,
             };
@@ -55,7 +55,7 @@ impl Committed {
             return Ok(None);
         }
         let agreed = self.logs.entry(group).or_default();
-        let held: Vec<(Index, Held)> = view
+        let held: Vec<(Index, LogContents)> = view
             .accepted(node, group, |log| {
                 let indexes = (known.0 + 1..=status.commit.0).map(Index);
                 indexes.map(|index| (index, log.held(index))).collect()
@@ -115,10 +115,10 @@ impl Committed {
             return Ok(());
         };
         let missing = view.accepted(node, group, |log| {
-            let lacks = |entry: &&Agreed| match log.held(entry.id.index) {
-                Held::Truncated => false,
-                Held::Entry(id) => id != entry.id,
-                Held::Absent => true,
+            let lacks = |entry: &&CommittedEntry| match log.held(entry.id.index) {
+                LogContents::Truncated => false,
+                LogContents::Entry(id) => id != entry.id,
+                LogContents::Absent => true,
             };
             agreed
                 .iter()
@@ -133,7 +133,7 @@ impl Committed {
         })
     }
 
-    pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
+    pub(super) fn on_destroyed(&mut self, node: NodeId, group: GroupId) {
         self.known.remove(&(node, group));
     }
 
@@ -142,17 +142,23 @@ impl Committed {
     }
 }
 
-fn compare(agreed: &mut Vec<Agreed>, node: NodeId, group: GroupId, index: Index, held: Held) -> Verdict {
+fn compare(
+    agreed: &mut Vec<CommittedEntry>,
+    node: NodeId,
+    group: GroupId,
+    index: Index,
+    held: LogContents,
+) -> Verdict {
     let expected = agreed.get(at(index) - 1).map(|entry| entry.id);
     match (held, expected) {
-        (Held::Truncated, Some(_)) => Ok(()),
-        (Held::Entry(id), None) if at(index) == agreed.len() + 1 => {
-            agreed.push(Agreed { id, in_term: id.term });
+        (LogContents::Truncated, Some(_)) => Ok(()),
+        (LogContents::Entry(id), None) if at(index) == agreed.len() + 1 => {
+            agreed.push(CommittedEntry { id, in_term: id.term });
             Ok(())
         }
-        (Held::Entry(id), Some(expected)) if id == expected => Ok(()),
+        (LogContents::Entry(id), Some(expected)) if id == expected => Ok(()),
         (held, expected) => require(false, NAME, || {
-            let (held, expected) = (show(Some(held)), expected.map(Held::Entry));
+            let (held, expected) = (show(Some(held)), expected.map(LogContents::Entry));
             format!(
                 "{node} {group}: takes {held} at {index} as committed, elsewhere it is {}",
                 show(expected)

@@ -8,9 +8,9 @@
 //! A read with a staleness bound must include everything that any replica had applied that long before the
 //! read reached its node, by the true clock.
 
-use super::{End, Finished, Verdict, require, show_list};
+use super::{End, FinishedRequest, Verdict, require, show_list};
 use crate::clock::Nanos;
-use crate::machine::{Applied, Heard, List, Seen};
+use crate::machine::{AppliedEntry, DecodedAnswer, List, ReportedList};
 use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ pub(crate) struct Call {
 
 /// A request that is not answered yet, and what it must see.
 #[derive(Debug)]
-struct Open {
+struct OpenRequest {
     call: Call,
     /// The length of the longest list that any client had seen when the request was made.
     floor: u64,
@@ -52,7 +52,7 @@ struct Open {
 
 /// The list of writes to one key, in the order in which all replicas applied them.
 #[derive(Debug)]
-struct Agreed {
+struct AgreedWrites {
     /// The list after each of its writes; the first is the empty one.
     prefixes: Vec<List>,
     /// The time at which each prefix first became the state of some replica.
@@ -61,9 +61,9 @@ struct Agreed {
     seen: u64,
 }
 
-impl Default for Agreed {
-    fn default() -> Agreed {
-        Agreed {
+impl Default for AgreedWrites {
+    fn default() -> AgreedWrites {
+        AgreedWrites {
             prefixes: vec![List::default()],
             since: vec![0],
             seen: 0,
@@ -71,7 +71,7 @@ impl Default for Agreed {
     }
 }
 
-impl Agreed {
+impl AgreedWrites {
     /// Returns the length that the list had at `time`.
     fn len_at(&self, time: Nanos) -> u64 {
         (self.since.partition_point(|since| *since <= time) as u64).saturating_sub(1)
@@ -81,8 +81,8 @@ impl Agreed {
 /// The history of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Linearizable {
-    keys: BTreeMap<u8, Agreed>,
-    open: BTreeMap<u64, Open>,
+    keys: BTreeMap<u8, AgreedWrites>,
+    open: BTreeMap<u64, OpenRequest>,
     /// The position of each applied write in its list.
     places: BTreeMap<u64, u64>,
     /// A write that was applied more than once.
@@ -95,7 +95,7 @@ pub(crate) struct Linearizable {
 
 impl Linearizable {
     /// Adds an entry to the agreed lists when the first replica applies it.
-    pub(super) fn on_applied(&mut self, now: Nanos, applied: &Applied) {
+    pub(super) fn on_applied(&mut self, now: Nanos, applied: &AppliedEntry) {
         let Some(command) = applied.command else {
             return;
         };
@@ -112,7 +112,8 @@ impl Linearizable {
     pub(super) fn on_called(&mut self, call: Call) {
         let floor = self.keys.get(&call.key).map_or(0, |agreed| agreed.seen);
         let arrived = 0;
-        self.open.insert(call.number, Open { call, floor, arrived });
+        self.open
+            .insert(call.number, OpenRequest { call, floor, arrived });
     }
 
     pub(super) fn on_arrived(&mut self, number: u64, now: Nanos) {
@@ -121,13 +122,13 @@ impl Linearizable {
         }
     }
 
-    pub(super) fn on_finished(&mut self, finished: &Finished) -> Verdict {
+    pub(super) fn on_finished(&mut self, finished: &FinishedRequest) -> Verdict {
         let Some(open) = self.open.remove(&finished.number) else {
             return Ok(()); // the client gave up, so it never learns the outcome
         };
         match finished.end {
-            End::Heard(Heard::Seen(list)) => self.on_answered(&open, list, finished),
-            End::Heard(Heard::Elsewhere) | End::Refused => {
+            End::Heard(DecodedAnswer::Seen(list)) => self.on_answered(&open, list, finished),
+            End::Heard(DecodedAnswer::Elsewhere) | End::Refused => {
                 self.refused.insert(open.call.number);
                 Ok(())
             }
@@ -135,7 +136,7 @@ impl Linearizable {
         }
     }
 
-    fn on_answered(&mut self, open: &Open, list: Seen, finished: &Finished) -> Verdict {
+    fn on_answered(&mut self, open: &OpenRequest, list: ReportedList, finished: &FinishedRequest) -> Verdict {
         let Call {
             number,
             group,

@@ -23,8 +23,8 @@ mod transactions;
 mod write_order;
 
 use super::clock::Nanos;
-use super::disk::{GroupLog, Held, Ledger};
-use super::machine::{Heard, List, Step};
+use super::disk::{GroupLog, Ledger, LogContents};
+use super::machine::{DecodedAnswer, List, Step};
 use super::report::Totals;
 use super::transactions::queues::QueueOperation;
 use bytes::Bytes;
@@ -118,7 +118,7 @@ impl View {
 
 /// A finished request, with the outcome that its client saw.
 #[derive(Clone, Debug)]
-pub(super) struct Finished {
+pub(super) struct FinishedRequest {
     pub(super) number: u64,
     pub(super) now: Nanos,
     pub(super) end: End,
@@ -127,7 +127,7 @@ pub(super) struct Finished {
 /// The outcome of a request as its client sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum End {
-    Heard(Heard),
+    Heard(DecodedAnswer),
     Refused,
     Unknown,
 }
@@ -140,7 +140,7 @@ pub(super) struct Checkers {
     election_safety: election_safety::ElectionSafety,
     log_matching: log_matching::LogMatching,
     positions: positions::Positions,
-    committed: committed::Committed,
+    committed: committed::CommittedLogs,
     commit_quorum: commit_quorum::CommitQuorum,
     state_machine: state_machine::StateMachineSafety,
     ranges: ranges::Ranges,
@@ -166,7 +166,7 @@ impl Checkers {
             election_safety: election_safety::ElectionSafety::default(),
             log_matching: log_matching::LogMatching::default(),
             positions: positions::Positions::default(),
-            committed: committed::Committed::default(),
+            committed: committed::CommittedLogs::default(),
             commit_quorum: commit_quorum::CommitQuorum::default(),
             state_machine: state_machine::StateMachineSafety::default(),
             ranges: ranges::Ranges::new(founded),
@@ -204,8 +204,8 @@ impl Checkers {
     }
 
     /// Returns `true` while a running process has an unanswered request.
-    pub(super) fn is_someone_waiting(&self) -> bool {
-        self.answers.is_someone_waiting()
+    pub(super) fn has_open_requests(&self) -> bool {
+        self.answers.has_open_requests()
     }
 
     /// Checks a write that a replica submitted to its disk. `after` is the entry that precedes the write's
@@ -267,9 +267,9 @@ impl Checkers {
     }
 
     /// Records that a replica was created on a node's disk.
-    pub(super) fn on_born(&mut self, node: NodeId, birth: &Birth) {
-        self.committed.on_born(birth);
-        self.ranges.on_born(node, birth);
+    pub(super) fn on_created(&mut self, node: NodeId, birth: &Birth) {
+        self.committed.on_created(birth);
+        self.ranges.on_created(node, birth);
     }
 
     /// Checks one step of a replica's state machine.
@@ -315,15 +315,15 @@ impl Checkers {
                 self.state_machine.on_installed(node, state)
             }
             Step::Forgotten(group) => {
-                self.on_buried(node, *group);
+                self.on_destroyed(node, *group);
                 Ok(())
             }
         }
     }
 
     /// Runs the checks that need all effects of a node's turn.
-    pub(super) fn on_looked(&mut self, node: NodeId) {
-        let verdict = self.ranges.on_looked(&self.view, node);
+    pub(super) fn after_turn(&mut self, node: NodeId) {
+        let verdict = self.ranges.after_turn(&self.view, node);
         self.keep(verdict);
     }
 
@@ -360,11 +360,11 @@ impl Checkers {
     }
 
     /// Forgets a destroyed replica, so that the group's next replica on this node starts afresh.
-    pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
-        self.state_machine.on_buried(node, group);
-        self.ranges.on_buried(node, group);
-        self.positions.on_buried(node, group);
-        self.committed.on_buried(node, group);
+    pub(super) fn on_destroyed(&mut self, node: NodeId, group: GroupId) {
+        self.state_machine.on_destroyed(node, group);
+        self.ranges.on_destroyed(node, group);
+        self.positions.on_destroyed(node, group);
+        self.committed.on_destroyed(node, group);
     }
 
     /// Forgets the volatile state of a node that crashed.
@@ -410,7 +410,7 @@ impl Checkers {
     }
 
     /// Checks the outcome that a client saw.
-    pub(super) fn on_finished(&mut self, finished: &Finished) {
+    pub(super) fn on_finished(&mut self, finished: &FinishedRequest) {
         let verdict = self.linearizable.on_finished(finished);
         self.keep(verdict);
     }
@@ -500,11 +500,11 @@ pub(super) use spans::{Backup, Contents, FEED_WHOLE, FENCE_HOLDS, NO_HISTORY_LEF
 pub(super) use transactions::NOTHING_LEFT;
 
 /// Formats the contents of a log position for a message.
-fn show(held: Option<Held>) -> String {
+fn show(held: Option<LogContents>) -> String {
     match held {
-        None | Some(Held::Absent) => "nothing".to_owned(),
-        Some(Held::Truncated) => "a truncated entry".to_owned(),
-        Some(Held::Entry(id)) => id.to_string(),
+        None | Some(LogContents::Absent) => "nothing".to_owned(),
+        Some(LogContents::Truncated) => "a truncated entry".to_owned(),
+        Some(LogContents::Entry(id)) => id.to_string(),
     }
 }
 

@@ -72,7 +72,7 @@ impl Positions {
         })
     }
 
-    pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
+    pub(super) fn on_destroyed(&mut self, node: NodeId, group: GroupId) {
         self.seen.remove(&(node, group));
         self.installing.remove(&(node, group));
     }

@@ -11,7 +11,7 @@
 
 use super::{Verdict, View, require};
 use crate::keys;
-use crate::machine::{Applied, Merging, State};
+use crate::machine::{AppliedEntry, MergeEffect, State};
 use flotilla_meta::descriptor::RangeDescriptor;
 use multiraft::{Birth, EntryId, GroupId, Index, NodeId, SplitChild};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ type Range = Arc<RangeDescriptor>;
 
 /// A group that a split made.
 #[derive(Debug, PartialEq, Eq)]
-struct Announced {
+struct AnnouncedChild {
     by: (GroupId, Index),
     range: Range,
 }
@@ -50,7 +50,7 @@ pub(super) struct Ranges {
     /// Replicas that a restart set back, with the index that they must reach again. Until then they may hold
     /// keys that they had handed to other ranges.
     thrown_back: BTreeMap<(NodeId, GroupId), Index>,
-    announced: BTreeMap<GroupId, Announced>,
+    announced: BTreeMap<GroupId, AnnouncedChild>,
     /// The neighbour that each frozen range is to merge into.
     frozen: BTreeMap<GroupId, GroupId>,
     /// Groups that were merged away, with the group that absorbed each.
@@ -63,7 +63,7 @@ pub(super) struct Ranges {
     merged: BTreeMap<GroupId, Index>,
     /// The number of merges that were abandoned.
     pub(super) thawed: u64,
-    /// The replicas created since the last call of `on_looked`.
+    /// The replicas created since the last call of `after_turn`.
     births: Vec<(NodeId, Birth)>,
     changed: bool,
 }
@@ -104,7 +104,7 @@ impl Ranges {
 
     /// Checks that a write takes effect in the range that owns its key. Called when the first replica applies
     /// the entry.
-    pub(super) fn on_applied(&self, applied: &Applied) -> Verdict {
+    pub(super) fn on_applied(&self, applied: &AppliedEntry) -> Verdict {
         let Some(command) = applied.command else {
             return Ok(());
         };
@@ -125,7 +125,7 @@ impl Ranges {
         let parent = ranges[0].group;
         self.advance(parent, id.index, &Arc::new(ranges[0].clone()));
         for range in &ranges[1..] {
-            let news = Announced {
+            let news = AnnouncedChild {
                 by: (parent, id.index),
                 range: Arc::new(range.clone()),
             };
@@ -145,14 +145,14 @@ impl Ranges {
         &mut self,
         node: NodeId,
         (group, id): (GroupId, EntryId),
-        step: &Merging,
+        step: &MergeEffect,
     ) -> Verdict {
         let known = self.merged.entry(group).or_default();
         if id.index <= *known {
             // The absorbed keys may have moved to other ranges since. This replica holds them until it
             // applies that change too.
             let latest = self.latest.get(&group).map_or(id.index, |latest| latest.0);
-            if let Merging::Absorbed(_) = step
+            if let MergeEffect::Absorbed(_) = step
                 && latest > id.index
             {
                 let until = self.thrown_back.entry((node, group)).or_default();
@@ -162,18 +162,18 @@ impl Ranges {
         }
         *known = id.index;
         match step {
-            Merging::Frozen(into) if !self.over.contains_key(&group) => {
+            MergeEffect::Frozen(into) if !self.over.contains_key(&group) => {
                 self.frozen.insert(group, *into);
             }
-            Merging::Frozen(_) => {}
-            Merging::Thawed => {
+            MergeEffect::Frozen(_) => {}
+            MergeEffect::Thawed => {
                 self.thawed += u64::from(self.frozen.remove(&group).is_some());
                 let over = self.over.get(&group);
                 return require(over.is_none(), OVER, || {
                     format!("{node}: {group} goes on by {id}, and {over:?} has its keys")
                 });
             }
-            Merging::Absorbed(range) => return self.absorb((group, id), range),
+            MergeEffect::Absorbed(range) => return self.absorb((group, id), range),
         }
         Ok(())
     }
@@ -264,12 +264,12 @@ impl Ranges {
     }
 
     /// Records that a replica was created.
-    pub(super) fn on_born(&mut self, node: NodeId, birth: &Birth) {
+    pub(super) fn on_created(&mut self, node: NodeId, birth: &Birth) {
         self.births.push((node, birth.clone()));
     }
 
     /// Runs the checks that need all effects of a node's turn.
-    pub(super) fn on_looked(&mut self, view: &View, node: NodeId) -> Verdict {
+    pub(super) fn after_turn(&mut self, view: &View, node: NodeId) -> Verdict {
         for (node, birth) in std::mem::take(&mut self.births) {
             self.check_birth(node, &birth)?;
             let workers = view.workers(node, birth.group);
@@ -289,7 +289,7 @@ impl Ranges {
             return Ok(());
         };
         let announced = self.announced.get(&birth.group);
-        let is_so = announced.is_some_and(|Announced { by, range }| {
+        let is_so = announced.is_some_and(|AnnouncedChild { by, range }| {
             *by == (split.parent, split.at)
                 && range.replica_on(node) == Some(birth.replica)
                 && range.replicas == birth.membership.nodes
@@ -335,7 +335,7 @@ impl Ranges {
         require(overlaps.is_none(), NODE, || format!("{node}: {overlaps:?}"))
     }
 
-    pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
+    pub(super) fn on_destroyed(&mut self, node: NodeId, group: GroupId) {
         let place = (node, group);
         self.held.remove(&place);
         self.applied.remove(&place);

@@ -2,7 +2,7 @@
 //! have the same state afterwards (Raft §5.4.3). A restart continues from a state that some entry produced.
 
 use super::{Verdict, require};
-use crate::machine::{Applied, Command, State};
+use crate::machine::{AppliedEntry, Command, State};
 use multiraft::{EntryId, GroupId, Index, NodeId, SplitChild};
 use std::collections::BTreeMap;
 
@@ -26,11 +26,11 @@ struct Step {
 
 impl StateMachineSafety {
     /// Returns `true` if no replica has applied this entry before.
-    pub(super) fn is_first(&self, applied: &Applied) -> bool {
+    pub(super) fn is_first(&self, applied: &AppliedEntry) -> bool {
         applied.id.index > self.last(applied.group)
     }
 
-    pub(super) fn on_applied(&mut self, node: NodeId, applied: &Applied) -> Verdict {
+    pub(super) fn on_applied(&mut self, node: NodeId, applied: &AppliedEntry) -> Verdict {
         let group = applied.group;
         let before = self
             .applied
@@ -108,7 +108,7 @@ impl StateMachineSafety {
     }
 
     /// Forgets a destroyed replica, so that another one can start on this node.
-    pub(super) fn on_buried(&mut self, node: NodeId, group: GroupId) {
+    pub(super) fn on_destroyed(&mut self, node: NodeId, group: GroupId) {
         self.applied.remove(&(node, group));
     }
 

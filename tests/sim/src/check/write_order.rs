@@ -3,7 +3,7 @@
 //! outcome may take effect at any later time.
 
 use super::{Call, Kind, Verdict, require};
-use crate::machine::Applied;
+use crate::machine::AppliedEntry;
 use multiraft::NodeId;
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const NAME: &str = "an abandoned write does not follow a later one";
 type Origin = ((NodeId, u64), u8);
 
 #[derive(Debug)]
-struct Routed {
+struct RoutedWrite {
     origin: Origin,
     /// The write's position among all routed writes.
     position: usize,
@@ -24,7 +24,7 @@ struct Routed {
 /// The writes that nodes have routed for clients.
 #[derive(Debug, Default)]
 pub(super) struct WriteOrder {
-    routed: BTreeMap<u64, Routed>,
+    routed: BTreeMap<u64, RoutedWrite>,
     /// The position and number of the latest write of each origin that has taken effect.
     latest: BTreeMap<Origin, (usize, u64)>,
 }
@@ -32,7 +32,7 @@ pub(super) struct WriteOrder {
 impl WriteOrder {
     pub(super) fn on_routed(&mut self, process: (NodeId, u64), call: Call) {
         if call.kind == Kind::Write {
-            let routed = Routed {
+            let routed = RoutedWrite {
                 origin: (process, call.key),
                 position: self.routed.len(),
                 abandoned: None,
@@ -49,7 +49,7 @@ impl WriteOrder {
     }
 
     /// Checks an entry that was applied for the first time on any node.
-    pub(super) fn on_applied(&mut self, applied: &Applied) -> Verdict {
+    pub(super) fn on_applied(&mut self, applied: &AppliedEntry) -> Verdict {
         let write = applied.command.map(|command| command.write);
         let Some((&number, routed)) = write.and_then(|write| self.routed.get_key_value(&write)) else {
             return Ok(());

@@ -30,7 +30,7 @@ pub(crate) struct GroupLog {
 
 /// The contents of a log at one index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Held {
+pub(crate) enum LogContents {
     /// The entry was removed by truncation.
     Truncated,
     /// The log holds this entry.
@@ -90,15 +90,15 @@ impl GroupLog {
     }
 
     /// Returns the log's contents at `index`.
-    pub(crate) fn held(&self, index: Index) -> Held {
+    pub(crate) fn held(&self, index: Index) -> LogContents {
         if index < self.truncated.index {
-            return Held::Truncated;
+            return LogContents::Truncated;
         }
         if index == self.truncated.index {
-            return Held::Entry(self.truncated);
+            return LogContents::Entry(self.truncated);
         }
         self.get(index)
-            .map_or(Held::Absent, |entry| Held::Entry(entry.id))
+            .map_or(LogContents::Absent, |entry| LogContents::Entry(entry.id))
     }
 
     fn get(&self, index: Index) -> Option<&Entry> {
@@ -132,7 +132,7 @@ impl GroupLog {
 
     /// Records that the durable state reflects the log up to `index`.
     pub(super) fn reflect(&mut self, index: Index) {
-        if let Held::Entry(id) = self.held(index)
+        if let LogContents::Entry(id) = self.held(index)
             && index > self.checkpointed.index
         {
             self.checkpointed = id;
@@ -212,7 +212,7 @@ fn changes(entries: &[Entry]) -> impl Iterator<Item = Index> + '_ {
 
 /// A batch as it was submitted.
 #[derive(Debug)]
-pub(crate) struct Noted {
+pub(crate) struct SubmittedBatch {
     pub(super) id: BatchId,
     pub(crate) births: Vec<Birth>,
     pub(crate) installs: Vec<Install>,
@@ -224,8 +224,8 @@ pub(crate) struct Noted {
 
 /// The storage requests that the worker made since the last call of `take_news`.
 #[derive(Debug, Default)]
-pub(crate) struct News {
-    pub(crate) batches: Vec<Arc<Noted>>,
+pub(crate) struct StorageRequests {
+    pub(crate) batches: Vec<Arc<SubmittedBatch>>,
     pub(crate) truncations: Vec<(GroupId, Index)>,
     /// The number of uninitialized replicas that were created.
     pub(crate) made: u64,
@@ -233,15 +233,15 @@ pub(crate) struct News {
 
 /// The contents of one worker's ledger.
 #[derive(Debug, Default)]
-pub(crate) struct Books {
+pub(crate) struct LedgerState {
     pub(crate) durable: BTreeMap<GroupId, GroupLog>,
     /// The logs as the replicas see them, with both durable and submitted writes.
     pub(crate) accepted: BTreeMap<GroupId, GroupLog>,
     /// The batches that are submitted but not durable, in order.
-    pub(super) pending: VecDeque<Arc<Noted>>,
+    pub(super) pending: VecDeque<Arc<SubmittedBatch>>,
     /// The ledger that holds the log of each group that has left this worker.
     relocated: BTreeMap<GroupId, Ledger>,
-    news: News,
+    news: StorageRequests,
     /// The disk's record count, by which peers detect a rollback: the number of batches that ever became
     /// durable, plus the number of starts.
     pub(crate) records: u64,
@@ -249,21 +249,21 @@ pub(crate) struct Books {
 
 /// A shared handle to one worker's ledger.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ledger(Arc<Mutex<Books>>);
+pub(crate) struct Ledger(Arc<Mutex<LedgerState>>);
 
 impl Ledger {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Books> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LedgerState> {
         self.0.lock().expect("one thread runs the world")
     }
 
     /// Returns a new ledger that holds only the durable state.
     pub(crate) fn copy(&self) -> Ledger {
         let books = self.lock();
-        Ledger(Arc::new(Mutex::new(Books {
+        Ledger(Arc::new(Mutex::new(LedgerState {
             durable: books.durable.clone(),
             accepted: books.durable.clone(),
             records: books.records,
-            ..Books::default()
+            ..LedgerState::default()
         })))
     }
 
@@ -303,14 +303,14 @@ impl Ledger {
     }
 }
 
-impl Books {
+impl LedgerState {
     /// Returns the storage requests since the last call.
-    pub(crate) fn take_news(&mut self) -> News {
+    pub(crate) fn take_news(&mut self) -> StorageRequests {
         std::mem::take(&mut self.news)
     }
 
     /// Drops the replicas that the worker removed from `accepted`, after its writes were checked.
-    pub(crate) fn settle(&mut self, news: &News) {
+    pub(crate) fn settle(&mut self, news: &StorageRequests) {
         for Tombstone { group, lowest } in news.batches.iter().flat_map(|batch| &batch.tombstones) {
             if self.accepted.get(group).is_some_and(|log| log.replica < *lowest) {
                 self.accepted.remove(group);
@@ -325,7 +325,7 @@ impl Books {
 
     /// Returns `true` if the creation of every replica is durable. A checkpoint may store a group's metadata
     /// only after that.
-    pub(super) fn are_all_born(&self) -> bool {
+    pub(super) fn are_all_created(&self) -> bool {
         let is_born = |(group, log): (&GroupId, &GroupLog)| {
             let durable = self.durable.get(group);
             durable.is_some_and(|durable| durable.replica == log.replica)
@@ -354,7 +354,7 @@ impl Books {
             log.expect("births come first").install(install);
         }
         let after = batch.writes.iter().map(|write| self.accept(write)).collect();
-        let noted = Arc::new(Noted {
+        let noted = Arc::new(SubmittedBatch {
             id: batch.id,
             births: batch.births.clone(),
             installs: batch.installs.clone(),
@@ -372,15 +372,15 @@ impl Books {
         let first = write.entries.first();
         let first = first.map_or(log.last().index.next(), |entry| entry.id.index);
         let after = match log.held(first.previous()) {
-            Held::Entry(id) => id,
-            Held::Truncated | Held::Absent => EntryId::ZERO,
+            LogContents::Entry(id) => id,
+            LogContents::Truncated | LogContents::Absent => EntryId::ZERO,
         };
         log.write(write);
         after
     }
 
     /// Makes the oldest batch durable. Returns it, and whether each of its installs took place.
-    pub(super) fn persist(&mut self) -> (Arc<Noted>, Vec<bool>) {
+    pub(super) fn persist(&mut self) -> (Arc<SubmittedBatch>, Vec<bool>) {
         let batch = self.pending.pop_front().expect("what is durable was submitted");
         self.records += 1;
         for birth in &batch.births {
@@ -429,7 +429,7 @@ impl Books {
     pub(super) fn crash(&mut self) {
         self.pending.clear();
         self.relocated.clear();
-        self.news = News::default();
+        self.news = StorageRequests::default();
         self.accepted = self.durable.clone();
     }
 
@@ -440,16 +440,20 @@ impl Books {
 
     /// Describes durable data that `found` lacks, whichever worker hosts the group after the restart.
     /// `pending` holds the batches of all workers that were not durable.
-    fn missing(&self, found: &BTreeMap<GroupId, &GroupLog>, pending: &[Arc<Noted>]) -> Option<String> {
+    fn missing(
+        &self,
+        found: &BTreeMap<GroupId, &GroupLog>,
+        pending: &[Arc<SubmittedBatch>],
+    ) -> Option<String> {
         let mut logs = self.durable.iter();
-        logs.find_map(|(group, log)| Books::lacks(*group, log, found.get(group).copied(), pending))
+        logs.find_map(|(group, log)| LedgerState::lacks(*group, log, found.get(group).copied(), pending))
     }
 
     fn lacks(
         group: GroupId,
         before: &GroupLog,
         now: Option<&GroupLog>,
-        pending: &[Arc<Noted>],
+        pending: &[Arc<SubmittedBatch>],
     ) -> Option<String> {
         let pending = || pending.iter();
         let Some(now) = now.filter(|now| now.replica == before.replica) else {
@@ -476,7 +480,8 @@ impl Books {
         let certain = before.entries.iter().map(|entry| entry.id);
         let certain = certain.take_while(|id| replaced.is_none_or(|first| id.index < first));
         let mut lost = certain.filter(|id| {
-            !matches!(now.held(id.index), Held::Truncated) && now.held(id.index) != Held::Entry(*id)
+            !matches!(now.held(id.index), LogContents::Truncated)
+                && now.held(id.index) != LogContents::Entry(*id)
         });
         lost.next()
             .map(|id| format!("{group}: {id} was durable, found is {:?}", now.held(id.index)))

@@ -9,11 +9,11 @@ mod model;
 mod node_file;
 mod tables;
 
-pub(super) use ledger::{GroupLog, Held, Ledger};
+pub(super) use ledger::{GroupLog, Ledger, LogContents};
 pub(super) use model::Model;
 pub(super) use node_file::{NodeFile, Sizes};
 
-use super::machine::Played;
+use super::machine::ObservableMachine;
 use bytes::Bytes;
 use flotilla_history::rng::Rng;
 use flotilla_request::view::View;
@@ -47,7 +47,7 @@ pub(super) enum Work {
 /// A node's disk with the store on it. Survives its processes.
 pub(super) trait Medium: fmt::Debug {
     /// Opens the surviving data for a new process with `workers` workers.
-    fn open(&mut self, workers: usize, sizes: Sizes) -> Found;
+    fn open(&mut self, workers: usize, sizes: Sizes) -> RecoveredState;
     /// Returns a copy of the disk as a power cut would leave it now. The copy uses `ledgers`.
     fn copy(&self, ledgers: &[Ledger], rng: &mut Rng) -> Box<dyn Medium>;
     /// Interrupts all work in progress. If `survivors` is true, some of that work may still reach the disk.
@@ -59,7 +59,7 @@ pub(super) trait Medium: fmt::Debug {
     fn end(&mut self, worker: usize, step: Work) -> bool;
     /// Returns the next completion and its worker. The ledger holds a write as durable before its completion
     /// is returned, and holds no later write as durable.
-    fn tell(&mut self) -> Option<(usize, Completion)>;
+    fn next_completion(&mut self) -> Option<(usize, Completion)>;
     /// Returns the statistics of the store's sorted runs, if it has any.
     fn run_stats(&self) -> Option<store_redb::RunStats> {
         None
@@ -67,7 +67,7 @@ pub(super) trait Medium: fmt::Debug {
 }
 
 /// The state that a start recovered from the disk.
-pub(super) struct Found {
+pub(super) struct RecoveredState {
     /// The recovered state of each worker.
     pub(super) parts: Vec<Part>,
     /// The staging area for incoming snapshots.
@@ -82,7 +82,7 @@ pub(super) struct Found {
 pub(super) struct Part {
     pub(super) restored: Vec<RestoredGroup>,
     pub(super) storage: Box<dyn RaftStorage>,
-    pub(super) machine: Box<dyn Played>,
+    pub(super) machine: Box<dyn ObservableMachine>,
 }
 
 /// A worker's handle to its node's disk. It records every request in the ledger.
@@ -156,7 +156,7 @@ impl RaftStorage for Log {
     }
 
     fn snapshot(&mut self, group: GroupId) -> Box<dyn SnapshotReader> {
-        Box::new(Crumbs {
+        Box::new(PieceSplitter {
             whole: self.storage.snapshot(group),
             rest: Bytes::new(),
         })
@@ -164,12 +164,12 @@ impl RaftStorage for Log {
 }
 
 /// Cuts a snapshot's pieces into smaller ones.
-struct Crumbs {
+struct PieceSplitter {
     whole: Box<dyn SnapshotReader>,
     rest: Bytes,
 }
 
-impl SnapshotReader for Crumbs {
+impl SnapshotReader for PieceSplitter {
     fn open(&mut self) -> Result<SnapshotHead, String> {
         self.whole.open()
     }

@@ -5,9 +5,9 @@
 
 use super::super::bugs::Bug;
 use super::super::machine::Lists;
-use super::ledger::{Books, Held, Ledger};
+use super::ledger::{Ledger, LedgerState, LogContents};
 use super::tables::{GroupState, Image, Staging, Tables};
-use super::{Found, Medium, Part, Sizes, Work};
+use super::{Medium, Part, RecoveredState, Sizes, Work};
 use bytes::Bytes;
 use flotilla_history::rng::Rng;
 use multiraft::{
@@ -37,7 +37,7 @@ impl Model {
 
 impl Medium for Model {
     /// Opens the model. The number of workers must never change.
-    fn open(&mut self, workers: usize, sizes: Sizes) -> Found {
+    fn open(&mut self, workers: usize, sizes: Sizes) -> RecoveredState {
         assert_eq!(workers, self.lanes.len(), "each has a lane");
         self.staging = Staging::default();
         let parts = self.lanes.iter().map(|lane| {
@@ -51,7 +51,7 @@ impl Medium for Model {
                 machine: Box::new(Lists::new(Box::new(tables), contents.bug)),
             }
         });
-        Found {
+        RecoveredState {
             parts: parts.collect(),
             staging: Arc::new(self.staging.clone()),
             missing: None,
@@ -88,15 +88,15 @@ impl Medium for Model {
         true
     }
 
-    fn tell(&mut self) -> Option<(usize, Completion)> {
+    fn next_completion(&mut self) -> Option<(usize, Completion)> {
         let mut lanes = self.lanes.iter().enumerate();
-        lanes.find_map(|(worker, lane)| Some((worker, lane.lock().tell()?)))
+        lanes.find_map(|(worker, lane)| Some((worker, lane.lock().next_completion()?)))
     }
 }
 
 /// A batch in flight, with the completion that its worker will receive.
 #[derive(Debug)]
-struct Waiting {
+struct PendingBatch {
     /// The completion, or `None` if a seeded bug has already reported it.
     told: Option<Completion>,
     has_votes: bool,
@@ -131,7 +131,7 @@ struct Contents {
     tombstones: BTreeMap<GroupId, ReplicaId>,
     rows: BTreeMap<GroupId, Row>,
     /// The batches that are submitted but not durable, in order.
-    pending: VecDeque<Waiting>,
+    pending: VecDeque<PendingBatch>,
     /// The number of pending batches that the running sync covers.
     syncing: usize,
     /// The number of pending batches that are durable but not yet recorded so in the ledger.
@@ -230,7 +230,7 @@ impl Contents {
         books.crash();
     }
 
-    fn break_durable(&self, books: &mut Books) {
+    fn break_durable(&self, books: &mut LedgerState) {
         for log in books.durable.values_mut() {
             match self.bug {
                 Some(Bug::DiskForgetsVotes) => log.hard_state.vote = None,
@@ -312,7 +312,7 @@ impl Contents {
         }
     }
 
-    fn tell(&mut self) -> Option<Completion> {
+    fn next_completion(&mut self) -> Option<Completion> {
         while self.told.is_empty() && self.synced > 0 {
             self.synced -= 1;
             self.persist();
@@ -352,12 +352,12 @@ impl Contents {
         batch
             .tombstones
             .iter()
-            .for_each(|tombstone| self.bury(*tombstone));
+            .for_each(|tombstone| self.apply_tombstone(*tombstone));
         let waiting = self.pending.pop_front().expect("the books and the disk agree");
         self.told.extend(waiting.told);
     }
 
-    fn bury(&mut self, tombstone: Tombstone) {
+    fn apply_tombstone(&mut self, tombstone: Tombstone) {
         let Tombstone { group, lowest } = tombstone;
         let known = self.tombstones.entry(group).or_insert(lowest);
         *known = lowest.max(*known);
@@ -436,7 +436,7 @@ impl RaftStorage for Lane {
         let mut contents = self.lock();
         let entries = batch.writes.iter().flat_map(|write| &write.entries);
         contents.bytes += entries.map(|entry| entry.cost() as u64).sum::<u64>();
-        contents.pending.push_back(Waiting {
+        contents.pending.push_back(PendingBatch {
             has_votes: batch.writes.iter().any(|write| write.hard_state.is_some()),
             has_installs: !batch.installs.is_empty(),
             told: Some(Completion::Durable {
@@ -467,7 +467,7 @@ impl RaftStorage for Lane {
     fn cut_wanted(&mut self) -> Option<CutId> {
         let mut contents = self.lock();
         let is_due = contents.is_wanted || contents.bytes > contents.checkpoint_bytes;
-        if !is_due || contents.checkpoint.is_some() || !contents.ledger.lock().are_all_born() {
+        if !is_due || contents.checkpoint.is_some() || !contents.ledger.lock().are_all_created() {
             return None;
         }
         contents.is_wanted = false;
@@ -524,11 +524,11 @@ fn installed(install: &Install, is_installed: bool) -> Completion {
 
 /// Makes a checkpoint name, for each group, the entry before the last one that its state reflects
 /// (`Bug::CheckpointRunsAhead`).
-fn claim_less(rows: &mut [GroupRow], books: &Books, image: &mut Image) {
+fn claim_less(rows: &mut [GroupRow], books: &LedgerState, image: &mut Image) {
     for row in rows {
         let log = books.durable.get(&row.group);
         let before = log.map(|log| log.held(row.applied.index.previous()));
-        if let (Some(Held::Entry(id)), Some(state)) = (before, image.get_mut(&row.group)) {
+        if let (Some(LogContents::Entry(id)), Some(state)) = (before, image.get_mut(&row.group)) {
             row.applied = id;
             state.head.applied = id;
         }

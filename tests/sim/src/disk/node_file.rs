@@ -10,7 +10,7 @@
 use super::super::bugs::Bug;
 use super::super::product::Product;
 use super::ledger::Ledger;
-use super::{Found, Medium, Part, Work};
+use super::{Medium, Part, RecoveredState, Work};
 use flotilla_history::rng::Rng;
 use flotilla_request::view::View;
 use multiraft::{
@@ -60,18 +60,18 @@ pub(crate) struct NodeFile {
     bug: Option<Bug>,
     /// The ledgers, at least one for each worker.
     ledgers: Vec<Ledger>,
-    desk: Desk,
+    desk: StoreExchange,
     is_syncing: bool,
     is_checkpointing: bool,
     /// The number of loads whose completion is scheduled.
     loading: usize,
-    tidying: Tidying,
+    tidying: BackgroundWork,
     rng: Rng,
 }
 
 /// The state of the store's background work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tidying {
+enum BackgroundWork {
     Idle,
     Due,
     Scheduled,
@@ -79,7 +79,7 @@ enum Tidying {
 
 /// The shared record of the store's completions and the workers' requests.
 #[derive(Clone, Debug, Default)]
-struct Desk(Arc<Mutex<Notes>>);
+struct StoreExchange(Arc<Mutex<Notes>>);
 
 #[derive(Debug, Default)]
 struct Notes {
@@ -92,7 +92,7 @@ struct Notes {
     bytes: u64,
 }
 
-impl Desk {
+impl StoreExchange {
     fn lock(&self) -> MutexGuard<'_, Notes> {
         self.0.lock().expect("one thread runs the world")
     }
@@ -100,7 +100,7 @@ impl Desk {
 
 /// The sink through which the store reports completions to one worker.
 struct Sink {
-    desk: Desk,
+    desk: StoreExchange,
     worker: usize,
 }
 
@@ -131,11 +131,11 @@ impl NodeFile {
             sizes,
             bug,
             ledgers: ledgers.to_vec(),
-            desk: Desk::default(),
+            desk: StoreExchange::default(),
             is_syncing: false,
             is_checkpointing: false,
             loading: 0,
-            tidying: Tidying::Idle,
+            tidying: BackgroundWork::Idle,
             rng,
         }
     }
@@ -198,13 +198,13 @@ impl NodeFile {
 }
 
 impl Medium for NodeFile {
-    fn open(&mut self, workers: usize, sizes: Sizes) -> Found {
+    fn open(&mut self, workers: usize, sizes: Sizes) -> RecoveredState {
         (self.workers, self.sizes) = (workers, sizes);
         let (store, groups) = self.recover();
         if !groups.is_empty() && self.rng.chance(DOWNGRADES) {
             downgrade(&store);
         }
-        (self.loading, self.tidying) = (0, Tidying::Due);
+        (self.loading, self.tidying) = (0, BackgroundWork::Due);
         let sinks = (0..workers).map(|worker| {
             let desk = self.desk.clone();
             Arc::new(Sink { desk, worker }) as _
@@ -232,7 +232,7 @@ impl Medium for NodeFile {
         let parts = parts.collect();
         let staging = store.staging();
         self.store = Some(store);
-        Found {
+        RecoveredState {
             parts,
             staging,
             missing,
@@ -288,8 +288,8 @@ impl Medium for NodeFile {
         let waiting = self.store().loads_waiting();
         steps.extend((self.loading..waiting).map(|_| Work::Load));
         self.loading = waiting;
-        if self.tidying == Tidying::Due {
-            self.tidying = Tidying::Scheduled;
+        if self.tidying == BackgroundWork::Due {
+            self.tidying = BackgroundWork::Scheduled;
             steps.push(Work::Tidy);
         }
         steps
@@ -310,8 +310,8 @@ impl Medium for NodeFile {
                 self.desk.lock().frozen = 0;
                 let is_written = self.store().checkpoint_once();
                 assert!(is_written, "every worker froze");
-                if self.tidying == Tidying::Idle {
-                    self.tidying = Tidying::Due;
+                if self.tidying == BackgroundWork::Idle {
+                    self.tidying = BackgroundWork::Due;
                 }
                 true
             }
@@ -323,8 +323,8 @@ impl Medium for NodeFile {
             }
             Work::Tidy => {
                 self.tidying = match self.store().tidy_once() {
-                    true => Tidying::Due,
-                    false => Tidying::Idle,
+                    true => BackgroundWork::Due,
+                    false => BackgroundWork::Idle,
                 };
                 true
             }
@@ -335,7 +335,7 @@ impl Medium for NodeFile {
         Some(self.store().run_stats())
     }
 
-    fn tell(&mut self) -> Option<(usize, Completion)> {
+    fn next_completion(&mut self) -> Option<(usize, Completion)> {
         let (worker, completion) = self.desk.lock().told.pop_front()?;
         let mut books = self.ledgers[worker].lock();
         match &completion {
@@ -358,15 +358,15 @@ impl Medium for NodeFile {
 }
 
 /// Observes the calls to a disk, and keeps the state that a crash at a random one of them would have left.
-struct Cut(Arc<Mutex<Kept>>);
+struct Cut(Arc<Mutex<CrashImageState>>);
 
-struct Kept {
+struct CrashImageState {
     rng: Rng,
     seen: u64,
     remains: Option<Remains>,
 }
 
-impl Kept {
+impl CrashImageState {
     /// Considers the current moment as the time of the crash. Reservoir sampling gives every moment the same
     /// chance of being chosen.
     fn see(&mut self, remains: impl FnOnce() -> Remains) {
@@ -379,7 +379,7 @@ impl Kept {
 
 impl Cut {
     fn watch(disk: &SimDisk, rng: &mut Rng) -> Cut {
-        let kept = Arc::new(Mutex::new(Kept {
+        let kept = Arc::new(Mutex::new(CrashImageState {
             rng: Rng::new(rng.next()),
             seen: 0,
             remains: None,
@@ -403,7 +403,7 @@ impl Cut {
 /// A worker's log, which records the worker's requests for the world.
 struct StoredLog {
     log: WorkerStorage,
-    desk: Desk,
+    desk: StoreExchange,
     checkpoint_bytes: u64,
     bug: Option<Bug>,
 }

@@ -68,10 +68,10 @@ pub(super) type Image = BTreeMap<GroupId, GroupState>;
 /// A worker's rows in memory. They are shared by the state machine, which writes them, and the modelled disk,
 /// which checkpoints them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tables(Arc<Mutex<Written>>);
+pub(super) struct Tables(Arc<Mutex<TableState>>);
 
 #[derive(Debug, Default)]
-struct Written {
+struct TableState {
     groups: Image,
     frozen: BTreeMap<CutId, Image>,
     /// States that the disk has installed, but that the worker has not been notified of yet.
@@ -83,14 +83,14 @@ struct Written {
 impl Tables {
     /// Creates the tables from the rows of a checkpoint.
     pub(super) fn new(groups: Image, merges: bool) -> Tables {
-        Tables(Arc::new(Mutex::new(Written {
+        Tables(Arc::new(Mutex::new(TableState {
             groups,
             merges,
-            ..Written::default()
+            ..TableState::default()
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Written> {
+    fn lock(&self) -> MutexGuard<'_, TableState> {
         self.0.lock().expect("one thread runs the world")
     }
 
@@ -214,7 +214,7 @@ impl SnapshotWriter for Writer {
         let staging = StagingId(stages.last);
         stages.states.insert(staging, state);
         drop(stages);
-        Ok(Box::new(Kept {
+        Ok(Box::new(StagedCopy {
             staging: self.staging,
             name: Some(staging),
         }))
@@ -223,18 +223,18 @@ impl SnapshotWriter for Writer {
 
 /// A received snapshot that is staged, but has not been handed to a worker for installation yet.
 #[derive(Debug)]
-struct Kept {
+struct StagedCopy {
     staging: Staging,
     name: Option<StagingId>,
 }
 
-impl Staged for Kept {
+impl Staged for StagedCopy {
     fn hand_over(mut self: Box<Self>) -> StagingId {
         self.name.take().expect("handed over once")
     }
 }
 
-impl Drop for Kept {
+impl Drop for StagedCopy {
     fn drop(&mut self) {
         if let Some(name) = self.name {
             self.staging.lock().states.remove(&name);

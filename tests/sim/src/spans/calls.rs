@@ -5,7 +5,7 @@
 
 use super::tasks::Port;
 use crate::clock::{MS, Nanos};
-use crate::routing::Passing;
+use crate::routing::CallInTransit;
 use crate::world::World;
 use bytes::Bytes;
 use multiraft::{GroupId, NodeId};
@@ -23,7 +23,7 @@ const MOVE_DELAY: Nanos = 6 * MS;
 impl World {
     /// Returns the event that replaces the timely arrival of `request` at `to`, and its delay. Returns `None`
     /// unless the request is a call of a cut, and is drawn to be late or lost.
-    pub(crate) fn disturb_cut(&mut self, to: NodeId, request: &Bytes) -> Option<(Nanos, Passing)> {
+    pub(crate) fn disturb_cut(&mut self, to: NodeId, request: &Bytes) -> Option<(Nanos, CallInTransit)> {
         let is_exposed = self.is_faulty() && request.starts_with(&CALL_HEAD);
         let clients = self.spans.as_mut().filter(|_| is_exposed)?;
         let (rng, workload) = (&mut clients.rng, &clients.workload);
@@ -33,11 +33,11 @@ impl World {
         let (is_lost, is_late) = (rng.chance(workload.lost_calls), rng.chance(workload.late_calls));
         if is_evaded && self.ranges().iter().all(|group| self.leader(*group) != Some(to)) {
             self.spawn("a transfer", move |port| move_leader(port, to));
-            return Some((delay, Passing::Loss));
+            return Some((delay, CallInTransit::Loss));
         }
         match is_lost {
-            true => Some((delay, Passing::Loss)),
-            false => is_late.then(|| (delay, Passing::Request(request.clone()))),
+            true => Some((delay, CallInTransit::Loss)),
+            false => is_late.then(|| (delay, CallInTransit::Request(request.clone()))),
         }
     }
 

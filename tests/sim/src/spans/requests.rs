@@ -44,7 +44,7 @@ impl Port {
                     world.checkers.on_arrived(node, number, world.now);
                     let ticket = world.ticket(number);
                     send(world, node, ticket);
-                    world.keep_attended(node);
+                    world.ensure_request_check(node);
                     world.route(node);
                 })
                 .await

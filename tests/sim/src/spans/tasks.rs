@@ -6,7 +6,7 @@
 use super::Workload;
 use crate::bugs::Bug;
 use crate::clock::{Nanos, US};
-use crate::schedule::Happening;
+use crate::schedule::WorldEvent;
 use crate::world::World;
 use flotilla_history::rng::Rng;
 use multiraft::Outcome;
@@ -81,7 +81,7 @@ impl Port {
             world.span_clients().tasks.awaited.insert(number, id);
             world
                 .schedule
-                .push(world.now + timeout, Happening::Resume { number });
+                .push(world.now + timeout, WorldEvent::Resume { number });
             begin(world, number);
         })
         .await;

@@ -3,7 +3,7 @@
 use crate::bugs::Bug;
 use crate::clock::{MS, Nanos, SECOND};
 use crate::keys;
-use crate::options::{Every, Options};
+use crate::options::{Options, Recurrence};
 use flotilla_client::protocol::spans::KeySpan;
 use flotilla_history::rng::Rng;
 
@@ -88,7 +88,7 @@ impl Options {
     pub(crate) fn provoke_feeds(&mut self, seed: u64, bug: Bug) {
         let every = |gap| {
             let (gap, length) = (gap * MS, gap * MS);
-            Some(Every { gap, length })
+            Some(Recurrence { gap, length })
         };
         self.provoke_transactions(seed, bug);
         let mut workload = Workload {

@@ -6,16 +6,16 @@
 
 use super::dated::Gateway;
 use super::operation::{Operation, Results};
-use super::program::{Next, Program};
+use super::program::{Program, ProgramStep};
 use super::workload::Workload;
 use crate::bugs::Bug;
 use crate::clock::{MS, Nanos, NodeClock, US};
-use crate::schedule::Happening;
+use crate::schedule::WorldEvent;
 use crate::world::World;
 use flotilla_history::rng::Rng;
 use flotilla_history::serializable::{Fate, Transaction};
 use flotilla_kv::{Answer, Mark};
-use flotilla_service::{Kind, Request, Target, unheard};
+use flotilla_service::{Kind, Request, Target, discarding_ticket};
 use multiraft::{NodeId, Outcome, Refusal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) struct TransactionClients {
     /// The number of clients that run or pause. The others have stopped for a quiet phase of the run.
     active: u64,
     /// The unfinished operations, by ID.
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenOperation>,
     /// The ID of the operation of each request, by request number.
     requests: BTreeMap<u64, u64>,
     /// The start of the latest operation that wrote several keys and was answered.
@@ -60,7 +60,7 @@ pub(crate) struct TransactionClients {
 
 /// An unfinished operation.
 #[derive(Debug)]
-struct Open {
+struct OpenOperation {
     operation: Operation,
     mark: Option<Mark>,
     began: Nanos,
@@ -74,7 +74,7 @@ struct Open {
     latest: Option<(u64, NodeId)>,
 }
 
-impl Open {
+impl OpenOperation {
     /// Passes an answer to the operation's program. Returns `false` if there is none, or if it has taken effect.
     fn advance(&mut self, answer: &Answer) -> bool {
         let Operation::Queue(_, Some(program)) = &mut self.operation else {
@@ -112,7 +112,7 @@ impl TransactionClients {
     }
 
     /// Returns the operation of a request with its ID, unless it has finished or gone on to another request.
-    fn open_of(&mut self, number: u64) -> Option<(u64, &mut Open)> {
+    fn open_of(&mut self, number: u64) -> Option<(u64, &mut OpenOperation)> {
         let id = self.requests[&number];
         Some((id, self.open.get_mut(&id).filter(|open| number > open.fetched)?))
     }
@@ -125,7 +125,7 @@ impl World {
 
     fn later(&mut self, delay: Nanos, event: ClientEvent) {
         self.schedule
-            .push(self.now + delay, Happening::Transaction(event));
+            .push(self.now + delay, WorldEvent::Transaction(event));
     }
 
     /// Starts the transaction clients that are not active, if the run has any.
@@ -174,7 +174,7 @@ impl World {
         self.transcript.note(began, "begin", &[id], || {
             format!("operation {id} begins: {operation:?}, {mark:?}")
         });
-        let open = Open {
+        let open = OpenOperation {
             operation,
             mark,
             began,
@@ -233,7 +233,7 @@ impl World {
         } else {
             service.submit(request, ticket);
         }
-        self.keep_attended(node);
+        self.ensure_request_check(node);
         self.route(node);
     }
 
@@ -267,7 +267,13 @@ impl World {
     /// Sends the next request of a program, or ends it without an effect.
     fn continue_program(&mut self, id: u64) {
         match self.transacting().open[&id].operation {
-            Operation::Queue(_, Some(Program { next: Next::End, .. })) => self.end_operation(id, None),
+            Operation::Queue(
+                _,
+                Some(Program {
+                    next: ProgramStep::End,
+                    ..
+                }),
+            ) => self.end_operation(id, None),
             _ => self.send_copy(id),
         }
     }
@@ -284,10 +290,10 @@ impl World {
                     payload,
                     timeout,
                 },
-                unheard(),
+                discarding_ticket(),
             );
         }
-        self.keep_attended(node);
+        self.ensure_request_check(node);
     }
 
     /// Retries or ends an operation if the request with this number, which has failed, is its latest copy.
@@ -329,7 +335,7 @@ impl World {
         }
     }
 
-    fn record(&mut self, id: u64, open: &Open, results: Option<Results>) {
+    fn record(&mut self, id: u64, open: &OpenOperation, results: Option<Results>) {
         let (fate, count) = match results {
             Some(_) => (Fate::Committed, &mut self.totals.operations_answered),
             None if open.rejected == open.copies => (Fate::Rejected, &mut self.totals.operations_rejected),

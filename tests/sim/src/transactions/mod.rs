@@ -31,7 +31,7 @@ pub(super) use workload::{CopyRead, Workload};
 use super::bugs::Bug;
 use super::clock::{MS, Nanos, SECOND};
 use super::keys;
-use super::options::{DiskKind, Every, Options};
+use super::options::{DiskKind, Options, Recurrence};
 use super::world::World;
 use bytes::Bytes;
 use flotilla_history::rng::Rng;
@@ -51,7 +51,7 @@ impl Options {
     pub(super) fn provoke_transactions(&mut self, seed: u64, bug: Bug) {
         let every = |gap, length| {
             let (gap, length) = (gap * MS, length * MS);
-            Some(Every { gap, length })
+            Some(Recurrence { gap, length })
         };
         *self = Options::calm(seed);
         (self.nodes, self.founders, self.restless, self.groups) = (3, 3, 3, RANGES);

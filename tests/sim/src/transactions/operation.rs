@@ -7,7 +7,7 @@
 //! Every write shows the ID of its operation. An appended number is derived from the ID, and the amount of a
 //! transfer is the ID.
 
-use super::program::{Next, Program};
+use super::program::{Program, ProgramStep};
 use super::queues::{QueueOperation, numbers_in};
 use crate::keys;
 use bytes::Bytes;
@@ -206,7 +206,7 @@ impl Operation {
                 Operation::Queue(
                     _,
                     Some(Program {
-                        next: Next::Install(_, answer),
+                        next: ProgramStep::Install(_, answer),
                         ..
                     }),
                 ),
@@ -220,19 +220,19 @@ impl Operation {
 /// Returns the routing key and the encoding of the request that a program needs next.
 fn next_request(program: &Program) -> (Bytes, (Kind, Bytes)) {
     let (kind, payload, key) = match &program.next {
-        Next::Fetch(query) => (
+        ProgramStep::Fetch(query) => (
             Kind::Read,
             query,
             Query::decode(query).ok().and_then(|query| query.routing_key()),
         ),
-        Next::Install(command, _) => (
+        ProgramStep::Install(command, _) => (
             Kind::Write,
             command,
             Command::decode(command)
                 .ok()
                 .and_then(|command| command.routing_key()),
         ),
-        Next::End => panic!("a program that has ended sends no request"),
+        ProgramStep::End => panic!("a program that has ended sends no request"),
     };
     (
         payload.slice_ref(key.expect("a program names its keys")),

@@ -24,12 +24,12 @@ pub(super) struct Program {
     /// The answer to each encoded query.
     fetched: BTreeMap<Bytes, Answer>,
     /// The next step.
-    pub(super) next: Next,
+    pub(super) next: ProgramStep,
 }
 
 /// The step that a program needs next.
 #[derive(Clone, Debug)]
-pub(super) enum Next {
+pub(super) enum ProgramStep {
     /// This encoded query must be answered.
     Fetch(Bytes),
     /// This encoded command must be applied, and the program then has this answer.
@@ -51,7 +51,7 @@ impl Program {
             command,
             holder,
             fetched: BTreeMap::new(),
-            next: Next::End,
+            next: ProgramStep::End,
         };
         program.next = program.run();
         program
@@ -60,7 +60,7 @@ impl Program {
     /// Continues with the answer to the request in `next`. The answer `Nil` means that a key has changed, and ends
     /// the program.
     pub(super) fn advance(&mut self, answer: Answer) {
-        if let Next::Fetch(query) = std::mem::replace(&mut self.next, Next::End)
+        if let ProgramStep::Fetch(query) = std::mem::replace(&mut self.next, ProgramStep::End)
             && answer != Answer::Nil
         {
             self.fetched.insert(query, answer);
@@ -79,7 +79,7 @@ impl Program {
         })
     }
 
-    fn run(&self) -> Next {
+    fn run(&self) -> ProgramStep {
         let run = Run {
             program: self,
             missing: OnceCell::new(),
@@ -88,10 +88,10 @@ impl Program {
         let answer = workspace.run(Step::Write(Slice(&self.command)));
         let answer = Answer::decode(answer).expect("a workspace answers with an answer");
         match run.missing.get() {
-            Some(query) => Next::Fetch(query.clone()),
-            None => {
-                (workspace.install()).map_or(Next::End, |install| Next::Install(install, Box::new(answer)))
-            }
+            Some(query) => ProgramStep::Fetch(query.clone()),
+            None => (workspace.install()).map_or(ProgramStep::End, |install| {
+                ProgramStep::Install(install, Box::new(answer))
+            }),
         }
     }
 }

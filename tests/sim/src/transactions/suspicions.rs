@@ -3,7 +3,7 @@
 //! The product waits half a second before it suspects a coordinator, so its `Abort` seldom races with a `Lock`
 //! or a `Commit`. The protocol must tolerate an `Abort` at any time, and this fault sends one at once.
 
-use crate::machine::Executed;
+use crate::machine::ExecutedCommand;
 use crate::world::World;
 use bytes::Bytes;
 use flotilla_kv::txn::protocol::{Lock, Message};
@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl World {
     /// Sometimes lets `node`, which has applied `entry`, abort the attempt that the entry locks keys for.
-    pub(crate) fn suspect(&mut self, node: NodeId, entry: &Executed) {
+    pub(crate) fn suspect(&mut self, node: NodeId, entry: &ExecutedCommand) {
         let Some(Message::Lock(Lock { attempt, home, .. })) = Message::decode(&entry.payload) else {
             return;
         };
@@ -34,6 +34,6 @@ impl World {
         };
         let (ticket, _outcome) = oneshot_ticket();
         self.router(node).service.submit(request, ticket);
-        self.keep_attended(node);
+        self.ensure_request_check(node);
     }
 }

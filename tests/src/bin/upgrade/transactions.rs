@@ -24,7 +24,7 @@ const REJECTED: [&str; 11] = [
 ];
 
 /// Sends commands that are separated by slashes. Returns each reply, or the text of its error.
-fn converse(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
+fn send_pipeline(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
     let mut connection = connect(port).expect("a ready node");
     let ask = |line: &str| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -57,7 +57,7 @@ impl Rejections {
     /// Records the replies of the node at `port`, which runs the release.
     pub(crate) fn record(port: u16) -> Rejections {
         set(port, "1:old", "old");
-        let replies = REJECTED.map(|conversation| converse(port, conversation));
+        let replies = REJECTED.map(|conversation| send_pipeline(port, conversation));
         let is_rejected = |replies: &Vec<Result<Value, String>>| replies.last().is_some_and(Result::is_err);
         assert!(replies.iter().all(is_rejected), "{replies:?}");
         Rejections(replies.into())
@@ -66,7 +66,7 @@ impl Rejections {
     /// Checks that the node at `port` replies as the release did, and that its replies change nothing.
     pub(crate) fn check(&self, port: u16) {
         for (conversation, expected) in REJECTED.iter().zip(&self.0) {
-            for pair in converse(port, conversation).iter().zip(expected) {
+            for pair in send_pipeline(port, conversation).iter().zip(expected) {
                 match pair {
                     // A message may end with additional advice.
                     (Err(now), Err(then)) if now.starts_with(then) => {}
@@ -75,7 +75,7 @@ impl Rejections {
             }
         }
         // The release does not know MOVE, so the message may differ.
-        let moved = converse(port, "MOVE 1:old 1");
+        let moved = send_pipeline(port, "MOVE 1:old 1");
         assert!(moved[0].is_err(), "{moved:?}");
         assert_eq!(read(port, "1:old 1:new e:new"), [Some("old".into()), None, None]);
     }
@@ -87,14 +87,14 @@ pub(crate) fn check_accepted(ports: &[u16]) {
     for (&port, &next) in ports.iter().zip(ports.iter().cycle().skip(1)) {
         // Each node learns for itself that the last node has been upgraded.
         wait_until("the node accepts database 1", || {
-            converse(port, "SELECT 1")[0].is_ok() && converse(next, "SELECT 1")[0].is_ok()
+            send_pipeline(port, "SELECT 1")[0].is_ok() && send_pipeline(next, "SELECT 1")[0].is_ok()
         });
         let [a, b, c, d] = ["1", "5", "9", "e"].map(|range| format!("{range}:through:{port}"));
         let writes = format!(
             "MSET {a} x {b} y / RENAME {a} {c} / COPY {b} {d} / \
              WATCH {a} {d} / MULTI / SET {a} z / APPEND {d} z / EXEC / MOVE {b} 1"
         );
-        let replies = converse(port, &writes);
+        let replies = send_pipeline(port, &writes);
         assert!(replies.iter().all(Result::is_ok), "{writes}: {replies:?}");
         let reads = format!("MGET {a} {b} {c} {d} / SELECT 1 / MGET {a} {b} 1:new 1:old");
         let expected = [
@@ -102,7 +102,7 @@ pub(crate) fn check_accepted(ports: &[u16]) {
             Value::Okay,
             Value::Array(vec![Value::Nil, text("y"), Value::Nil, Value::Nil]),
         ];
-        assert_eq!(converse(next, &reads), expected.map(Ok));
+        assert_eq!(send_pipeline(next, &reads), expected.map(Ok));
     }
 }
 

@@ -19,13 +19,13 @@ pub(super) struct Commands {
 
 /// A command that did not succeed.
 #[derive(Debug)]
-pub(super) struct Failed {
+pub(super) struct CommandFailure {
     pub(super) status: ExitStatus,
     pub(super) why: String,
 }
 
-impl From<Failed> for String {
-    fn from(failed: Failed) -> String {
+impl From<CommandFailure> for String {
+    fn from(failed: CommandFailure) -> String {
         failed.why
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn offline(words: &[&str]) -> Command {
 }
 
 /// Runs `command` to its end, and returns its standard output.
-pub(super) fn output(command: &mut Command) -> Result<String, Failed> {
+pub(super) fn output(command: &mut Command) -> Result<String, CommandFailure> {
     let output = command.output().expect("the binary runs");
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
@@ -80,7 +80,7 @@ pub(super) fn output(command: &mut Command) -> Result<String, Failed> {
         .collect();
     let (status, error) = (output.status, String::from_utf8_lossy(&output.stderr));
     let why = format!("`{}` ended with {status}: {}", words.join(" "), error.trim());
-    Err(Failed { status, why })
+    Err(CommandFailure { status, why })
 }
 
 /// Returns `true` if a fault of the cluster can cause a command to exit with `status`.
@@ -104,6 +104,6 @@ pub(super) fn export_sites(repository: &Path, id: &str) -> Result<Contents, Stri
     )
 }
 
-fn export_lines(repository: &Path, flags: &[&str]) -> Result<String, Failed> {
+fn export_lines(repository: &Path, flags: &[&str]) -> Result<String, CommandFailure> {
     output(offline(&["export", "--from"]).arg(repository).args(flags))
 }

@@ -3,7 +3,7 @@
 //! Each attempt gets a repository of its own, so that the files of a failed attempt can be told apart.
 
 use super::Context;
-use super::commands::{Failed, export_backup, is_explained, output};
+use super::commands::{CommandFailure, export_backup, is_explained, output};
 use flotilla_backup::format::Manifest;
 use flotilla_history::rng::Rng;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,7 @@ fn attempt(context: &Context, repository: &Path, node: usize) -> Result<bool, St
             .arg(repository),
     ) {
         Ok(_) => {}
-        Err(Failed { why, .. }) if has_manifest(repository) => {
+        Err(CommandFailure { why, .. }) if has_manifest(repository) => {
             return Err(format!("the command failed, but left a manifest: {why}"));
         }
         Err(failed) if is_explained(failed.status) => return Ok(false),

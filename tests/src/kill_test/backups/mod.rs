@@ -53,7 +53,7 @@ pub(super) struct Backups {
 }
 
 /// The backups that remain to be checked once the cluster has stopped.
-pub(super) struct Stored {
+pub(super) struct StoredBackups {
     context: Arc<Context>,
     findings: Findings,
 }
@@ -88,7 +88,7 @@ impl Backups {
 
     /// Waits until the watchers and the continuous backup have reached the final state, and stops them. Call
     /// it after all clients have stopped, while the cluster still runs.
-    pub(super) fn finish(self) -> Stored {
+    pub(super) fn finish(self) -> StoredBackups {
         let context = self.context;
         join(self.writer);
         let full = join(self.full);
@@ -99,14 +99,14 @@ impl Backups {
             full,
             restored: restores::Outcome::default(),
         };
-        Stored { context, findings }
+        StoredBackups { context, findings }
     }
 }
 
-impl Stored {
+impl StoredBackups {
     /// Checks the points in time, and restores backups into new clusters.
     pub(super) fn check(self) -> Findings {
-        let Stored {
+        let StoredBackups {
             context,
             mut findings,
         } = self;

@@ -1,9 +1,9 @@
 //! Faults of single links, with checks of what must still work: partial cuts, slow links, and a forwarded write that
 //! arrives after its node has given it up.
 
-use super::{Harm, Nemesis};
+use super::{ActiveFault, Nemesis};
 use crate::cluster::Node;
-use crate::kill_test::orders::{Range, ranges, say};
+use crate::kill_test::orders::{Range, ranges, run_command};
 use crate::kill_test::redis::connect;
 use crate::kill_test::serving::{describe, list_ranges, unserved};
 use crate::kill_test::{RANGES, UP_MAX};
@@ -27,7 +27,7 @@ const ATTEMPTS: usize = 4;
 impl Nemesis {
     /// Cuts the link between two nodes, in one or both directions. Every node still reaches a part of every majority, so
     /// every range must be served through every node.
-    pub(super) fn cut_partly(&mut self, harm: &mut Harm, is_one_way: bool) {
+    pub(super) fn cut_partly(&mut self, harm: &mut ActiveFault, is_one_way: bool) {
         harm.nodes.sort_by_key(|at| self.network.has_joined(*at));
         let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
         let ranges = list_ranges(self.cluster.dir.path(), &nodes);
@@ -45,7 +45,7 @@ impl Nemesis {
     }
 
     /// Limits the bandwidth of all links of one node, and writes enough to fill them.
-    pub(super) fn slow_down(&mut self, harm: &Harm) {
+    pub(super) fn slow_down(&mut self, harm: &ActiveFault) {
         let slow = Faults {
             bytes_per_second: Some(self.rng.pick(&RATES)),
             delay: Duration::from_millis(self.rng.pick(&[0, 50])),
@@ -70,7 +70,7 @@ impl Nemesis {
 
     /// Holds a forwarded write back in a link until a later write of the same connection has been acknowledged.
     /// `overtaken_writes` checks that the later write stays in effect.
-    pub(super) fn delay_forwarded_write(&mut self, harm: &mut Harm) {
+    pub(super) fn delay_forwarded_write(&mut self, harm: &mut ActiveFault) {
         for _ in 0..ATTEMPTS {
             let Some((range, places)) = self.pick_range(harm) else {
                 continue;
@@ -87,7 +87,7 @@ impl Nemesis {
 
     /// Returns a range, and the indexes of a follower, its leader, and the other follower. The link between
     /// the first two can be cut alone.
-    fn pick_range(&mut self, harm: &Harm) -> Option<(Range, [usize; 3])> {
+    fn pick_range(&mut self, harm: &ActiveFault) -> Option<(Range, [usize; 3])> {
         let nodes: Vec<&Node> = self.cluster.nodes.iter().collect();
         let ranges = list_ranges(self.cluster.dir.path(), &nodes).ok()?;
         let cast = |range: Range| {
@@ -110,7 +110,7 @@ impl Nemesis {
             let line = format!("range transfer-leader {} --to {}", range.id, nodes[to].id);
             // If another operation blocks the transfer, no write is overtaken, and the final check of the key
             // still holds.
-            let _ = say(self.cluster.dir.path(), &nodes[other], &line);
+            let _ = run_command(self.cluster.dir.path(), &nodes[other], &line);
         };
         let mut connection = connect(nodes[door].resp_port, RESPONSE_MAX)?;
         self.network.set(door, leader, &Faults::cut());
@@ -132,7 +132,7 @@ impl Nemesis {
 
     /// Returns a failure for each key of `delay_forwarded_write` that does not hold the later value.
     pub(in crate::kill_test) fn overtaken_writes(&self) -> Vec<String> {
-        let check = |key: &String| match read_patiently(self.cluster.nodes[0].resp_port, key) {
+        let check = |key: &String| match read_with_retries(self.cluster.nodes[0].resp_port, key) {
             Ok(Some(value)) if value == "second" => None,
             other => Some(format!(
                 "a connection wrote `first` and then `second` to {key}, which now holds {other:?}"
@@ -143,7 +143,7 @@ impl Nemesis {
 }
 
 /// Reads a key, and retries errors for up to `UP_MAX`.
-pub(super) fn read_patiently(port: u16, key: &str) -> RedisResult<Option<String>> {
+pub(super) fn read_with_retries(port: u16, key: &str) -> RedisResult<Option<String>> {
     let begin = Instant::now();
     loop {
         let read = connect(port, RESPONSE_MAX).and_then(|mut connection| connection.get(key));

@@ -1,9 +1,9 @@
 //! Faults of the machine: wrong wall clocks, occasionally failing system calls, and exhausted file
 //! descriptors.
 
-use super::links::read_patiently;
-use super::{Harm, Nemesis};
-use crate::cluster::Wrong;
+use super::links::read_with_retries;
+use super::{ActiveFault, Nemesis};
+use crate::cluster::InjectedFault;
 use crate::kill_test::redis::connect;
 use crate::kill_test::{RANGES, UP_MAX};
 use redis::Commands;
@@ -29,21 +29,21 @@ const SURVIVOR_SECONDS: u64 = 200;
 const GUESTS: usize = 8;
 
 /// A process that cannot open any more file descriptors, and the limit to restore when the fault is healed.
-pub(super) struct Full {
+pub(super) struct DescriptorShortage {
     process: Pid,
     limit: Rlimit,
 }
 
 impl Nemesis {
     /// Sets the clock of one node, or of all nodes by the same amount.
-    pub(super) fn set_clocks(&mut self, harm: &Harm) {
+    pub(super) fn set_clocks(&mut self, harm: &ActiveFault) {
         let step = self.rng.pick(&STEPS).cast_signed();
         let ahead = if self.rng.chance(500) { step } else { -step };
-        self.make_wrong(harm, Wrong::Clock, ahead);
+        self.make_wrong(harm, InjectedFault::Clock, ahead);
     }
 
     /// Kills all nodes and starts them again, one of them with a clock that is far ahead. No key may expire early.
-    pub(super) fn restart_with_wrong_clock(&mut self, harm: &mut Harm) {
+    pub(super) fn restart_with_wrong_clock(&mut self, harm: &mut ActiveFault) {
         let wrong = harm.nodes[0];
         let port = self.cluster.nodes[wrong].resp_port;
         let mut keys: Vec<String> = (0..4 * RANGES)
@@ -60,13 +60,13 @@ impl Nemesis {
         let preload = self.preload.as_ref().expect("else this fault does not come");
         preload.set(
             &self.cluster.nodes[wrong],
-            Wrong::Clock,
+            InjectedFault::Clock,
             self.rng.pick(&STEPS_AT_START),
         );
         harm.down = 0;
         harm.nodes.iter().for_each(|at| self.start(*at));
         harm.struck &= !keys.is_empty();
-        let mut reads = keys.iter().map(|key| (key, read_patiently(port, key)));
+        let mut reads = keys.iter().map(|key| (key, read_with_retries(port, key)));
         if let Some((key, read)) = reads.find(|(_, read)| !matches!(read, Ok(Some(_)))) {
             self.dead.push(format!(
                 "{key} had {SURVIVOR_SECONDS} s to live, but after a start with one wrong clock a read returns {read:?}"
@@ -74,18 +74,18 @@ impl Nemesis {
         }
     }
 
-    pub(super) fn fail_sockets(&mut self, harm: &Harm) {
+    pub(super) fn fail_sockets(&mut self, harm: &ActiveFault) {
         let every = self.rng.between(3, 40).cast_signed();
-        self.make_wrong(harm, Wrong::Sockets, every);
+        self.make_wrong(harm, InjectedFault::Sockets, every);
     }
 
-    pub(super) fn fail_opens(&mut self, harm: &Harm) {
-        self.make_wrong(harm, Wrong::Accepts, 2);
-        self.make_wrong(harm, Wrong::Opens, 2);
+    pub(super) fn fail_opens(&mut self, harm: &ActiveFault) {
+        self.make_wrong(harm, InjectedFault::Accepts, 2);
+        self.make_wrong(harm, InjectedFault::Opens, 2);
         self.invite();
     }
 
-    pub(super) fn use_up_descriptors(&mut self, harm: &Harm) {
+    pub(super) fn use_up_descriptors(&mut self, harm: &ActiveFault) {
         let node = &self.cluster.nodes[harm.nodes[0]];
         let pid = node.pid().expect("every node runs");
         let open = std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
@@ -96,7 +96,7 @@ impl Nemesis {
             ..limit
         };
         let limit = prlimit(Some(process), Resource::Nofile, less).expect("the limit of our own child");
-        self.full = Some(Full { process, limit });
+        self.full = Some(DescriptorShortage { process, limit });
         self.invite();
     }
 
@@ -117,7 +117,7 @@ impl Nemesis {
         for node in &self.cluster.nodes {
             let preload = self.preload.iter();
             preload.for_each(|preload| {
-                Wrong::ALL
+                InjectedFault::ALL
                     .into_iter()
                     .for_each(|wrong| preload.set(node, wrong, 0))
             });
@@ -129,15 +129,16 @@ impl Nemesis {
     }
 
     /// Returns the number of calls on all nodes that failed or returned a wrong time.
-    pub(super) fn wronged(&self) -> u64 {
+    pub(super) fn affected_calls(&self) -> u64 {
         let nodes = self.cluster.nodes.iter();
-        let met = nodes
-            .flat_map(|node| Wrong::ALL.map(|wrong| self.preload.as_ref().map(|all| all.met(node, wrong))));
+        let met = nodes.flat_map(|node| {
+            InjectedFault::ALL.map(|wrong| self.preload.as_ref().map(|all| all.met(node, wrong)))
+        });
         met.flatten().sum()
     }
 
     /// Enables a fault on one node, or equally on all.
-    fn make_wrong(&mut self, harm: &Harm, wrong: Wrong, how: i64) {
+    fn make_wrong(&mut self, harm: &ActiveFault, wrong: InjectedFault, how: i64) {
         let count = if self.rng.chance(300) { harm.nodes.len() } else { 1 };
         for &at in &harm.nodes[..count] {
             let preload = self.preload.as_ref().expect("else this fault does not come");

@@ -1,10 +1,10 @@
 //! Faults that involve membership. A node is drained, restarted and undrained. A node is killed while
 //! replicas move to and from it. A node loses its disk permanently, and a new node replaces it.
 
-use super::{Harm, Nemesis};
+use super::{ActiveFault, Nemesis};
 use crate::cluster::{Node, get, run};
 use crate::kill_test::UP_MAX;
-use crate::kill_test::orders::{self, Range, number, say};
+use crate::kill_test::orders::{self, Range, number, run_command};
 use crate::kill_test::tuning::ALWAYS;
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,7 +21,7 @@ const REPLACED_MAX: Duration = Duration::from_secs(60);
 const DRAINED_MAX: &str = "20s";
 
 /// A node that lost its disk.
-pub(super) struct Lost {
+pub(super) struct LostNode {
     id: usize,
     /// The index of the node that replaces it.
     at: usize,
@@ -29,10 +29,10 @@ pub(super) struct Lost {
 
 impl Nemesis {
     /// Drains a node and restarts it. It must lead no range until it is undrained.
-    pub(super) fn drain(&mut self, harm: &mut Harm) {
+    pub(super) fn drain(&mut self, harm: &mut ActiveFault) {
         let at = harm.nodes[0];
         let id = self.cluster.nodes[at].id;
-        harm.struck = self.insist(at, &format!("node drain {id} --wait={DRAINED_MAX}"));
+        harm.struck = self.retry_until_accepted(at, &format!("node drain {id} --wait={DRAINED_MAX}"));
         self.drained = Some(at);
         self.restart(at);
     }
@@ -45,11 +45,11 @@ impl Nemesis {
         let leads_nothing = |node: &Node| node.metric("flotilla_raft_groups{role=\"leader\"}") == 0.0;
         self.wait(at, "leads ranges though it is drained", leads_nothing);
         let id = self.cluster.nodes[at].id;
-        self.insist(at, &format!("node undrain {id}"));
+        self.retry_until_accepted(at, &format!("node undrain {id}"));
     }
 
     /// Kills a node while replicas move to and from it. With `leads_meta`, it is the meta group's leader.
-    pub(super) fn kill_beside_moves(&mut self, harm: &mut Harm, leads_meta: bool) {
+    pub(super) fn kill_beside_moves(&mut self, harm: &mut ActiveFault, leads_meta: bool) {
         for _ in 0..ATTEMPTS {
             if leads_meta && let Some(leader) = self.meta_members().first() {
                 harm.nodes.sort_by_key(|at| at != leader);
@@ -84,7 +84,7 @@ impl Nemesis {
             Some(format!("range move-replica {} --from {from} --to {id}", range.id))
         });
         let begin = |line: String| {
-            let begun = say(dir, door, &line).ok()?;
+            let begun = run_command(dir, door, &line).ok()?;
             Some(number(begun.first()?, "operation"))
         };
         let from = from.filter_map(begin).take(MOVES);
@@ -95,7 +95,7 @@ impl Nemesis {
     fn is_any_under_way(&self, at: usize, operations: &BTreeSet<u64>) -> bool {
         let begin = Instant::now();
         while begin.elapsed() < UP_MAX {
-            if let Ok(all) = say(self.cluster.dir.path(), self.service(at), "ops ls") {
+            if let Ok(all) = run_command(self.cluster.dir.path(), self.service(at), "ops ls") {
                 let mut running = all.iter().filter(|one| one["state"] == "running");
                 return running.any(|one| operations.contains(&number(one, "id")));
             }
@@ -106,7 +106,7 @@ impl Nemesis {
 
     /// Kills a node and deletes its disk. A node with an unused ID starts on the same machine, and the old
     /// one is removed from the cluster.
-    pub(super) fn lose_disk(&mut self, harm: &mut Harm) {
+    pub(super) fn lose_disk(&mut self, harm: &mut ActiveFault) {
         // Only links between the initial nodes can be cut one by one. To keep those nodes in the majority,
         // replace a node that joined later once enough have joined.
         if harm
@@ -128,8 +128,8 @@ impl Nemesis {
         }
         let lost = self.cluster.nodes[at].id;
         self.join_at(at);
-        self.lost = Some(Lost { id: lost, at });
-        self.insist(at, &format!("node replace {lost}"));
+        self.lost = Some(LostNode { id: lost, at });
+        self.retry_until_accepted(at, &format!("node replace {lost}"));
     }
 
     /// Lets a new node join at index `at`, with the ports and the proxy of the node that it replaces.
@@ -162,11 +162,11 @@ impl Nemesis {
 
     /// Waits until the lost node has left and the new one has replicas. Otherwise records a failure.
     pub(super) fn finish_replacement(&mut self) {
-        let Some(Lost { id, at }) = self.lost.take() else {
+        let Some(LostNode { id, at }) = self.lost.take() else {
             return;
         };
         let patience = REPLACED_MAX.as_secs();
-        self.insist(at, &format!("node replace {id} --wait={patience}s"));
+        self.retry_until_accepted(at, &format!("node replace {id} --wait={patience}s"));
         let (begin, newcomer) = (Instant::now(), self.cluster.nodes[at].id as u64);
         let has_some = || {
             let ranges = orders::ranges(self.cluster.dir.path(), self.service(at)).unwrap_or_default();
@@ -199,10 +199,10 @@ impl Nemesis {
 
     /// Repeats a command until it is accepted. Records a failure if it never is, because all other nodes are
     /// running.
-    pub(super) fn insist(&mut self, at: usize, line: &str) -> bool {
+    pub(super) fn retry_until_accepted(&mut self, at: usize, line: &str) -> bool {
         let begin = Instant::now();
         loop {
-            let Err(refusal) = say(self.cluster.dir.path(), self.service(at), line) else {
+            let Err(refusal) = run_command(self.cluster.dir.path(), self.service(at), line) else {
                 return true;
             };
             if refusal.is_odd || begin.elapsed() > UP_MAX {

@@ -18,7 +18,7 @@ impl Gates {
     pub(in crate::kill_test) fn equip(&self, node: &mut Node, seed: u64) {
         let upstream = ([127, 0, 0, 1], node.quic_port).into();
         let gate = Proxy::start(upstream, seed.wrapping_add(u64::from(node.quic_port)));
-        node.tell(&["--advertise", &gate.address().to_string()]);
+        node.add_flags(&["--advertise", &gate.address().to_string()]);
         self.0.borrow_mut().push(gate);
     }
 }
@@ -77,7 +77,7 @@ impl Network {
     }
 
     /// Returns the total number of packets that were lost, cut or delayed.
-    pub(super) fn harmed(&self) -> u64 {
+    pub(super) fn affected_packets(&self) -> u64 {
         let harmed = |gate: &Proxy| {
             let counts = gate.counts();
             let tallies = Direction::BOTH.map(|direction| {
@@ -86,6 +86,6 @@ impl Network {
             });
             tallies.iter().sum::<u64>()
         };
-        self.links.harmed() + self.gates.iter().map(harmed).sum::<u64>()
+        self.links.affected_packets() + self.gates.iter().map(harmed).sum::<u64>()
     }
 }

@@ -2,7 +2,7 @@
 //! product must reject with a clear message. One is a data directory that is older than the node's peers
 //! remember, and the other is an empty one.
 
-use super::{Harm, Nemesis};
+use super::{ActiveFault, Nemesis};
 use crate::cluster::{Node, ask, get};
 use crate::kill_test::probe::takes_writes;
 use crate::kill_test::{RANGES, STOP_MAX, UP_MAX};
@@ -32,19 +32,19 @@ impl Disks {
 
 impl Nemesis {
     /// Stops one node cleanly. It stays down until the fault is healed.
-    pub(super) fn stop_one(&mut self, harm: &mut Harm) {
+    pub(super) fn stop_one(&mut self, harm: &mut ActiveFault) {
         self.stop(harm.nodes[0]);
         harm.down = 1;
     }
 
     /// Restarts each node once the previous one is ready, as in a rolling upgrade.
-    pub(super) fn roll(&mut self, harm: &Harm) {
+    pub(super) fn roll(&mut self, harm: &ActiveFault) {
         harm.nodes.iter().for_each(|at| self.restart(*at));
     }
 
     /// Starts a node on an old copy of its disk, which must make it exit. It must be accepted again with its
     /// current disk.
-    pub(super) fn restore_old_disk(&mut self, harm: &mut Harm) {
+    pub(super) fn restore_old_disk(&mut self, harm: &mut ActiveFault) {
         let at = harm.nodes[0];
         let Disks { data, old, kept } = self.disks(at);
         if !old.exists() {
@@ -61,7 +61,7 @@ impl Nemesis {
 
     /// Starts a node with an empty disk and no peers configured, until the fault is healed. It must neither
     /// serve nor found a cluster, because the other nodes contact it.
-    pub(super) fn empty_disk(&mut self, harm: &Harm) {
+    pub(super) fn empty_disk(&mut self, harm: &ActiveFault) {
         let at = harm.nodes[0];
         self.stop(at);
         let Disks { data, kept, .. } = self.disks(at);
@@ -93,7 +93,7 @@ impl Nemesis {
         self.end(at);
         fs::remove_dir_all(&data).expect("it is there");
         fs::rename(&kept, &data).expect("the right one is put back");
-        self.cluster.nodes[at].tell(&[flag, &others]);
+        self.cluster.nodes[at].add_flags(&[flag, &others]);
         self.start(at);
     }
 
@@ -120,7 +120,7 @@ impl Nemesis {
         let node = &mut self.cluster.nodes[at];
         let why = match node.stop_within(STOP_MAX) {
             Ok(status) if status.code() == Some(0) => return,
-            Ok(status) => super::obituary(node, status),
+            Ok(status) => super::describe_exit(node, status),
             Err(why) => why,
         };
         self.dead.push(format!("a planned stop under load: {why}"));
@@ -176,7 +176,7 @@ fn is_refused(node: &mut Node) -> Option<String> {
     (!is_refused).then(|| {
         format!(
             "an older disk is not refused by name: {}",
-            super::obituary(node, status)
+            super::describe_exit(node, status)
         )
     })
 }

@@ -1,10 +1,10 @@
 //! Tests the checks that keep operators from taking away a majority: that of `node drain` when several
 //! requests arrive at once, and that of `node safe-to-stop` during another fault.
 
-use super::{Harm, Nemesis};
+use super::{ActiveFault, Nemesis};
 use crate::cluster::Node;
 use crate::kill_test::UP_MAX;
-use crate::kill_test::orders::{Range, say};
+use crate::kill_test::orders::{Range, run_command};
 use crate::kill_test::serving::{describe, list_ranges, unserved};
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ impl Nemesis {
         let results: Vec<_> = std::thread::scope(|scope| {
             let start = |at: &usize| {
                 let (door, line) = (&nodes[door(*at)], format!("{command} {}", nodes[*at].id));
-                scope.spawn(move || say(dir, door, &line))
+                scope.spawn(move || run_command(dir, door, &line))
             };
             let threads: Vec<_> = places.iter().map(start).collect();
             threads
@@ -66,7 +66,7 @@ impl Nemesis {
 
     /// Asks all nodes to drain at once. The drains that are accepted must leave every range a majority of
     /// nodes that are not drained.
-    pub(super) fn drain_all_at_once(&mut self, harm: &Harm) {
+    pub(super) fn drain_all_at_once(&mut self, harm: &ActiveFault) {
         let before = self.ranges_now();
         let accepted = self.order_at_once(&harm.nodes, "node drain", |at| at);
         let drained: BTreeSet<u64> = accepted
@@ -90,13 +90,13 @@ impl Nemesis {
         // A request whose outcome is unknown may have taken effect too.
         let undrained = self.order_at_once(&harm.nodes, "node undrain", |at| at);
         for at in harm.nodes.iter().filter(|at| !undrained.contains(at)) {
-            self.insist(*at, &format!("node undrain {}", self.cluster.nodes[*at].id));
+            self.retry_until_accepted(*at, &format!("node undrain {}", self.cluster.nodes[*at].id));
         }
     }
 
     /// Asks which nodes may stop while one node is down or two are cut apart. If none may, ends that fault, and waits
     /// until one may. Then kills that node: every range must still be served through every other node.
-    pub(super) fn stop_when_safe(&mut self, harm: &mut Harm) {
+    pub(super) fn stop_when_safe(&mut self, harm: &mut ActiveFault) {
         harm.nodes.sort_by_key(|at| self.network.has_joined(*at));
         let before = self.ranges_now();
         match self.rng.chance(500) {
@@ -113,7 +113,7 @@ impl Nemesis {
             harm.down = 0;
             let id = self.cluster.nodes[harm.nodes[2]].id;
             let line = format!("node safe-to-stop {id} --wait={}s", UP_MAX.as_secs());
-            if !self.insist(harm.nodes[2], &line) {
+            if !self.retry_until_accepted(harm.nodes[2], &line) {
                 return;
             }
             harm.nodes[2]

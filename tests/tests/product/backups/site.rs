@@ -31,7 +31,7 @@ pub(super) struct Process {
 
 /// The outcome of a command.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(super) struct CommandOutcome {
     pub(super) code: Option<i32>,
     pub(super) stdout: String,
     pub(super) stderr: String,
@@ -107,7 +107,7 @@ impl Site {
         }
     }
 
-    pub(super) fn run(&self, line: &str) -> Ended {
+    pub(super) fn run(&self, line: &str) -> CommandOutcome {
         self.spawn(line).wait()
     }
 
@@ -228,16 +228,16 @@ impl Process {
     }
 
     /// Sends `signal`, and waits for the exit.
-    pub(super) fn end(self, signal: Signal) -> Ended {
+    pub(super) fn end(self, signal: Signal) -> CommandOutcome {
         kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
         self.wait()
     }
 
-    pub(super) fn wait(mut self) -> Ended {
+    pub(super) fn wait(mut self) -> CommandOutcome {
         wait_until("the command exits", || {
             self.child.try_wait().expect("a status").is_some()
         });
-        Ended {
+        CommandOutcome {
             code: self.child.wait().expect("a status").code(),
             stdout: content(&self.stdout),
             stderr: content(&self.stderr),
@@ -264,7 +264,7 @@ impl Drop for Process {
     }
 }
 
-impl Ended {
+impl CommandOutcome {
     /// Asserts that the command has succeeded, and returns the backup that it has reported.
     #[track_caller]
     pub(super) fn created(&self) -> BackupId {
@@ -274,7 +274,7 @@ impl Ended {
 }
 
 #[track_caller]
-pub(super) fn assert_fails(ended: &Ended, code: i32, text: &str) {
+pub(super) fn assert_fails(ended: &CommandOutcome, code: i32, text: &str) {
     assert!(
         ended.code == Some(code) && ended.stderr.contains(text),
         "expected {code} and `{text}`: {ended:?}"

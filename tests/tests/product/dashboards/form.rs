@@ -125,7 +125,7 @@ fn boards_follow_the_conventions() {
 }
 
 #[test]
-fn the_linter_sees_what_is_wrong() {
+fn the_linter_reports_each_seeded_mistake() {
     let spoiled = [
         ("/editable", json!(true), "editable"),
         ("/templating/list/0/name", json!("ds"), "variables"),
@@ -168,7 +168,7 @@ fn the_linter_sees_what_is_wrong() {
 }
 
 #[test]
-fn boards_are_what_their_source_makes() {
+fn the_dashboards_match_the_output_of_their_generator() {
     let check = |folder: &std::path::Path| {
         let mut python = Command::new("python3");
         run(python

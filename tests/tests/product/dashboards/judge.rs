@@ -103,7 +103,7 @@ impl Judge<'_> {
         let (subject, expected) = line.split_once(" -> ").unwrap_or((line, ""));
         match subject {
             "firing" => self.alerts(&self.monitor.firing()?, expected),
-            "told" => self.alerts(&self.monitor.told()?, expected),
+            "told" => self.alerts(&self.monitor.uninhibited_alerts()?, expected),
             "nothing is green" => self.nothing_is_green(),
             "medians are right" => self.derived(),
             _ => self.panel(subject, expected),

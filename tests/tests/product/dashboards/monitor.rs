@@ -164,7 +164,7 @@ impl Monitor {
     }
 
     /// Returns the alerts that Alertmanager does not inhibit.
-    pub(super) fn told(&self) -> Result<Vec<Value>, String> {
+    pub(super) fn uninhibited_alerts(&self) -> Result<Vec<Value>, String> {
         let alerts = get(self.alertmanager, "/api/v2/alerts?inhibited=false")?;
         alerts.as_array().cloned().ok_or(alerts.to_string())
     }

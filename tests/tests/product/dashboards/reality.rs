@@ -7,7 +7,7 @@ use super::judge::{Judge, queries};
 use super::load::Load;
 use super::monitor::{Monitor, now};
 use super::{board, commands, items, metric_names, read, run, text};
-use flotilla_tests::cluster::{self, Cluster, Links, Node, Preload, Wrong, ask, get, wait_until};
+use flotilla_tests::cluster::{self, Cluster, InjectedFault, Links, Node, Preload, ask, get, wait_until};
 use flotilla_tests::proxy::Faults;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -25,8 +25,8 @@ const OPTIONS: [&str; 6] = [
 ];
 
 #[test]
-fn boards_and_alerts_show_what_happens_to_a_cluster() {
-    if !may_mount("dashboards::reality::boards_and_alerts_show_what_happens_to_a_cluster") {
+fn boards_and_alerts_show_the_faults_of_a_real_cluster() {
+    if !may_mount("dashboards::reality::boards_and_alerts_show_the_faults_of_a_real_cluster") {
         return;
     }
     let (preload, disks) = (
@@ -34,7 +34,7 @@ fn boards_and_alerts_show_what_happens_to_a_cluster() {
         RefCell::new(Vec::new()),
     );
     let prepare = |node: &mut Node| {
-        node.tell(&OPTIONS);
+        node.add_flags(&OPTIONS);
         preload.equip(node);
         disks.borrow_mut().push(Disk::mount(node));
     };
@@ -122,9 +122,9 @@ fn bad_time_keeping(judge: &Judge<'_>, cluster: &Cluster, preload: &Preload) {
         node.metric("flotilla_connections_refused_total{by=\"this_node\",reason=\"wrong_ca\"") > 0.0
     });
     renew("5");
-    preload.set(node, Wrong::Clock, 60_000);
+    preload.set(node, InjectedFault::Clock, 60_000);
     judge.scene("node 2 has a wrong clock and a certificate that ends");
-    preload.set(node, Wrong::Clock, 0);
+    preload.set(node, InjectedFault::Clock, 0);
     renew("730");
 }
 

@@ -33,7 +33,7 @@ pub(super) fn shown(panel: &Value, legend: &str, value: Option<f64>) -> (String,
 }
 
 #[test]
-fn no_data_is_green_unless_a_mapping_says_otherwise() {
+fn no_data_is_green_unless_a_mapping_overrides_it() {
     let mut nodes_down = board("overview")["panels"][1].clone();
     let colours = |panel: &Value| [None, Some(0.0), Some(1.0)].map(|value| shown(panel, "", value).1);
     assert_eq!(colours(&nodes_down), ["purple", "green", "red"]);

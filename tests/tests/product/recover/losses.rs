@@ -29,7 +29,7 @@ fn keys() -> impl Iterator<Item = String> {
 fn start(nodes: usize) -> Cluster {
     let mut cluster = Cluster::start_prepared(3, 1, |node| {
         node.forget("--ranges");
-        node.tell(&["--split-keys", BORDERS, "--split-bytes", "0"]);
+        node.add_flags(&["--split-keys", BORDERS, "--split-bytes", "0"]);
     });
     order(&cluster, "balance pause");
     (3..nodes).for_each(|_| join(&mut cluster));

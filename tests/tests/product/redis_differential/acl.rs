@@ -1,6 +1,6 @@
 //! Compares users and their rights with those of a real redis-server.
 
-use super::{Generator, Ours, Pair, Redis, Words, elements, escaped, line, seed, sorted, words};
+use super::{Generator, Pair, Redis, TestedGateway, Words, elements, escaped, line, seed, sorted, words};
 use flotilla_access::CommandId;
 use flotilla_access::catalog::Category;
 
@@ -67,7 +67,7 @@ fn catalog() -> impl Iterator<Item = CommandId> {
 
 #[test]
 fn the_catalog_has_the_categories_of_redis() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut pair = Pair::connect(&redis, &ours);
     agree(&mut pair, &split("ACL CAT"));
     for category in Category::all() {
@@ -136,8 +136,8 @@ fn without_command_rules(reply: &[u8]) -> Vec<String> {
 }
 
 #[test]
-fn random_rules_permit_what_they_permit_in_redis() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+fn random_rules_permit_the_same_commands_as_in_redis() {
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let (mut pair, mut generator) = (Pair::connect(&redis, &ours), Generator::new(seed()));
     let commands: Vec<&str> = catalog().map(CommandId::name).collect();
     let (mut allowed, mut denied_keys) = (0, 0);
@@ -183,7 +183,7 @@ const CONVERSATION: &str = "
 
 #[test]
 fn logins_and_acl_commands_get_the_replies_that_redis_gives() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut pair = Pair::connect(&redis, &ours);
     for command in CONVERSATION.trim().split(['/', '\n']) {
         agree(&mut pair, &split(command.trim()));

@@ -33,14 +33,14 @@ pub(crate) fn start(borders: &[String]) -> Cluster {
 /// Starts three nodes like [`start`], but with `flags` instead of long election timeouts.
 pub(crate) fn start_with(borders: &[String], flags: &[&str]) -> Cluster {
     let cluster = Cluster::start_prepared(3, 1, |node| {
-        node.tell(&["--resp-allow-flush=true", "--split-bytes=0", "--split-requests=0"]);
-        node.tell(&["--storage-ring-bytes=64MiB", "--storage-memtable-bytes=16MiB"]);
+        node.add_flags(&["--resp-allow-flush=true", "--split-bytes=0", "--split-requests=0"]);
+        node.add_flags(&["--storage-ring-bytes=64MiB", "--storage-memtable-bytes=16MiB"]);
         // A request must outlast an election, a merge or a stall of the machine.
-        node.tell(&["--limits-request-timeout=15s"]);
-        node.tell(flags);
+        node.add_flags(&["--limits-request-timeout=15s"]);
+        node.add_flags(flags);
         if !borders.is_empty() {
             node.forget("--ranges");
-            node.tell(&["--split-keys", &format!("hex:{}", borders.join(",hex:"))]);
+            node.add_flags(&["--split-keys", &format!("hex:{}", borders.join(",hex:"))]);
         }
     });
     wait_until("balancing is paused", || succeeds(&cluster, "balance pause"));

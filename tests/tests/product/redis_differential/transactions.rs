@@ -4,7 +4,7 @@
 //! on the in-memory service, and on three real nodes in three layouts. `FLOTILLA_THOROUGH=1` runs more rounds.
 
 use super::layouts::{committed, hex, ranges, scaled, start, while_borders_move};
-use super::{Generator, KEYS, Ours, Pair, Redis, Words, seed, words};
+use super::{Generator, KEYS, Pair, Redis, TestedGateway, Words, seed, words};
 use flotilla_kv::{database, tag};
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ const DATABASES: [u16; 3] = [0, 1, 15];
 
 #[test]
 fn in_memory() {
-    let (redis, ours) = (Redis::start(), Ours::start());
+    let (redis, ours) = (Redis::start(), TestedGateway::start());
     let mut rounds = Rounds::new(&redis, [&ours, &ours], 0);
     rounds.run(scaled(1_500));
     rounds.finish();
@@ -77,7 +77,7 @@ struct Rounds {
 
 impl Rounds {
     fn on(redis: &Redis, cluster: &Cluster, stream: u64) -> Rounds {
-        let [first, second] = [1, 2].map(|at| Ours::at(cluster.nodes[at].resp_port));
+        let [first, second] = [1, 2].map(|at| TestedGateway::at(cluster.nodes[at].resp_port));
         for node in [&first, &second] {
             let mut client = node.connect();
             wait_until("the node knows that all nodes support transactions", || {
@@ -89,7 +89,7 @@ impl Rounds {
     }
 
     /// Connects to the servers. Each value of `stream` selects different commands for the same seed.
-    fn new(redis: &Redis, ours: [&Ours; 2], stream: u64) -> Rounds {
+    fn new(redis: &Redis, ours: [&TestedGateway; 2], stream: u64) -> Rounds {
         let [mut main, mut rival] = ours.map(|ours| Pair::connect(redis, ours).tolerating_delays());
         main.both(&[words(&["FLUSHALL"])]);
         rival.both(&[words(&["HELLO", "3"])]);
@@ -193,7 +193,7 @@ impl Generator {
             12..=14 => self.relocation(),
             _ => self.select(),
         };
-        self.spoil(command)
+        self.mutate(command)
     }
 
     /// Returns a step that may change a watched key. It is never SETBIT, which aborts a transaction in Redis only

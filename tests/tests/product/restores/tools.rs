@@ -22,9 +22,9 @@ pub(crate) struct Site {
 }
 
 /// A command in the background. Dropping it kills the process with SIGKILL.
-pub(crate) struct Running(pub(crate) Child);
+pub(crate) struct BackgroundCommand(pub(crate) Child);
 
-impl Drop for Running {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -40,7 +40,7 @@ impl Site {
     pub(crate) fn restart_with(self, flags: &[&str]) -> Site {
         let mut cluster = self.cluster;
         cluster.nodes[0].kill();
-        cluster.nodes[0].tell(flags);
+        cluster.nodes[0].add_flags(flags);
         cluster.nodes[0].spawn();
         cluster.wait_ready();
         Site::connect(cluster)
@@ -90,13 +90,13 @@ impl Site {
         command
     }
 
-    pub(crate) fn spawn(&self, line: &str) -> Running {
+    pub(crate) fn spawn(&self, line: &str) -> BackgroundCommand {
         let mut command = self.command(line);
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        Running(command.spawn().expect("the binary runs"))
+        BackgroundCommand(command.spawn().expect("the binary runs"))
     }
 
     /// Runs a command that must exit with `code`.

@@ -1,6 +1,6 @@
 //! Tests `flotilla feed` and `flotilla kv watch` as a script uses them.
 
-use super::{Checked, command, options, order, start};
+use super::{TestResult, command, options, order, start};
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
 use flotilla_client::{Client, Feed};
 use flotilla_tests::cluster::{Cluster, flotilla, wait_until};
@@ -67,7 +67,7 @@ fn cursor_in(errors: &str) -> &str {
 }
 
 #[test]
-fn the_commands_manage_feeds_and_resume_watches() -> Checked {
+fn the_commands_manage_feeds_and_resume_watches() -> TestResult {
     let cluster = start(1, "k:m");
     let (_, errors) = run(&cluster, "kv watch k: --db 2", 3);
     assert!(
@@ -130,7 +130,7 @@ fn cursors(cluster: &Cluster) -> Result<String, Box<dyn std::error::Error>> {
 }
 
 /// Checks that the cursor file does not move past a line that a closed pipe has rejected.
-fn cursor_file(cluster: &Cluster) -> Checked {
+fn cursor_file(cluster: &Cluster) -> TestResult {
     let path = cluster.dir.path().join("cursor");
     let arguments = format!("k: --list --cursor-file {}", path.display());
     let mut watcher = Watcher::spawn(cluster, &arguments)?;
@@ -150,7 +150,7 @@ fn cursor_file(cluster: &Cluster) -> Checked {
 }
 
 /// Lists a complete feed, and a feed for all databases that has reached only one range.
-fn listing(cluster: &Cluster) -> Checked {
+fn listing(cluster: &Cluster) -> TestResult {
     let feed = Feed {
         name: "partial".to_owned(),
         database: None,
@@ -161,7 +161,7 @@ fn listing(cluster: &Cluster) -> Checked {
     tokio::runtime::Runtime::new()?.block_on(async {
         let client = Client::connect(options(cluster)).await?;
         client.span_call(SpanRequest::AddFeed(KeySpan::ALL, feed)).await?;
-        Checked::Ok(())
+        TestResult::Ok(())
     })?;
     let (table, remark) = run(cluster, "feed ls", 0);
     let rows: Vec<Vec<&str>> = table

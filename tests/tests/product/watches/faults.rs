@@ -1,7 +1,7 @@
 //! Follows counters while their ranges split, merge and move, and while nodes are killed. Each counter must
 //! arrive with every one of its values, in order.
 
-use super::{Checked, command, options, order, saved, start};
+use super::{TestResult, command, options, order, saved, start};
 use flotilla_client::blocking::Client;
 use flotilla_client::{Effect, FeedOptions, RangeRow, WatchEvent, WatchStart};
 use flotilla_tests::cluster::{Cluster, wait_until};
@@ -131,7 +131,7 @@ fn disturb(cluster: &mut Cluster, catch_up: impl Fn(&str)) {
 }
 
 #[test]
-fn readers_get_every_change_once_through_splits_merges_moves_and_crashes() -> Checked {
+fn readers_get_every_change_once_through_splits_merges_moves_and_crashes() -> TestResult {
     // The fourth node is the target of the move.
     let mut cluster = start(4, "k:10");
     let pool = Client::connect_pool(options(&cluster), 4)?;

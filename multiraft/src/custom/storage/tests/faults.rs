@@ -88,9 +88,9 @@ async fn every_damaged_record_and_every_lost_record_but_a_row_is_detected() {
 }
 
 /// A store that needs Tokio's timers. Each write announces itself, and then waits for a permit.
-struct Gated(MemStore, Arc<Semaphore>, mpsc::Sender<()>);
+struct GatedStore(MemStore, Arc<Semaphore>, mpsc::Sender<()>);
 
-impl Store for Gated {
+impl Store for GatedStore {
     async fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Cause> {
         // pace: The sleep checks that the adapter's runtime drives timers.
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -111,7 +111,7 @@ impl Store for Gated {
 /// Opens `store` behind a gate, and returns once the write of a first batch waits at the gate.
 pub(super) fn stalled(store: &MemStore) -> (Process, Arc<Semaphore>, mpsc::Receiver<()>) {
     let (gate, (announce, announced)) = (Arc::new(Semaphore::new(1)), mpsc::channel());
-    let gated = Gated(store.clone(), Arc::clone(&gate), announce);
+    let gated = GatedStore(store.clone(), Arc::clone(&gate), announce);
     let mut process = Process::open(CustomStorage::new(gated)).unwrap();
     process.log(GROUP).submit(append(GROUP, 1, Vec::new()));
     (0..2).for_each(|_| announced.recv_timeout(WAIT_TIMEOUT).unwrap());

@@ -3,7 +3,7 @@
 use super::*;
 use crate::custom::storage::cursor::SLICE_ROWS;
 use crate::custom::storage::export::Export;
-use crate::custom::storage::jobs::{Frozen, Keyspace};
+use crate::custom::storage::jobs::{FrozenChanges, Keyspace};
 use crate::custom::storage::stream::Encoder;
 use faults::{GROUP, filled, stalled};
 
@@ -51,7 +51,7 @@ fn an_unused_keyspace_is_deleted_in_slices_and_an_empty_one_needs_no_write() {
 #[test]
 fn an_export_preserves_and_skips_new_rows_in_slices() {
     let (backend, (jobs, _queue)) = (Backend::new(MemStore::new()).unwrap(), mpsc::channel());
-    let frozen = Frozen {
+    let frozen = FrozenChanges {
         keyspace: Keyspace::new(0, &jobs),
         changes: (0..2 * SLICE_ROWS as u8)
             .map(|key| (vec![key], Some(Bytes::new())))

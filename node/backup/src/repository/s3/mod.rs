@@ -5,7 +5,7 @@
 
 mod settings;
 
-use super::{Excerpt, Existing, Object, S3Options};
+use super::{Excerpt, Object, OverwritePolicy, S3Options};
 use crate::error::{Error, ErrorKind, Result};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -73,21 +73,21 @@ impl Bucket {
     }
 
     /// Writes an object. Returns `false` if it exists with other content and is to be kept.
-    pub(super) async fn put(&self, path: &str, content: Bytes, existing: Existing) -> Result<bool> {
+    pub(super) async fn put(&self, path: &str, content: Bytes, existing: OverwritePolicy) -> Result<bool> {
         let client = if content.len() < LARGE_BYTES {
             &self.client
         } else {
             &self.uploader
         };
         let mode = match existing {
-            Existing::Keep => PutMode::Create,
-            Existing::Replace => PutMode::Overwrite,
+            OverwritePolicy::Keep => PutMode::Create,
+            OverwritePolicy::Replace => PutMode::Overwrite,
         };
         let key = self.key(path)?;
         let attempt = || client.put_opts(&key, content.clone().into(), mode.clone().into());
         let mut outcome = attempt().await;
         // `object_store` does not repeat a conditional write whose connection broke, because it may have succeeded.
-        if existing == Existing::Keep && outcome.as_ref().is_err_and(is_interrupted) {
+        if existing == OverwritePolicy::Keep && outcome.as_ref().is_err_and(is_interrupted) {
             outcome = attempt().await;
         }
         match outcome {

@@ -1,6 +1,6 @@
 //! `flotilla debug recover apply`: checks that a plan fits a stopped node, and writes it to `cluster.json` and then to the log.
 
-use super::change::{Changes, Stored, changes, does_not_fit, is_changed, meta_descriptor};
+use super::change::{Changes, StoreContents, changes, does_not_fit, is_changed, meta_descriptor};
 use super::info::{merge_rows, meta_rows};
 use super::plan::{NewMeta, Plan, Seen};
 use super::{ApplyArguments, PLAN, read, render, warn};
@@ -105,7 +105,7 @@ fn find_node<'a>(plan: &'a Plan, offline: &Offline) -> Result<&'a Seen, Failure>
 }
 
 fn find_changes(plan: &Plan, offline: &Offline, meta_commands: &[Command]) -> Result<Changes, Failure> {
-    let stored = Stored {
+    let stored = StoreContents {
         node: offline.identity().node,
         groups: offline.groups(),
         tombstones: offline.tombstones(),

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 const GENERATIONS: u64 = 8;
 
 /// The contents of a stopped node's store.
-pub(super) struct Stored<'a> {
+pub(super) struct StoreContents<'a> {
     pub(super) node: NodeId,
     pub(super) groups: &'a [RestoredGroup],
     pub(super) tombstones: BTreeMap<GroupId, ReplicaId>,
@@ -68,7 +68,7 @@ pub(super) enum Effect {
 /// Returns the changes that the plan makes on a node. The `meta_commands` go into the meta group's log if it continues there.
 pub(super) fn changes(
     plan: &Plan,
-    stored: &Stored<'_>,
+    stored: &StoreContents<'_>,
     meta_commands: &[Command],
 ) -> Result<Changes, Failure> {
     let mut writer = Writer {
@@ -119,7 +119,7 @@ pub(super) fn meta_descriptor(plan: &Plan) -> Option<RangeDescriptor> {
 
 struct Writer<'a> {
     plan: &'a Plan,
-    stored: &'a Stored<'a>,
+    stored: &'a StoreContents<'a>,
     meta_commands: &'a [Command],
     changes: Changes,
     /// The sum of the generations by which the replicas processed so far must catch up. Each generation takes

@@ -1,6 +1,6 @@
 //! Fuzz targets for the files of a recovery, also used by the tests that replay the fuzzers' corpus.
 
-use super::change::{Stored, changes, meta_descriptor};
+use super::change::{StoreContents, changes, meta_descriptor};
 use super::info::Info;
 use super::plan::Plan;
 use super::replay::MergeRows;
@@ -51,7 +51,7 @@ impl RecoveryFiles {
         render::plan(&plan, KeyFormat::Escaped);
         meta_descriptor(&plan);
         for node in [1, 2] {
-            let stored = Stored {
+            let stored = StoreContents {
                 node: NodeId(node),
                 groups: &[replica_on(node)],
                 tombstones: BTreeMap::new(),

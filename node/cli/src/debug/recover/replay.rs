@@ -19,11 +19,11 @@ use flotilla_kv::spans::protocol::{Action, Write};
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::txn::protocol::{Message, Resolve, is_message};
-use flotilla_kv::{self as kv, Applier, Command, Inherited, Slice, StringCommand};
+use flotilla_kv::{self as kv, Applier, Command, InheritedState, Slice, StringCommand};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_request::range_ops::drain::needs_drain;
 use flotilla_request::range_ops::merge::is_merge;
-use flotilla_request::range_ops::merge::steps::{Frozen, Merging, Neighbour, is_taking};
+use flotilla_request::range_ops::merge::steps::{Frozen, MergeContext, Neighbour, is_taking};
 use flotilla_request::range_ops::split::{NewRange, Split, is_split};
 use multiraft::{Entry, EntryId, GroupId, Index, Membership, Payload, Restored, RestoredGroup, Stamp};
 use serde::{Deserialize, Serialize};
@@ -187,7 +187,7 @@ impl Replay {
         let cut = Split::decode(payload).and_then(|split| split.cut(&self.range, &self.members));
         let Ok((stays, others)) = cut else { return };
         if self.has_data {
-            let inherited = Inherited::of(&mut self.rows, stays.span());
+            let inherited = InheritedState::of(&mut self.rows, stays.span());
             for child in &others {
                 let mut rows = self.take_rows(child.range.span());
                 inherited.leave(&mut rows, child.range.span());
@@ -202,7 +202,7 @@ impl Replay {
     fn merge(&mut self, index: Index, time: Stamp, payload: &[u8]) {
         let left = Range::of(&self.range);
         let (rows, range) = (&mut self.rows, &mut self.range);
-        let done = Merging { rows, range }.apply(index.0, time, payload);
+        let done = MergeContext { rows, range }.apply(index.0, time, payload);
         match done.ok().and_then(|(_, neighbour)| neighbour) {
             Some(Neighbour::Absorbed(right)) => self.absorbs.push(Absorb {
                 index: index.0,

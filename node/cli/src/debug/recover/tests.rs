@@ -24,18 +24,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use store_redb::{ClusterId, Files, Identity, Options, Store};
 
-struct Deaf;
+struct DiscardingSink;
 
-impl CompletionSink for Deaf {
+impl CompletionSink for DiscardingSink {
     fn complete(&self, _completion: Completion) {}
 }
 
 /// A temporary data directory for node 1, which also holds the plan file.
-struct Left(tempfile::TempDir);
+struct SurvivorDirectory(tempfile::TempDir);
 
-impl Left {
-    fn new() -> Left {
-        let left = Left(tempfile::tempdir().unwrap());
+impl SurvivorDirectory {
+    fn new() -> SurvivorDirectory {
+        let left = SurvivorDirectory(tempfile::tempdir().unwrap());
         let nodes = (1..=3).map(|id| (NodeId(id), format!("n{id}:1")));
         let nodes: BTreeMap<NodeId, String> = nodes.collect();
         let placement = Placement::of_new_cluster(&nodes.keys().copied().collect(), &[]);
@@ -57,7 +57,7 @@ impl Left {
         };
         let options = Options::new(1).with_ring(1 << 20);
         let opened = Store::open_files(&Files::in_directory(self.0.path()), identity, options).unwrap();
-        opened.store.connect(vec![Arc::new(Deaf)]);
+        opened.store.connect(vec![Arc::new(DiscardingSink)]);
         opened.store.storage(0).submit(batch);
         assert!(opened.store.commit_once());
     }
@@ -92,7 +92,7 @@ impl Left {
 
 #[test]
 fn nothing_is_changed_without_yes_and_nothing_twice_with_it() {
-    let left = Left::new();
+    let left = SurvivorDirectory::new();
     let records = || open(&Files::in_directory(left.0.path())).unwrap().last_record();
     let before = records();
     assert_eq!(left.apply(false), Err(Code::Usage));
@@ -114,8 +114,8 @@ fn nothing_is_changed_without_yes_and_nothing_twice_with_it() {
 }
 
 #[test]
-fn a_plan_fits_only_what_it_was_made_of() {
-    let left = Left::new();
+fn a_plan_is_rejected_for_another_cluster_disk_or_log() {
+    let left = SurvivorDirectory::new();
     left.plan(|plan| plan.cluster = ClusterId([8; 16]).to_string());
     assert_eq!(left.apply(true), Err(Code::Conflict), "another cluster");
     left.plan(|plan| plan.nodes[0].file = hex(&[0; 16]));
@@ -141,8 +141,8 @@ fn a_plan_fits_only_what_it_was_made_of() {
 }
 
 #[test]
-fn what_is_written_is_read_and_other_files_are_named() {
-    let left = Left::new();
+fn plans_round_trip_and_files_of_another_kind_are_rejected() {
+    let left = SurvivorDirectory::new();
     let path = left.0.path().join("plan");
     let plan: Plan = read(PLAN, &path).unwrap();
     assert_eq!(plan.lost, BTreeSet::from([2, 3]));
@@ -157,7 +157,7 @@ fn what_is_written_is_read_and_other_files_are_named() {
     assert_eq!(Key::try_from(Value::from(bytes.clone())), Ok(bytes));
 }
 
-impl Left {
+impl SurvivorDirectory {
     /// Appends `commands` to the log of `group`, and returns the replica as `collect` then reports it.
     fn after(&self, group: GroupId, commands: Vec<Bytes>) -> info::Replica {
         let of = |info: Info| info.items.into_iter().find(|item| item.id == group.0).unwrap();
@@ -200,7 +200,7 @@ fn described(group: u64, start: &'static [u8], end: Option<&'static [u8]>) -> De
 
 #[test]
 fn a_merge_counts_only_if_the_log_takes_it() {
-    let (left, group) = (Left::new(), GroupId(2));
+    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
     let begin = |frozen, attempt| Merge::Begin {
         right: described(90, b"m", None),
         frozen,
@@ -227,7 +227,7 @@ fn a_merge_counts_only_if_the_log_takes_it() {
 }
 
 #[test]
-fn collect_says_what_the_meta_group_knows_of_ranges() {
+fn collect_reports_the_range_map_of_the_meta_group() {
     let (quic, http, resp) = Default::default();
     let member = Member {
         node: NodeId(1),
@@ -245,7 +245,7 @@ fn collect_says_what_the_meta_group_knows_of_ranges() {
         Command::Bootstrap { nodes, ranges },
         Command::Merged { group, into },
     ];
-    let found = Left::new().after(GroupId::META, commands.iter().map(Command::encode).collect());
+    let found = SurvivorDirectory::new().after(GroupId::META, commands.iter().map(Command::encode).collect());
     assert_eq!(found.generations, BTreeMap::from([(2, Some(2)), (3, None)]));
     let map = found.meta.unwrap().map;
     assert_eq!(
@@ -256,7 +256,7 @@ fn collect_says_what_the_meta_group_knows_of_ranges() {
 
 #[test]
 fn an_unapplied_split_and_an_open_merge_are_finished_by_one_recovery() {
-    let (left, group) = (Left::new(), GroupId(2));
+    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
     let (start, generation) = (Slice(b"m"), 1);
     let parts = vec![Part { start, group: 90 }];
     let begin = Merge::Begin {
@@ -282,7 +282,7 @@ fn an_unapplied_split_and_an_open_merge_are_finished_by_one_recovery() {
 
 #[test]
 fn a_frozen_range_thaws_and_its_generation_rises() {
-    let (left, group) = (Left::new(), GroupId(2));
+    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
     let (generation, into) = (1, 77);
     let found = left.after(group, vec![Merge::Freeze { generation, into }.encode()]);
     assert_eq!(found.frozen_into, Some(into));
@@ -294,7 +294,7 @@ fn a_frozen_range_thaws_and_its_generation_rises() {
 
 #[test]
 fn an_apply_that_was_interrupted_after_cluster_json_is_repeated() {
-    let left = Left::new();
+    let left = SurvivorDirectory::new();
     let notes = ClusterFile::open(left.0.path(), NodeId(1)).unwrap();
     notes.declare_lost(&BTreeSet::from([2, 3])).unwrap();
     assert_eq!(left.apply(true), Ok(()));
@@ -303,7 +303,7 @@ fn an_apply_that_was_interrupted_after_cluster_json_is_repeated() {
 
 #[test]
 fn the_recovered_meta_group_skips_all_ids_of_the_plan() {
-    let (left, node) = (Left::new(), NodeId(1));
+    let (left, node) = (SurvivorDirectory::new(), NodeId(1));
     let (nodes, ranges) = (
         vec![Member::expected(node, "")],
         vec![described(1, b"", Some(b""))],
@@ -327,7 +327,7 @@ fn files_and_plans_of_the_previous_release_are_read() {
     for said in ["Keys from `t` on are lost", "new parts (9)", "An older version"] {
         assert!(text.contains(said), "{text}");
     }
-    let left = Left::new();
+    let left = SurvivorDirectory::new();
     let info = left.info();
     let plan = json!({
         "kind": PLAN, "cluster": info.cluster, "lost": [2, 3], "gaps": [],
@@ -343,7 +343,7 @@ fn files_and_plans_of_the_previous_release_are_read() {
 
 #[test]
 fn a_split_is_rejected_until_a_clock_repair_has_finished() {
-    let (left, group) = (Left::new(), GroupId(2));
+    let (left, group) = (SurvivorDirectory::new(), GroupId(2));
     let set = |number| {
         let key = format!("{number:05}");
         let (condition, lifetime) = (Condition::Always, Lifetime::After(60_000));
@@ -377,7 +377,7 @@ fn a_split_is_rejected_until_a_clock_repair_has_finished() {
 
 #[test]
 fn an_edited_plan_is_rejected_before_anything_is_written() {
-    let (left, usage, conflict) = (Left::new(), Code::Usage, Code::Conflict);
+    let (left, usage, conflict) = (SurvivorDirectory::new(), Code::Usage, Code::Conflict);
     left.after(GroupId(2), vec![replay::repair_step()]);
     left.plan(|_| {});
     let path = left.0.path().join("plan");
@@ -412,7 +412,7 @@ fn an_edited_plan_is_rejected_before_anything_is_written() {
 
 #[test]
 fn an_edited_or_oversized_file_of_a_node_is_rejected() {
-    let left = Left::new();
+    let left = SurvivorDirectory::new();
     let info: Value = serde_json::from_str(&write(INFO, &left.info())).unwrap();
     for (field, value, said) in [
         ("/items/1/term", json!(u64::MAX), "range 2: the term"),

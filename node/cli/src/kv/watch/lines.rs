@@ -123,7 +123,7 @@ mod tests {
     use flotilla_client::{KeyEvent, Record};
 
     #[test]
-    fn events_look_like_this() {
+    fn events_match_the_golden_file() {
         let change = |effect| {
             WatchEvent::Changed(KeyEvent {
                 key: Bytes::from_static(b"cart:\xff"),

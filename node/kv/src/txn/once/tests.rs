@@ -84,7 +84,7 @@ fn a_failure_is_an_answer_too() {
 }
 
 #[test]
-fn what_may_be_forgotten_is_refused() {
+fn expired_and_overlong_marks_are_rejected() {
     let mut rows = Rows::new();
     let command = add(b"n");
     let expired = Answer::Failed(Failure::Expired);
@@ -100,7 +100,7 @@ fn what_may_be_forgotten_is_refused() {
 }
 
 #[test]
-fn what_names_no_key_or_is_marked_twice_is_no_command() {
+fn marked_commands_that_are_keyless_or_nested_are_undecodable() {
     let mut rows = Rows::new();
     let nested = Command::Once {
         mark: mark(1, 1),

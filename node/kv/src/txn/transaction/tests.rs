@@ -114,7 +114,7 @@ fn many_steps_over_a_long_value_do_nothing() {
 }
 
 #[test]
-fn it_is_no_step_of_another_one() {
+fn an_exec_cannot_be_nested() {
     let inner = [exec(&[take(b"a")], ROOM).encode()];
     let nothing = Answer::Failed(Failure::Undecodable);
     assert_eq!(apply(&mut Rows::new(), &exec(&inner, ROOM)), nothing);
@@ -126,12 +126,12 @@ fn it_is_no_step_of_another_one() {
 }
 
 #[derive(Clone, Debug)]
-enum Drawn {
+enum GeneratedStep {
     Write(Bytes),
     Read(Bytes),
 }
 
-fn drawn() -> impl Strategy<Value = Drawn> {
+fn drawn() -> impl Strategy<Value = GeneratedStep> {
     let names = || prop::sample::select(vec!["a", "b", "c", "n"]);
     let lifetime = prop::sample::select(vec![
         Lifetime::Forever,
@@ -142,7 +142,7 @@ fn drawn() -> impl Strategy<Value = Drawn> {
     (0..9u8, names(), names(), lifetime).prop_map(|(kind, name, other, lifetime)| {
         let (key, other, value) = (Slice(name.as_bytes()), Slice(other.as_bytes()), Slice(b"7"));
         let condition = Condition::Always;
-        Drawn::Write(match kind {
+        GeneratedStep::Write(match kind {
             0 => StringCommand::Set {
                 key,
                 value,
@@ -166,7 +166,7 @@ fn drawn() -> impl Strategy<Value = Drawn> {
             .encode(),
             6 => KeyCommand::Flush.encode(),
             7 => {
-                return Drawn::Read(
+                return GeneratedStep::Read(
                     Query::GetMany {
                         keys: vec![key, other],
                     }
@@ -174,7 +174,7 @@ fn drawn() -> impl Strategy<Value = Drawn> {
                 );
             }
             _ => {
-                return Drawn::Read(
+                return GeneratedStep::Read(
                     Query::Scan(Scan {
                         start: key,
                         examine: 9,
@@ -191,12 +191,12 @@ fn drawn() -> impl Strategy<Value = Drawn> {
 proptest! {
     /// An `Exec` within the limits has the same effects and answers as the older `Transaction` command.
     #[test]
-    fn what_fits_is_done_as_always(transactions in prop::collection::vec(prop::collection::vec(drawn(), 0..6), 1..6)) {
+    fn an_exec_within_its_limits_equals_a_transaction(transactions in prop::collection::vec(prop::collection::vec(drawn(), 0..6), 1..6)) {
         let (mut one, mut other) = (Rows::new(), Rows::new());
         for drawn in &transactions {
             let steps: Vec<Step<'_>> = drawn.iter().map(|step| match step {
-                Drawn::Write(bytes) => Step::Write(Slice(bytes)),
-                Drawn::Read(bytes) => Step::Read(Slice(bytes)),
+                GeneratedStep::Write(bytes) => Step::Write(Slice(bytes)),
+                GeneratedStep::Read(bytes) => Step::Read(Slice(bytes)),
             }).collect();
             let exec = Command::Exec { watched: Vec::new(), steps: steps.clone(), bytes_max: ROOM };
             let transaction = Command::Transaction { watched: Vec::new(), steps };

@@ -1,6 +1,6 @@
 //! Unions, intersections and differences of sorted sets. A set counts as a sorted set whose scores are all 1.
 
-use super::order::{Score, Scored, nan_as_zero, score_in};
+use super::order::{Score, ScoredMember, nan_as_zero, score_in};
 use crate::answer::Failure;
 use crate::collection::{Collection, Context, Stop};
 use crate::keyspace::head::Kind;
@@ -77,7 +77,7 @@ impl Input<'_> {
         Ok(self.members.get_named(name)?.map(|value| self.weigh(&value)))
     }
 
-    fn iter(&self) -> impl Iterator<Item = Result<Scored, Failure>> {
+    fn iter(&self) -> impl Iterator<Item = Result<ScoredMember, Failure>> {
         self.members
             .all_named()
             .map(|member| member.map(|(name, value)| (name, nan_as_zero(self.weigh(&value)))))
@@ -120,7 +120,7 @@ impl Aggregate {
 
 impl Combination {
     /// Returns the members of the combination, in no particular order.
-    pub(super) fn members(&self, context: &Context<'_>) -> Result<Vec<Scored>, Stop> {
+    pub(super) fn members(&self, context: &Context<'_>) -> Result<Vec<ScoredMember>, Stop> {
         let mut inputs = open_inputs(
             context,
             usize::from(self.output == CombinedOutput::Stored),
@@ -138,7 +138,7 @@ impl Combination {
         })
     }
 
-    fn union(&self, inputs: &[Input<'_>]) -> Result<Vec<Scored>, Failure> {
+    fn union(&self, inputs: &[Input<'_>]) -> Result<Vec<ScoredMember>, Failure> {
         let mut totals = BTreeMap::new();
         for member in inputs.iter().flat_map(Input::iter) {
             let (name, score) = member?;
@@ -150,7 +150,7 @@ impl Combination {
         Ok(totals.into_iter().collect())
     }
 
-    fn intersection(&self, smallest: &Input<'_>, others: &[Input<'_>]) -> Result<Vec<Scored>, Failure> {
+    fn intersection(&self, smallest: &Input<'_>, others: &[Input<'_>]) -> Result<Vec<ScoredMember>, Failure> {
         let mut members = Vec::new();
         'members: for member in smallest.iter() {
             let (name, mut total) = member?;
@@ -169,7 +169,7 @@ impl Combination {
     }
 }
 
-fn difference(first: &Input<'_>, others: &[Input<'_>]) -> Result<Vec<Scored>, Failure> {
+fn difference(first: &Input<'_>, others: &[Input<'_>]) -> Result<Vec<ScoredMember>, Failure> {
     let mut members = Vec::new();
     'members: for member in first.iter() {
         let member = member?;

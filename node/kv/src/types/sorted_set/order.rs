@@ -19,7 +19,7 @@ const PREFIX_BYTES: usize = 9;
 const SIGN: u64 = 1 << 63;
 
 /// A member's name with its score.
-pub(super) type Scored = (Bytes, f64);
+pub(super) type ScoredMember = (Bytes, f64);
 
 /// A floating-point argument of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +88,7 @@ pub(super) fn part_of(score: f64, name: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the member that an ordered part describes.
-pub(super) fn scored(row: Row) -> Scored {
+pub(super) fn scored(row: Row) -> ScoredMember {
     let score = score_in(row.0.get(1..).unwrap_or_default());
     (named::member_of(PREFIX_BYTES, row).0, score)
 }
@@ -99,7 +99,7 @@ pub(super) fn all() -> Interval {
 }
 
 /// Sorts `members` by their scores, and then by their names.
-pub(super) fn sort(members: &mut [Scored]) {
+pub(super) fn sort(members: &mut [ScoredMember]) {
     members.sort_unstable_by(|a, b| (sortable(a.1), &a.0).cmp(&(sortable(b.1), &b.0)));
 }
 
@@ -132,7 +132,7 @@ pub(super) fn remove(set: &mut Collection<'_>, name: &[u8]) -> Result<(), Failur
 }
 
 /// Removes the member whose ordered part a scan has returned, and returns that member.
-pub(super) fn remove_row(set: &mut Collection<'_>, row: Row) -> Result<Scored, Failure> {
+pub(super) fn remove_row(set: &mut Collection<'_>, row: Row) -> Result<ScoredMember, Failure> {
     set.remove_seen(row.0.clone(), &row.1);
     let member = scored(row);
     set.remove_named(&member.0)?;
@@ -144,7 +144,7 @@ pub(super) fn pop(
     set: &mut Collection<'_>,
     direction: Direction,
     count: u64,
-) -> Result<Vec<Scored>, Failure> {
+) -> Result<Vec<ScoredMember>, Failure> {
     set.page(all(), direction, 0, count)?
         .into_iter()
         .map(|row| remove_row(set, row))

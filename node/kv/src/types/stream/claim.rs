@@ -3,7 +3,7 @@
 use super::entries::pair;
 use super::group::{Delivery, Group};
 use super::id::{Id, IdRange};
-use super::storage::{Accessed, Parsed, Stream, accept};
+use super::storage::{AccessResult, ParsedArguments, Stream, accept};
 use crate::collection::Outcome;
 use crate::encoding::Slice;
 use crate::tree::Tree;
@@ -61,7 +61,11 @@ pub struct AutoClaim<'a> {
 }
 
 /// Runs XACK.
-pub(super) fn acknowledge(stream: &mut Stream<'_>, group: &[u8], ids: &Parsed<'_, Vec<Id>>) -> Outcome {
+pub(super) fn acknowledge(
+    stream: &mut Stream<'_>,
+    group: &[u8],
+    ids: &ParsedArguments<'_, Vec<Id>>,
+) -> Outcome {
     let Some(mut group) = Group::find(stream, group)? else {
         return Ok(Tree::Integer(0));
     };
@@ -74,7 +78,11 @@ pub(super) fn acknowledge(stream: &mut Stream<'_>, group: &[u8], ids: &Parsed<'_
 }
 
 /// Runs XCLAIM. A pending entry that has been deleted from the stream is acknowledged.
-pub(super) fn claim(stream: &mut Stream<'_>, group: &[u8], claim: &Parsed<'_, Claim<'_>>) -> Outcome {
+pub(super) fn claim(
+    stream: &mut Stream<'_>,
+    group: &[u8],
+    claim: &ParsedArguments<'_, Claim<'_>>,
+) -> Outcome {
     let mut group = Group::open(stream, group)?;
     let (claim, now) = (accept(claim)?, stream.context.now());
     group.state.last_delivered = group.state.last_delivered.max(claim.last_delivered);
@@ -119,7 +127,7 @@ fn transfer(
     id: Id,
     delivery: &Delivery,
     value: Option<Bytes>,
-) -> Accessed<Tree> {
+) -> AccessResult<Tree> {
     group.deliver(stream, id, delivery)?;
     group.consumer(stream, &delivery.consumer)?.seen = stream.context.now();
     match value {

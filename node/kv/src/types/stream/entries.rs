@@ -1,7 +1,7 @@
 //! Adds, reads, deletes and trims the entries of a stream.
 
 use super::id::{Id, IdRange};
-use super::storage::{Accessed, ENTRIES, Stream, at_most, decode, encode};
+use super::storage::{AccessResult, ENTRIES, Stream, at_most, decode, encode};
 use crate::collection::{Outcome, Stop};
 use crate::encoding::Slice;
 use crate::keyspace::overlay::Direction;
@@ -84,7 +84,7 @@ impl Stream<'_> {
     }
 
     /// Returns the first `count` entries of `ids` in `direction`.
-    pub(super) fn entries(&self, ids: IdRange, direction: Direction, count: u64) -> Accessed<Vec<Entry>> {
+    pub(super) fn entries(&self, ids: IdRange, direction: Direction, count: u64) -> AccessResult<Vec<Entry>> {
         let found = self
             .parts
             .take(&ids.interval(&[ENTRIES]), direction, at_most(count))?;
@@ -95,12 +95,12 @@ impl Stream<'_> {
     }
 
     /// Returns the stored value of the entry `id`.
-    pub(super) fn entry(&self, id: Id) -> Accessed<Option<Bytes>> {
+    pub(super) fn entry(&self, id: Id) -> AccessResult<Option<Bytes>> {
         self.parts.get(&id.part(&[ENTRIES]))
     }
 
     /// Returns the array of the fields and values in an entry's stored `value`, and charges for each field.
-    pub(super) fn fields(&self, value: &Bytes) -> Accessed<Tree> {
+    pub(super) fn fields(&self, value: &Bytes) -> AccessResult<Tree> {
         let fields: Vec<Slice<'_>> = decode(value);
         self.context.spend(fields.len() / 2, 0)?;
         Ok(Tree::Array(
@@ -112,7 +112,7 @@ impl Stream<'_> {
     }
 
     /// Deletes the entries `ids`, and returns the number of those that existed.
-    pub(super) fn delete(&mut self, ids: &[Id]) -> Accessed<u64> {
+    pub(super) fn delete(&mut self, ids: &[Id]) -> AccessResult<u64> {
         let mut deleted = 0;
         for id in ids {
             if self.parts.remove(&id.part(&[ENTRIES]))?.is_some() {
@@ -128,7 +128,7 @@ impl Stream<'_> {
     }
 
     /// Deletes the oldest entries, and returns their number. Reads no entry if the head shows that none is due.
-    pub(super) fn trim(&mut self, trim: &Trim) -> Accessed<u64> {
+    pub(super) fn trim(&mut self, trim: &Trim) -> AccessResult<u64> {
         let length = self.parts.length;
         let allowed = |due: u64| match trim.limit.map(|limit| due.min(limit)) {
             Some(count) if count < length => count - count % STREAM_TRIM_STEP,
@@ -158,7 +158,7 @@ impl Stream<'_> {
     }
 
     /// Returns the ID of the first entry in `direction`, or `Id::MIN` if there is none.
-    fn edge(&self, direction: Direction) -> Accessed<Id> {
+    fn edge(&self, direction: Direction) -> AccessResult<Id> {
         let found = self.parts.first(&IdRange::ALL.interval(&[ENTRIES]), direction)?;
         Ok(found.map_or(Id::MIN, |(part, _)| Id::in_part(&part)))
     }

@@ -4,7 +4,7 @@
 //! changed when it is saved.
 
 use super::id::{Id, IdRange};
-use super::storage::{Accessed, CONSUMERS, GROUPS, OWNED, PENDING, Stream, at_most, decode, encode};
+use super::storage::{AccessResult, CONSUMERS, GROUPS, OWNED, PENDING, Stream, at_most, decode, encode};
 use crate::collection::{Interval, Stop, named};
 use crate::keyspace::database;
 use crate::keyspace::overlay::Direction;
@@ -53,7 +53,7 @@ impl Backlog {
         prefix: &[u8],
         ids: IdRange,
         count: u64,
-    ) -> Accessed<Vec<(Bytes, Bytes)>> {
+    ) -> AccessResult<Vec<(Bytes, Bytes)>> {
         stream.parts.take(
             &self.interval(prefix, ids),
             Direction::Forward,
@@ -62,7 +62,7 @@ impl Backlog {
     }
 
     /// Makes `first` exact again.
-    fn refresh(&mut self, stream: &Stream<'_>, prefix: &[u8]) -> Accessed<()> {
+    fn refresh(&mut self, stream: &Stream<'_>, prefix: &[u8]) -> AccessResult<()> {
         if std::mem::take(&mut self.is_stale) {
             let found = self.take(stream, prefix, IdRange::ALL, 1)?;
             self.first = found.first().map_or(Id::MIN, |(part, _)| Id::in_part(part));
@@ -121,13 +121,18 @@ fn get_named<T: DeserializeOwned + Default>(
     stream: &Stream<'_>,
     prefix: &[u8],
     name: &[u8],
-) -> Accessed<Option<T>> {
+) -> AccessResult<Option<T>> {
     let part = Bytes::from(named::part_with(prefix, name));
     let stored = stream.parts.get(&part)?;
     Ok(stored.map(|stored| decode(&named::member_of(prefix.len(), (part, stored)).1)))
 }
 
-fn put_named(stream: &mut Stream<'_>, prefix: &[u8], name: &[u8], value: &impl Serialize) -> Accessed<()> {
+fn put_named(
+    stream: &mut Stream<'_>,
+    prefix: &[u8],
+    name: &[u8],
+    value: &impl Serialize,
+) -> AccessResult<()> {
     stream
         .parts
         .put(
@@ -142,7 +147,7 @@ fn all_named<T: DeserializeOwned + Default>(
     stream: &Stream<'_>,
     prefix: &[u8],
     count: u64,
-) -> Accessed<Vec<(Bytes, T)>> {
+) -> AccessResult<Vec<(Bytes, T)>> {
     let found = stream
         .parts
         .take(&Interval::prefixed(prefix), Direction::Forward, at_most(count))?;
@@ -193,7 +198,7 @@ impl Group {
     }
 
     /// Opens the group `name`, or returns `None` if it does not exist.
-    pub(super) fn find(stream: &Stream<'_>, name: &[u8]) -> Accessed<Option<Group>> {
+    pub(super) fn find(stream: &Stream<'_>, name: &[u8]) -> AccessResult<Option<Group>> {
         let state = get_named(stream, &[GROUPS], name)?;
         Ok(state.map(|state| Group::stored(Bytes::copy_from_slice(name), state)))
     }
@@ -204,7 +209,7 @@ impl Group {
     }
 
     /// Opens all groups, in the order of their names.
-    pub(super) fn all(stream: &Stream<'_>) -> Accessed<Vec<Group>> {
+    pub(super) fn all(stream: &Stream<'_>) -> AccessResult<Vec<Group>> {
         let groups = all_named(stream, &[GROUPS], stream.meta.groups)?;
         Ok(groups
             .into_iter()
@@ -226,7 +231,7 @@ impl Group {
     }
 
     /// Writes the group and its consumers to `stream`, as far as they have changed.
-    pub(super) fn save(mut self, stream: &mut Stream<'_>) -> Accessed<()> {
+    pub(super) fn save(mut self, stream: &mut Stream<'_>) -> AccessResult<()> {
         let consumers = self.prefix(CONSUMERS);
         for (name, (consumer, stored)) in &mut self.used {
             consumer
@@ -245,7 +250,7 @@ impl Group {
     }
 
     /// Deletes the group with its consumers and its pending entries.
-    pub(super) fn destroy(self, stream: &mut Stream<'_>) -> Accessed<()> {
+    pub(super) fn destroy(self, stream: &mut Stream<'_>) -> AccessResult<()> {
         for (name, consumer) in self.consumers(stream)? {
             let owned =
                 consumer
@@ -273,17 +278,17 @@ impl Group {
     }
 
     /// Returns the consumer `name` as it was when the group was opened.
-    pub(super) fn find_consumer(&self, stream: &Stream<'_>, name: &[u8]) -> Accessed<Option<Consumer>> {
+    pub(super) fn find_consumer(&self, stream: &Stream<'_>, name: &[u8]) -> AccessResult<Option<Consumer>> {
         get_named(stream, &self.prefix(CONSUMERS), name)
     }
 
     /// Returns all consumers as they were when the group was opened, in the order of their names.
-    pub(super) fn consumers(&self, stream: &Stream<'_>) -> Accessed<Vec<(Bytes, Consumer)>> {
+    pub(super) fn consumers(&self, stream: &Stream<'_>) -> AccessResult<Vec<(Bytes, Consumer)>> {
         all_named(stream, &self.prefix(CONSUMERS), self.state.consumers)
     }
 
     /// Returns the consumer `name`, and creates it if it does not exist.
-    pub(super) fn consumer(&mut self, stream: &mut Stream<'_>, name: &[u8]) -> Accessed<&mut Consumer> {
+    pub(super) fn consumer(&mut self, stream: &mut Stream<'_>, name: &[u8]) -> AccessResult<&mut Consumer> {
         if !self.used.contains_key(name) {
             let stored = self.find_consumer(stream, name)?;
             let consumer = stored.unwrap_or_else(|| {
@@ -304,7 +309,7 @@ impl Group {
     }
 
     /// Deletes the consumer `name` with its pending entries, and returns their number.
-    pub(super) fn delete_consumer(&mut self, stream: &mut Stream<'_>, name: &[u8]) -> Accessed<u64> {
+    pub(super) fn delete_consumer(&mut self, stream: &mut Stream<'_>, name: &[u8]) -> AccessResult<u64> {
         let Some(consumer) = self.find_consumer(stream, name)? else {
             return Ok(0);
         };
@@ -324,7 +329,7 @@ impl Group {
     }
 
     /// Returns the last delivery of the entry `id`, or `None` if it is not pending.
-    pub(super) fn delivery(&self, stream: &Stream<'_>, id: Id) -> Accessed<Option<Delivery>> {
+    pub(super) fn delivery(&self, stream: &Stream<'_>, id: Id) -> AccessResult<Option<Delivery>> {
         Ok(stream
             .parts
             .get(&id.part(&self.prefix(PENDING)))?
@@ -338,7 +343,7 @@ impl Group {
         consumer: Option<&Consumer>,
         ids: IdRange,
         count: u64,
-    ) -> Accessed<Vec<(Id, Delivery)>> {
+    ) -> AccessResult<Vec<(Id, Delivery)>> {
         let Some(consumer) = consumer else {
             let found = self
                 .state
@@ -358,7 +363,7 @@ impl Group {
     }
 
     /// Returns the greatest ID among the pending entries.
-    pub(super) fn last_pending(&self, stream: &Stream<'_>) -> Accessed<Option<Id>> {
+    pub(super) fn last_pending(&self, stream: &Stream<'_>) -> AccessResult<Option<Id>> {
         let interval = self.state.backlog.interval(&self.prefix(PENDING), IdRange::ALL);
         Ok(stream
             .parts
@@ -367,13 +372,18 @@ impl Group {
     }
 
     /// Makes the entry `id` pending for the consumer of `delivery`, even if another consumer has it.
-    pub(super) fn deliver(&mut self, stream: &mut Stream<'_>, id: Id, delivery: &Delivery) -> Accessed<()> {
+    pub(super) fn deliver(
+        &mut self,
+        stream: &mut Stream<'_>,
+        id: Id,
+        delivery: &Delivery,
+    ) -> AccessResult<()> {
         let old = stream
             .parts
             .put(&id.part(&self.prefix(PENDING)), encode(delivery))?;
         match old.map(|value| decode::<Delivery>(&value).consumer) {
             Some(owner) if owner == delivery.consumer => return Ok(()),
-            Some(owner) => self.disown(stream, id, &owner)?,
+            Some(owner) => self.remove_from_consumer(stream, id, &owner)?,
             None => self.state.backlog.add(id),
         }
         let consumer = self.consumer(stream, &delivery.consumer)?;
@@ -385,16 +395,16 @@ impl Group {
     }
 
     /// Removes `id` from the pending entries. Returns `true` if it was among them.
-    pub(super) fn acknowledge(&mut self, stream: &mut Stream<'_>, id: Id) -> Accessed<bool> {
+    pub(super) fn acknowledge(&mut self, stream: &mut Stream<'_>, id: Id) -> AccessResult<bool> {
         let Some(value) = stream.parts.remove(&id.part(&self.prefix(PENDING)))? else {
             return Ok(false);
         };
         self.state.backlog.remove(id);
-        self.disown(stream, id, &decode::<Delivery>(&value).consumer)?;
+        self.remove_from_consumer(stream, id, &decode::<Delivery>(&value).consumer)?;
         Ok(true)
     }
 
-    fn disown(&mut self, stream: &mut Stream<'_>, id: Id, owner: &[u8]) -> Accessed<()> {
+    fn remove_from_consumer(&mut self, stream: &mut Stream<'_>, id: Id, owner: &[u8]) -> AccessResult<()> {
         let consumer = self.consumer(stream, owner)?;
         consumer.backlog.remove(id);
         stream

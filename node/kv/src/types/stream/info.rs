@@ -3,7 +3,7 @@
 use super::entries::{list, pair};
 use super::group::{Consumer, Group, no_group};
 use super::id::IdRange;
-use super::storage::{Accessed, Stream};
+use super::storage::{AccessResult, Stream};
 use crate::collection::Outcome;
 use crate::encoding::Slice;
 use crate::keyspace::overlay::Direction;
@@ -127,7 +127,7 @@ pub(super) fn describe(stream: &Stream<'_>, full_count: Option<u64>) -> Outcome 
         let groups = Group::all(stream)?
             .into_iter()
             .map(|group| full_group(stream, &group, count));
-        fields.push(("groups", Tree::Array(groups.collect::<Accessed<_>>()?)));
+        fields.push(("groups", Tree::Array(groups.collect::<AccessResult<_>>()?)));
     } else {
         fields.push(("groups", Tree::count(stream.meta.groups)));
         for (name, direction) in [
@@ -146,7 +146,7 @@ pub(super) fn describe(stream: &Stream<'_>, full_count: Option<u64>) -> Outcome 
     Ok(map(fields))
 }
 
-fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> Accessed<Tree> {
+fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> AccessResult<Tree> {
     let pending = |consumer: Option<&Consumer>| {
         let items = group
             .pending(stream, consumer, IdRange::ALL, count)?
@@ -156,7 +156,7 @@ fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> Accessed<Tree> 
                 let numbers = [delivery.time, delivery.count].map(Tree::count);
                 Tree::Array([id.into()].into_iter().chain(owner).chain(numbers).collect())
             });
-        Accessed::Ok(Tree::Array(items.collect()))
+        AccessResult::Ok(Tree::Array(items.collect()))
     };
     let consumers = group.consumers(stream)?.into_iter().map(|(name, consumer)| {
         Ok(map([
@@ -171,7 +171,7 @@ fn full_group(stream: &Stream<'_>, group: &Group, count: u64) -> Accessed<Tree> 
     fields.extend([
         ("pel-count", Tree::count(group.state.backlog.count)),
         ("pending", pending(None)?),
-        ("consumers", Tree::Array(consumers.collect::<Accessed<_>>()?)),
+        ("consumers", Tree::Array(consumers.collect::<AccessResult<_>>()?)),
     ]);
     Ok(map(fields))
 }

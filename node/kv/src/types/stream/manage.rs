@@ -2,7 +2,7 @@
 
 use super::group::{Group, no_group};
 use super::id::Id;
-use super::storage::{Parsed, Stream, accept};
+use super::storage::{ParsedArguments, Stream, accept};
 use crate::collection::Outcome;
 use crate::encoding::Slice;
 use crate::tree::Tree;
@@ -18,7 +18,7 @@ pub enum GroupChange<'a> {
     Create {
         /// The ID after which the group reads, or `None` for the stream's last ID.
         #[serde(borrow)]
-        after: Parsed<'a, Option<Id>>,
+        after: ParsedArguments<'a, Option<Id>>,
         /// The number of entries that were ever added up to that ID, if it is known.
         entries_read: Option<u64>,
         /// Whether a missing stream is created.
@@ -27,7 +27,7 @@ pub enum GroupChange<'a> {
     /// Sets the group's position.
     Move {
         /// The ID after which the group reads, or `None` for the stream's last ID.
-        after: Parsed<'a, Option<Id>>,
+        after: ParsedArguments<'a, Option<Id>>,
         /// The number of entries that were ever added up to that ID, if it is known.
         entries_read: Option<u64>,
     },

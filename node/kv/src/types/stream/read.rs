@@ -6,7 +6,7 @@
 use super::entries::{Entry, list};
 use super::group::{Delivery, Group, no_key_or_group};
 use super::id::{Id, IdRange};
-use super::storage::{Accessed, Parsed, Stream, accept};
+use super::storage::{AccessResult, ParsedArguments, Stream, accept};
 use crate::answer::Failure;
 use crate::collection::{Context, Outcome, Stop};
 use crate::encoding::Slice;
@@ -58,7 +58,7 @@ pub enum Attempt {
 pub struct Read<'a> {
     /// The position in each stream.
     #[serde(borrow)]
-    pub positions: Vec<Parsed<'a, Position>>,
+    pub positions: Vec<ParsedArguments<'a, Position>>,
     /// The maximum number of entries from each stream.
     pub count: u64,
     /// The member of a group that reads, if there is one.
@@ -102,7 +102,7 @@ impl Read<'_> {
     }
 
     /// Returns the next entries after `id`, or `None` if there are none.
-    fn entries_after(&self, stream: &Stream<'_>, id: Id) -> Accessed<Option<Vec<Entry>>> {
+    fn entries_after(&self, stream: &Stream<'_>, id: Id) -> AccessResult<Option<Vec<Entry>>> {
         let entries = stream.entries(IdRange::after(id), Direction::Forward, self.count)?;
         Ok((!entries.is_empty()).then_some(entries))
     }
@@ -112,7 +112,7 @@ impl Read<'_> {
         &self,
         reader: &Reader<'_>,
         stream: &mut Stream<'_>,
-        position: &Parsed<'_, Position>,
+        position: &ParsedArguments<'_, Position>,
     ) -> Result<Option<Vec<Entry>>, Stop> {
         let mut group = Group::find(stream, reader.group.0)?.ok_or_else(|| match self.attempt {
             Attempt::Repeated if stream.parts.exists() => GROUP_IS_GONE.into(),
@@ -141,7 +141,7 @@ impl Read<'_> {
 
 impl Reader<'_> {
     /// Records that the consumer receives the new entry `id`.
-    fn deliver(&self, stream: &mut Stream<'_>, group: &mut Group, id: Id) -> Accessed<()> {
+    fn deliver(&self, stream: &mut Stream<'_>, group: &mut Group, id: Id) -> AccessResult<()> {
         group.state.last_delivered = id;
         group.state.entries_read = match group.state.entries_read {
             Some(read) if !stream.has_gap_from(id) => Some(read.saturating_add(1)),
@@ -166,7 +166,7 @@ impl Reader<'_> {
         group: &mut Group,
         id: Id,
         count: u64,
-    ) -> Accessed<Vec<Entry>> {
+    ) -> AccessResult<Vec<Entry>> {
         let consumer = *group.consumer(stream, self.consumer.0)?;
         let mut entries = Vec::new();
         for (id, mut delivery) in group.pending(stream, Some(&consumer), IdRange::after(id), count)? {

@@ -16,10 +16,10 @@ pub(super) const OWNED: u8 = 4;
 
 /// Arguments, or the error that parsing them has caused. Redis reports some of these errors only after it has
 /// checked the key, so the operation must carry them.
-pub type Parsed<'a, T> = Result<T, Slice<'a>>;
+pub type ParsedArguments<'a, T> = Result<T, Slice<'a>>;
 
 /// Returns the arguments in `parsed`, or stops the operation with their error.
-pub(super) fn accept<'p, T>(parsed: &'p Parsed<'_, T>) -> Result<&'p T, Stop> {
+pub(super) fn accept<'p, T>(parsed: &'p ParsedArguments<'_, T>) -> Result<&'p T, Stop> {
     parsed
         .as_ref()
         .map_err(|error| Stop::Error(Bytes::copy_from_slice(error.0)))
@@ -87,7 +87,7 @@ impl<'c> Stream<'c> {
 }
 
 /// The result of an access to a stream's parts.
-pub(super) type Accessed<T> = Result<T, Failure>;
+pub(super) type AccessResult<T> = Result<T, Failure>;
 
 pub(super) fn encode(value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     postcard::to_extend(value, Vec::new()).expect("a vector has room for any value")

@@ -20,7 +20,7 @@ pub enum Error {
 /// Adds two numbers that are given as text, and returns the sum as text.
 pub fn add(first: &[u8], second: &[u8]) -> Result<String, Error> {
     let (first, second) = (parse(first)?, parse(second)?);
-    let (Parsed::Finite(first), Parsed::Finite(second)) = (first, second) else {
+    let (ParsedFloat::Finite(first), ParsedFloat::Finite(second)) = (first, second) else {
         return Err(Error::NotFinite);
     };
     let text = first.plus(&second).text();
@@ -51,7 +51,7 @@ const FRACTION_SCALE: u64 = 100_000_000_000_000_000;
 /// The width of the mantissa in bits.
 const MANTISSA_BITS: usize = 64;
 
-enum Parsed {
+enum ParsedFloat {
     Finite(Float),
     Infinite,
 }
@@ -64,7 +64,7 @@ struct Float {
     exponent: i64,
 }
 
-fn parse(text: &[u8]) -> Result<Parsed, Error> {
+fn parse(text: &[u8]) -> Result<ParsedFloat, Error> {
     if text.is_empty() || text.len() > FLOAT_TEXT_MAX {
         return Err(Error::NotFloat);
     }
@@ -74,14 +74,14 @@ fn parse(text: &[u8]) -> Result<Parsed, Error> {
         rest => (false, rest),
     };
     if rest.eq_ignore_ascii_case(b"inf") || rest.eq_ignore_ascii_case(b"infinity") {
-        return Ok(Parsed::Infinite);
+        return Ok(ParsedFloat::Infinite);
     }
     let float = match rest {
         [b'0', b'x' | b'X', hex @ ..] => parse_hex(hex),
         decimal => parse_decimal(decimal),
     };
     float
-        .map(|float| Parsed::Finite(Float { negative, ..float }))
+        .map(|float| ParsedFloat::Finite(Float { negative, ..float }))
         .ok_or(Error::NotFloat)
 }
 
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_number_is_refused() {
+    fn malformed_and_infinite_floats_are_rejected() {
         for text in [
             "",
             " 1",

@@ -25,15 +25,15 @@ fn summed(rows: &[(&str, &str)], bytes: u32) -> (Audit, u128) {
     }
 }
 
-fn hear(audit: &mut Audit, found: [u128; 3]) -> Vec<Verdict> {
+fn record_checksum(audit: &mut Audit, found: [u128; 3]) -> Vec<Verdict> {
     let found = MEMBERS.into_iter().zip(found);
     found
-        .filter_map(|(member, sum)| audit.hear(member, sum, &MEMBERS))
+        .filter_map(|(member, sum)| audit.record_checksum(member, sum, &MEMBERS))
         .collect()
 }
 
 #[test]
-fn a_checksum_knows_rows_and_not_pieces() {
+fn a_checksum_depends_on_the_rows_and_not_on_their_division() {
     let rows = [("a", "1"), ("ab", "2"), ("b", "")];
     let (_, whole) = summed(&rows, u32::MAX);
     assert_eq!(summed(&rows, 1).1, whole);
@@ -47,33 +47,47 @@ fn a_checksum_knows_rows_and_not_pieces() {
 }
 
 #[test]
-fn most_members_are_right_whoever_leads_and_each_verdict_comes_once() {
+fn the_majority_checksum_decides_and_each_verdict_comes_once() {
     let (mut audit, own) = summed(&[], 1);
-    assert_eq!(hear(&mut audit, [5, own, own]), [Verdict::Same]);
+    assert_eq!(record_checksum(&mut audit, [5, own, own]), [Verdict::Same]);
     let (mut audit, _) = summed(&[], 1);
-    assert_eq!(hear(&mut audit, [own, own, 5]), [Verdict::Same]);
+    assert_eq!(record_checksum(&mut audit, [own, own, 5]), [Verdict::Same]);
     for found in [[own, 5, 5], [5, 5, own]] {
         let (mut audit, _) = summed(&[], 1);
-        assert_eq!(hear(&mut audit, found), [Verdict::Differs { own, others: 5 }]);
+        assert_eq!(
+            record_checksum(&mut audit, found),
+            [Verdict::Differs { own, others: 5 }]
+        );
     }
     let (mut audit, _) = summed(&[], 1);
-    assert_eq!(hear(&mut audit, [own, 5, 6]), [Verdict::Unclear]);
+    assert_eq!(record_checksum(&mut audit, [own, 5, 6]), [Verdict::Unclear]);
 }
 
 #[test]
-fn silence_and_strangers_decide_nothing() {
+fn missing_checksums_and_those_of_non_members_decide_nothing() {
     let (mut audit, own) = summed(&[], 1);
-    assert_eq!(audit.hear(ReplicaId(2), 5, &MEMBERS), None);
-    assert_eq!(audit.hear(ReplicaId(8), 5, &MEMBERS), None, "no member");
+    assert_eq!(audit.record_checksum(ReplicaId(2), 5, &MEMBERS), None);
     assert_eq!(
-        audit.hear(ReplicaId(1), own, &MEMBERS),
+        audit.record_checksum(ReplicaId(8), 5, &MEMBERS),
+        None,
+        "no member"
+    );
+    assert_eq!(
+        audit.record_checksum(ReplicaId(1), own, &MEMBERS),
         None,
         "one and one of three"
     );
     let two = &MEMBERS[..2];
-    assert_eq!(audit.hear(ReplicaId(1), own, two), Some(Verdict::Unclear));
+    assert_eq!(
+        audit.record_checksum(ReplicaId(1), own, two),
+        Some(Verdict::Unclear)
+    );
     let mut missed = Audit::begin(9, b"descriptor");
-    assert_eq!(hear(&mut missed, [5, 5, 6]), [], "it does not know its own state");
+    assert_eq!(
+        record_checksum(&mut missed, [5, 5, 6]),
+        [],
+        "it does not know its own state"
+    );
 }
 
 #[test]

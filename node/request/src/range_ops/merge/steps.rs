@@ -73,14 +73,14 @@ pub enum Neighbour {
 }
 
 /// The rows and the descriptor of a range to which one merge entry is being applied.
-pub struct Merging<'a, S> {
+pub struct MergeContext<'a, S> {
     pub rows: &'a mut S,
     pub range: &'a mut RangeDescriptor,
 }
 
 type Outcome = Result<(Answer, Option<Neighbour>), Refused>;
 
-impl<S: State> Merging<'_, S> {
+impl<S: State> MergeContext<'_, S> {
     /// Applies the merge entry that has the log index `at` and the timestamp `stamp`.
     pub fn apply(mut self, at: u64, stamp: Stamp, payload: &[u8]) -> Outcome {
         match Merge::decode(payload)? {

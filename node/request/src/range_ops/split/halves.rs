@@ -28,7 +28,7 @@ const SIDE_AT_A_TIME: usize = 10;
 
 /// The reason why no split key divides the load of a range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Indivisible {
+pub enum SplitObstacle {
     /// The range received too few requests. Holds the number of samples.
     #[error("too few requests were sampled to locate its load: {0}, but {FEWEST} are needed")]
     Few(usize),
@@ -67,18 +67,18 @@ pub enum Indivisible {
     Merged,
 }
 
-impl Indivisible {
+impl SplitObstacle {
     /// Returns the index of this variant's label in the metrics' `INDIVISIBLE_REASONS`.
     pub fn place(&self) -> usize {
         match self {
-            Indivisible::Few(_) => 0,
-            Indivisible::Key { .. } => 1,
-            Indivisible::Tag { .. } => 2,
-            Indivisible::Across(_) => 3,
-            Indivisible::Moving => 4,
-            Indivisible::Uneven => 5,
-            Indivisible::Crossed(_) => 6,
-            Indivisible::Merged => 7,
+            SplitObstacle::Few(_) => 0,
+            SplitObstacle::Key { .. } => 1,
+            SplitObstacle::Tag { .. } => 2,
+            SplitObstacle::Across(_) => 3,
+            SplitObstacle::Moving => 4,
+            SplitObstacle::Uneven => 5,
+            SplitObstacle::Crossed(_) => 6,
+            SplitObstacle::Merged => 7,
         }
     }
 }
@@ -115,11 +115,11 @@ impl Sides {
 }
 
 /// Returns the split key that best divides the sampled requests in half, or the reason why no key does.
-pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, Indivisible> {
+pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, SplitObstacle> {
     let touches: Vec<&Touch> = drawn.iter().filter(|touch| span.contains(&touch.first)).collect();
     let total = touches.len();
     if total < FEWEST {
-        return Err(Indivisible::Few(total));
+        return Err(SplitObstacle::Few(total));
     }
     let mut weights: BTreeMap<&[u8], usize> = BTreeMap::new();
     for touch in &touches {
@@ -140,8 +140,8 @@ pub fn halve(span: Span<'_>, drawn: &[Touch]) -> Result<Bytes, Indivisible> {
     let uncrossed = choices.iter().filter(|(_, key)| !spans.cross(key));
     match uncrossed.max_by_key(evenness).filter(divides) {
         Some((_, key)) if stays(key, touches) => Ok(Bytes::copy_from_slice(key)),
-        Some(_) => Err(Indivisible::Moving),
-        None => Err(Indivisible::Crossed(spans.percent(most_even))),
+        Some(_) => Err(SplitObstacle::Moving),
+        None => Err(SplitObstacle::Crossed(spans.percent(most_even))),
     }
 }
 
@@ -154,21 +154,21 @@ fn stays(key: &[u8], mut touches: Vec<&Touch>) -> bool {
     is_on_both(early) && is_on_both(late)
 }
 
-fn explain(best: Option<Sides>, weights: &BTreeMap<&[u8], usize>, touches: &[&Touch]) -> Indivisible {
+fn explain(best: Option<Sides>, weights: &BTreeMap<&[u8], usize>, touches: &[&Touch]) -> SplitObstacle {
     let percent = |count: usize| count * 100 / touches.len();
     let heaviest = weights.iter().max_by_key(|(_, count)| **count);
     let (heaviest, count) = heaviest.expect("there are requests");
     let across = best.unwrap_or_default().across;
     if across * 2 >= touches.len() {
-        return Indivisible::Across(percent(across));
+        return SplitObstacle::Across(percent(across));
     } else if count * 2 < touches.len() {
-        return Indivisible::Uneven;
+        return SplitObstacle::Uneven;
     }
     let (share, name) = (percent(*count), Bytes::copy_from_slice(heaviest));
     let is_key = |touch: &&&Touch| touch.first == name;
     match touches.iter().filter(is_key).count() * 2 > *count {
-        true => Indivisible::Key { key: name, share },
-        false => Indivisible::Tag { tag: name, share },
+        true => SplitObstacle::Key { key: name, share },
+        false => SplitObstacle::Tag { tag: name, share },
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
         touches
     }
 
-    fn range(drawn: &[Touch]) -> Result<Bytes, Indivisible> {
+    fn range(drawn: &[Touch]) -> Result<Bytes, SplitObstacle> {
         let span = Span {
             start: b"b",
             end: Some(b"x"),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_is_never_cut_and_may_be_all_there_is() {
+    fn a_tag_is_never_divided_even_if_it_has_all_the_load() {
         let tagged = |tag: &str, count: usize| {
             let keys = (0..count).map(|at| touch(&format!("{{{tag}}}{at}")));
             keys.collect::<Vec<_>>()
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(halve(span, &mixed(two)), Ok("{b}".into()));
         let one = halve(span, &[tagged("a", 190), tagged("b", 10)].concat());
         let tag = Bytes::from("{a}");
-        assert_eq!(one, Err(Indivisible::Tag { tag, share: 95 }));
+        assert_eq!(one, Err(SplitObstacle::Tag { tag, share: 95 }));
     }
 
     #[test]
@@ -245,30 +245,30 @@ mod tests {
             range(&[keys(200), vec![write; 4]].concat())
         };
         assert_eq!(with_writes("k070", "k109"), Ok("k110".into()));
-        assert_eq!(with_writes("k010", "k190"), Err(Indivisible::Crossed(100)));
+        assert_eq!(with_writes("k010", "k190"), Err(SplitObstacle::Crossed(100)));
     }
 
     #[test]
     fn keys_written_in_their_order_are_not_cut() {
         let mut log = keys(200);
         log.iter_mut().zip(0..).for_each(|(touch, at)| touch.number = at);
-        assert_eq!(halve(Span::ALL, &log), Err(Indivisible::Moving));
+        assert_eq!(halve(Span::ALL, &log), Err(SplitObstacle::Moving));
     }
 
     #[test]
-    fn what_no_key_divides_says_why() {
-        assert_eq!(range(&keys(FEWEST - 1)), Err(Indivisible::Few(FEWEST - 1)));
+    fn an_indivisible_load_is_reported_with_its_reason() {
+        assert_eq!(range(&keys(FEWEST - 1)), Err(SplitObstacle::Few(FEWEST - 1)));
         let mut hot = keys(40);
         hot.extend((0..160).map(|_| touch("k020")));
         let key = Bytes::from("k020");
-        assert_eq!(range(&hot), Err(Indivisible::Key { key, share: 80 }));
+        assert_eq!(range(&hot), Err(SplitObstacle::Key { key, share: 80 }));
         let scan = |at: usize| Touch {
             end: Some("w".into()),
             ..touch(&format!("c{at:03}"))
         };
         let scans: Vec<Touch> = (0..100).map(scan).collect();
         assert!(
-            matches!(range(&scans), Err(Indivisible::Across(_))),
+            matches!(range(&scans), Err(SplitObstacle::Across(_))),
             "{:?}",
             range(&scans)
         );
@@ -279,6 +279,6 @@ mod tests {
             "two thirds on one side do"
         );
         let first = vec![touch("b"); 100];
-        assert!(matches!(range(&first), Err(Indivisible::Key { .. })));
+        assert!(matches!(range(&first), Err(SplitObstacle::Key { .. })));
     }
 }

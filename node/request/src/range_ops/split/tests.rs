@@ -62,7 +62,7 @@ fn the_left_part_stays_and_every_other_one_gets_a_group_with_the_same_roles() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn splits_with_invalid_generations_keys_or_ids_are_rejected() {
     let mut old = split(&[("f", 100)]);
     old.generation = 6;
     assert_eq!(old.cut(&range(), &membership()), Err(Refused::Generation(7)));

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The nodes that have not responded to a call successfully, each with the reason.
-type Missing = BTreeMap<NodeId, Obstacle>;
+type MissingNodes = BTreeMap<NodeId, Obstacle>;
 
 impl Shared {
     pub(super) async fn take_cut(&self, span: KeySpan, pin: bool, time_ms: u64) -> Result<Cut, SpanRefusal> {
@@ -64,7 +64,7 @@ impl Shared {
         call: &Call,
         span: &KeySpan,
         timeout: Duration,
-    ) -> (Captures, Missing) {
+    ) -> (Captures, MissingNodes) {
         let mut captures = Captures::default();
         let missing = self.ask(nodes, call, timeout, |node, response| {
             if let Response::Captured(ranges) = response {
@@ -79,7 +79,7 @@ impl Shared {
     /// Returns the captures that a cut of `span` needs, or the reason why there can be no cut.
     fn select<'c>(
         &self,
-        (captures, missing): &'c (Captures, Missing),
+        (captures, missing): &'c (Captures, MissingNodes),
         span: &'c KeySpan,
     ) -> Result<Selection<'c>, SpanRefusal> {
         let selection = captures.select(span.as_span()).map_err(|key| {
@@ -136,8 +136,8 @@ impl Shared {
         call: &Call,
         timeout: Duration,
         mut is_enough: impl FnMut(NodeId, Response) -> bool,
-    ) -> Missing {
-        let mut missing: Missing = nodes.iter().map(|node| (*node, Obstacle::NoResponse)).collect();
+    ) -> MissingNodes {
+        let mut missing: MissingNodes = nodes.iter().map(|node| (*node, Obstacle::NoResponse)).collect();
         let mut timeout = std::pin::pin!(self.alarm(timeout).1.outcome());
         let mut responses = self.broadcast(nodes, call);
         loop {
@@ -206,7 +206,7 @@ impl Shared {
     }
 }
 
-fn failed(why: String, missing: &Missing) -> SpanRefusal {
+fn failed(why: String, missing: &MissingNodes) -> SpanRefusal {
     let nodes = missing
         .iter()
         .map(|(node, obstacle)| format!("; node {} {obstacle}", node.0));

@@ -29,11 +29,11 @@ pub(in crate::requests) struct Hold {
 
 #[derive(Default)]
 struct HoldState {
-    active: Option<Active>,
+    active: Option<ActiveHold>,
     ended: VecDeque<CutId>,
 }
 
-struct Active {
+struct ActiveHold {
     cut: CutId,
     since: Instant,
     /// The held answers. Each belongs to a request in flight, so their number is limited.
@@ -64,7 +64,7 @@ impl Hold {
             return Err(Obstacle::Busy);
         }
         let (held, captured) = (Vec::new(), Vec::new());
-        state.active = Some(Active {
+        state.active = Some(ActiveHold {
             cut,
             since,
             held,
@@ -89,7 +89,7 @@ impl Hold {
             state.ended.truncate(ENDED_MAX - 1);
             state.ended.push_front(cut);
         }
-        let Active {
+        let ActiveHold {
             since,
             held,
             captured,

@@ -14,7 +14,7 @@ use super::task::{Response, spawn};
 use super::{confirmed, reply_of};
 use crate::requests::Shared;
 use crate::requests::limits::{COMMIT_TIMEOUT_MIN, FINISH_TIMEOUT, LOCK_TIMEOUT_MIN, LOCK_WAIT_NEEDED};
-use crate::requests::open::{LockWait, Open};
+use crate::requests::open::{LockWait, OpenRequest};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, is_failed, is_locked, is_wrong_range};
 use flotilla_kv::limits::EXEC_ROWS_BYTES_MAX;
@@ -36,7 +36,7 @@ impl Shared {
     }
 
     /// Runs `open` as a transaction, and answers it.
-    pub(in crate::requests) fn coordinate(&self, open: Open) {
+    pub(in crate::requests) fn coordinate(&self, open: OpenRequest) {
         spawn(coordinate(self.arc(), open));
     }
 }
@@ -57,7 +57,7 @@ struct Decision {
     commit: Bytes,
 }
 
-async fn coordinate(shared: Arc<Shared>, mut open: Open) {
+async fn coordinate(shared: Arc<Shared>, mut open: OpenRequest) {
     let described = match open.request.kind {
         Kind::Read => Transaction::of_query(&open.request.payload),
         Kind::Write => Transaction::of_command(&open.request.payload),
@@ -101,7 +101,11 @@ async fn coordinate(shared: Arc<Shared>, mut open: Open) {
 }
 
 /// Makes attempts until one commits, one fails for good, or the request times out.
-async fn attempts(shared: &Shared, transaction: &Transaction, open: &mut Open) -> Result<Decision, Outcome> {
+async fn attempts(
+    shared: &Shared,
+    transaction: &Transaction,
+    open: &mut OpenRequest,
+) -> Result<Decision, Outcome> {
     let mut retries = 0;
     loop {
         let mut coordinator = Coordinator::new(shared, transaction, open, retries)?;
@@ -166,7 +170,7 @@ impl<'t> Coordinator<'t> {
     fn new(
         shared: &'t Shared,
         transaction: &'t Transaction,
-        open: &Open,
+        open: &OpenRequest,
         retries: u32,
     ) -> Result<Self, Outcome> {
         // The routes must be read before the first `Lock` is sent. See `Home::generation`.
@@ -189,7 +193,7 @@ impl<'t> Coordinator<'t> {
         self.deadline.saturating_duration_since((self.shared.now)())
     }
 
-    async fn run(&mut self, open: &mut Open) -> Result<Decision, Stop> {
+    async fn run(&mut self, open: &mut OpenRequest) -> Result<Decision, Stop> {
         open.group = self.branches[self.home].group;
         if let Err(stop) = self.lock_all().await {
             self.release_from(0);

@@ -144,7 +144,7 @@ impl Shared {
         ticket: Ticket,
         deadline: Option<Instant>,
     ) {
-        self.view.locks().doubt_ends(group);
+        self.view.locks().forget_expected_ends(group);
         self.enqueue(self.waiter((group, kind, payload), ticket, None, deadline));
     }
 
@@ -328,7 +328,7 @@ impl Shared {
 
     fn on_waiter_answered(&self, waiter: &Waiter, outcome: Outcome) {
         if matches!(&outcome, Outcome::Answered(answer) if is_locked(answer)) {
-            self.view.locks().doubt_ends(waiter.group);
+            self.view.locks().forget_expected_ends(waiter.group);
             if (self.now)() < waiter.until {
                 return self.enqueue(waiter.me.upgrade().expect("the ticket holds the waiter"));
             }
@@ -343,7 +343,7 @@ impl Shared {
         if frees_others {
             self.advance_queue(waiter.group);
         }
-        self.dismiss(waiter, outcome);
+        self.answer_waiter(waiter, outcome);
     }
 
     /// Returns the requests that have waited long enough to their senders.
@@ -358,12 +358,14 @@ impl Shared {
                     !is_due
                 });
             });
-            expired.iter().for_each(|waiter| self.dismiss(waiter, locked()));
+            expired
+                .iter()
+                .for_each(|waiter| self.answer_waiter(waiter, locked()));
             self.advance_queue(group);
         }
     }
 
-    fn dismiss(&self, waiter: &Waiter, outcome: Outcome) {
+    fn answer_waiter(&self, waiter: &Waiter, outcome: Outcome) {
         if waiter.has_waited.load(Ordering::Relaxed) {
             let waited = (self.now)() - waiter.since;
             self.metrics

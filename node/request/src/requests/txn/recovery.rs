@@ -11,7 +11,7 @@
 use super::task::spawn;
 use super::{confirmed, lock, reply_of};
 use crate::requests::limits::{FINISH_TIMEOUT, FINISH_TIMEOUT_MAX, INQUIRY_TIMEOUT, RECOVER_AFTER};
-use crate::requests::{Done, Shared, wire};
+use crate::requests::{CallCallback, Shared, wire};
 use bytes::Bytes;
 use flotilla_kv::Slice;
 use flotilla_kv::txn::locks::Intent;
@@ -133,7 +133,7 @@ impl Shared {
             return false;
         };
         let (ticket, response) = self.alarm(INQUIRY_TIMEOUT);
-        let done: Done =
+        let done: CallCallback =
             Box::new(move |reply| ticket.answer(reply.map_or(Outcome::Unknown, Outcome::Answered)));
         self.call_over(path, group, wire::encode_inquiry(attempt), done);
         response.outcome().await == Outcome::Answered(wire::encode_running(true))

@@ -3,11 +3,11 @@
 //! Each command passes the same checks and the same handler as a client's command. Its request then runs in the script's
 //! workspace, and its encoded reply is converted for Lua.
 
-use crate::commands::call::{Call, Handler, Queued, SessionState, Work, check_length};
+use crate::commands::call::{Call, Handler, QueuedCommand, SessionState, Work, check_length};
 use crate::commands::permission;
 use crate::dispatch::step_of;
 use crate::fanout::gather::Gather;
-use crate::fanout::part::{Next, Part};
+use crate::fanout::part::{NextAction, Part};
 use crate::node::Node;
 use crate::program::{Environment, Limit, wait_for};
 use crate::protocol::reply::{Protocol, Refused};
@@ -71,7 +71,7 @@ fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refus
 
 impl ScriptHost<'_, '_, '_> {
     /// Runs one command, and writes its reply to `out`.
-    fn execute(&mut self, command: &Queued, id: CommandId, out: &mut BytesMut) -> Result<(), Limit> {
+    fn execute(&mut self, command: &QueuedCommand, id: CommandId, out: &mut BytesMut) -> Result<(), Limit> {
         let (node, spec) = (self.node, &command.handler.spec);
         let mut call = Call {
             node,
@@ -115,8 +115,8 @@ impl ScriptHost<'_, '_, '_> {
 /// Sends the requests of a command such as KEYS to the ranges. It does not see the script's own changes.
 fn read_ranges(node: &Node, parts: Vec<Part>, gather: &mut Gather, deadline: Instant) -> Result<(), Limit> {
     for (at, part) in parts.into_iter().enumerate() {
-        let mut next = Next::More(part);
-        while let Next::More(part) = next {
+        let mut next = NextAction::More(part);
+        while let NextAction::More(part) = next {
             let request = Request {
                 target: part.target,
                 kind: part.kind,
@@ -141,7 +141,10 @@ impl Host for ScriptHost<'_, '_, '_> {
             ));
         };
         self.session.protocol = if is_resp3 { Protocol::Three } else { Protocol::Two };
-        let (command, mut out) = (Queued::new(handler, arguments.iter().copied()), BytesMut::new());
+        let (command, mut out) = (
+            QueuedCommand::new(handler, arguments.iter().copied()),
+            BytesMut::new(),
+        );
         self.limit = self.execute(&command, id, &mut out).err();
         match self.limit {
             None => Ok(read_value(&mut &out[..]).unwrap_or_else(|| Value::Error(NOT_ALLOWED.into()))),
@@ -152,7 +155,10 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>> {
         let (handler, id) =
             (self.lookup)(arguments[0]).ok_or(b"Invalid command passed to redis.acl_check_cmd()")?;
-        let (spec, command) = (&handler.spec, Queued::new(handler, arguments.iter().copied()));
+        let (spec, command) = (
+            &handler.spec,
+            QueuedCommand::new(handler, arguments.iter().copied()),
+        );
         if !spec.takes(arguments.len()) {
             return Err(b"Wrong number of args for redis.acl_check_cmd()".to_vec());
         }

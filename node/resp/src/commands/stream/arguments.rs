@@ -3,7 +3,7 @@
 use crate::commands::call::Call;
 use crate::protocol::reply::Refused;
 use flotilla_kv::Slice;
-use flotilla_kv::types::stream::{Id, IdRange, Parsed};
+use flotilla_kv::types::stream::{Id, IdRange, ParsedArguments};
 
 const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
 /// The length of the longest text that Redis accepts as an ID.
@@ -70,6 +70,6 @@ pub(super) fn limit(count: u64) -> u64 {
 }
 
 /// Returns `parsed` in the form in which an operation reports its error after it has checked the key.
-pub(super) fn deferred<T: Clone>(parsed: &Result<T, Refused>) -> Parsed<'_, T> {
+pub(super) fn deferred<T: Clone>(parsed: &Result<T, Refused>) -> ParsedArguments<'_, T> {
     parsed.as_ref().cloned().map_err(|error| Slice(&error.0))
 }

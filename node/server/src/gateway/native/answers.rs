@@ -1,6 +1,6 @@
 //! Converts the outcome of a request into a response of the native protocol.
 
-use super::commands::Asked;
+use super::commands::RequestKind;
 use crate::rejection::refused;
 use bytes::Bytes;
 use flotilla_client::limits::{RESPONSE_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
@@ -11,9 +11,9 @@ use multiraft::Outcome;
 
 /// Returns the encoded response, in the protocol `version`, to a request of the kind `asked` that completed
 /// with `outcome`.
-pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes {
+pub(super) fn encode(asked: &RequestKind, outcome: Outcome, version: Version) -> Bytes {
     let rejection = match outcome {
-        Outcome::Answered(bytes) if matches!(asked, Asked::Meta) => {
+        Outcome::Answered(bytes) if matches!(asked, RequestKind::Meta) => {
             return Response::Meta(Slice(&bytes)).encode_in(version);
         }
         Outcome::Answered(bytes) => match Answer::decode(bytes) {
@@ -23,21 +23,21 @@ pub(super) fn encode(asked: &Asked, outcome: Outcome, version: Version) -> Bytes
         },
         Outcome::Refused(refusal) => refused(refusal),
         Outcome::Unknown => match asked {
-            Asked::Transaction(layout) if layout.is_read_only() => Rejection::Refused(Reason::TimedOut),
+            RequestKind::Transaction(layout) if layout.is_read_only() => Rejection::Refused(Reason::TimedOut),
             _ => Rejection::Unknown,
         },
     };
     Response::Rejected(rejection).encode_in(version)
 }
 
-fn encode_answer(asked: &Asked, answer: &Answer, version: Version) -> Bytes {
-    if let (Asked::Transaction(layout), Answer::Many(steps)) = (asked, answer)
+fn encode_answer(asked: &RequestKind, answer: &Answer, version: Version) -> Bytes {
+    if let (RequestKind::Transaction(layout), Answer::Many(steps)) = (asked, answer)
         && let Some(response) = layout.response(steps)
     {
         return response.encode();
     }
     let payload = match (asked, answer) {
-        (Asked::Scan { window, values }, Answer::Page(page)) => {
+        (RequestKind::Scan { window, values }, Answer::Page(page)) => {
             encode_page(window.response(page), *values, version)
         }
         _ => answered(asked, answer).encode_in(version),
@@ -70,33 +70,37 @@ fn within_limit(payload: Bytes, version: Version) -> Bytes {
     }
 }
 
-fn answered<'a>(asked: &'a Asked, answer: &'a Answer) -> Response<'a> {
+fn answered<'a>(asked: &'a RequestKind, answer: &'a Answer) -> Response<'a> {
     match (asked, answer) {
-        (Asked::Get, Answer::Nil) => Response::Value(None),
-        (Asked::Get, Answer::Record(record)) => Response::Value(Some(Versioned {
+        (RequestKind::Get, Answer::Nil) => Response::Value(None),
+        (RequestKind::Get, Answer::Record(record)) => Response::Value(Some(Versioned {
             value: Slice(&record.value),
             version: record.version,
         })),
-        (Asked::Put | Asked::Batch, Answer::Done) => Response::Done,
-        (Asked::Delete, Answer::Integer(count)) => Response::Deleted(*count > 0),
-        (Asked::Cas, Answer::Integer(version)) => Response::Swapped(version.cast_unsigned()),
-        (Asked::Cas, Answer::Mismatch { version }) => Response::Mismatch(*version),
-        (Asked::Expire, Answer::Integer(count)) => Response::Changed(*count > 0),
-        (Asked::Ttl, Answer::Nil) => Response::Ttl {
+        (RequestKind::Put | RequestKind::Batch, Answer::Done) => Response::Done,
+        (RequestKind::Delete, Answer::Integer(count)) => Response::Deleted(*count > 0),
+        (RequestKind::Cas, Answer::Integer(version)) => Response::Swapped(version.cast_unsigned()),
+        (RequestKind::Cas, Answer::Mismatch { version }) => Response::Mismatch(*version),
+        (RequestKind::Expire, Answer::Integer(count)) => Response::Changed(*count > 0),
+        (RequestKind::Ttl, Answer::Nil) => Response::Ttl {
             exists: false,
             left_ms: None,
         },
-        (Asked::Ttl, Answer::Expiry { deadline, stamp }) => Response::Ttl {
+        (RequestKind::Ttl, Answer::Expiry { deadline, stamp }) => Response::Ttl {
             exists: true,
             left_ms: deadline.map(|deadline| deadline.saturating_sub(*stamp)),
         },
-        (Asked::Increment | Asked::DeleteMany, Answer::Integer(number)) => Response::Integer(*number),
-        (Asked::Increment, Answer::Many(steps)) if steps.len() == 2 => answered(asked, &steps[1]),
-        (Asked::GetMany, Answer::Values(values)) => {
+        (RequestKind::Increment | RequestKind::DeleteMany, Answer::Integer(number)) => {
+            Response::Integer(*number)
+        }
+        (RequestKind::Increment, Answer::Many(steps)) if steps.len() == 2 => answered(asked, &steps[1]),
+        (RequestKind::GetMany, Answer::Values(values)) => {
             Response::Values(values.iter().map(|value| value.as_deref().map(Slice)).collect())
         }
         // A transaction stops at a read or a condition that fails, and then changes nothing.
-        (Asked::Transaction(_), Answer::Many(steps)) if matches!(steps.last(), Some(Answer::Failed(_))) => {
+        (RequestKind::Transaction(_), Answer::Many(steps))
+            if matches!(steps.last(), Some(Answer::Failed(_))) =>
+        {
             answered(asked, &steps[steps.len() - 1])
         }
         (_, Answer::Failed(failure)) => Response::Rejected(failed(asked, *failure)),
@@ -110,17 +114,19 @@ fn answered<'a>(asked: &'a Asked, answer: &'a Answer) -> Response<'a> {
     }
 }
 
-fn failed(asked: &Asked, failure: Failure) -> Rejection {
+fn failed(asked: &RequestKind, failure: Failure) -> Rejection {
     match failure {
         Failure::WrongRange => Rejection::Refused(Reason::Moved),
         Failure::Expired => Rejection::Refused(Reason::TimedOut),
         // Released clients cannot decode a new reason. `TimedOut` would make them resend an exactly-once write
         // just before its deadline, because they take it for an expired mark.
         Failure::Locked => Rejection::Refused(Reason::Overloaded),
-        Failure::AnswerTooLong if matches!(asked, Asked::Transaction(_)) => Rejection::BadRequest(format!(
-            "the transaction would return more than {} MiB, so nothing was changed: read fewer keys",
-            TRANSACTION_READ_BYTES_MAX >> 20
-        )),
+        Failure::AnswerTooLong if matches!(asked, RequestKind::Transaction(_)) => {
+            Rejection::BadRequest(format!(
+                "the transaction would return more than {} MiB, so nothing was changed: read fewer keys",
+                TRANSACTION_READ_BYTES_MAX >> 20
+            ))
+        }
         Failure::WrongType => Rejection::BadRequest(format!(
             "{WRONG_TYPE}, which only the Redis port can read or change: nothing was changed"
         )),

@@ -34,12 +34,12 @@ pub(super) struct Scope {
     pub(super) crosses_ranges: bool,
 }
 
-type Checked<T = ()> = Result<T, Rejection>;
+type CheckResult<T = ()> = Result<T, Rejection>;
 
 impl Checks<'_> {
     /// Returns the scope of a request. Rejects a request that exceeds a limit, has an invalid argument, or
     /// needs a feature that some node lacks.
-    pub(super) fn envelope(&self, envelope: &Envelope<'_>) -> Checked<Scope> {
+    pub(super) fn envelope(&self, envelope: &Envelope<'_>) -> CheckResult<Scope> {
         let database = self.database(envelope.database)?;
         let keys = KeyChecks {
             limits: self.limits,
@@ -70,7 +70,7 @@ impl Checks<'_> {
         })
     }
 
-    fn database(&self, number: u32) -> Checked<u16> {
+    fn database(&self, number: u32) -> CheckResult<u16> {
         match u16::try_from(number) {
             Ok(database) if database < self.databases => Ok(database),
             _ => Err(bad_request(format!(
@@ -81,7 +81,7 @@ impl Checks<'_> {
     }
 
     /// Checks the sizes in a request for a span, and that all nodes support it. The range checks the rest.
-    fn span(&self, request: &SpanRequest) -> Checked {
+    fn span(&self, request: &SpanRequest) -> CheckResult {
         match request {
             SpanRequest::AddFeed(span, feed) => {
                 named_span(span, &feed.name)?;
@@ -132,7 +132,7 @@ impl Checks<'_> {
     }
 
     /// Checks the keys and the strings that a restore or an import writes.
-    fn records(&self, records: &[Record]) -> Checked {
+    fn records(&self, records: &[Record]) -> CheckResult {
         for record in records {
             let (database, key) = kv::database::split(&record.key);
             let keys = KeyChecks {
@@ -149,7 +149,7 @@ impl Checks<'_> {
 
     /// Checks that a client may send `command` to the meta group. The command must be an admin request that
     /// all nodes support. Commands with which nodes report their own state are rejected.
-    fn order(&self, command: &[u8]) -> Checked {
+    fn order(&self, command: &[u8]) -> CheckResult {
         match meta::Command::decode(command) {
             Err(_) => Err(bad_request(
                 "the node cannot decode this admin request: check that the client and the node run the same \
@@ -167,7 +167,7 @@ impl Checks<'_> {
 }
 
 /// Checks a span that a range may store, and the name under which it does.
-fn named_span(span: &KeySpan, name: &str) -> Checked {
+fn named_span(span: &KeySpan, name: &str) -> CheckResult {
     let longest = span
         .end
         .iter()
@@ -193,7 +193,7 @@ struct KeyChecks<'a> {
 }
 
 impl KeyChecks<'_> {
-    fn request(&self, request: &Request<'_>) -> Checked {
+    fn request(&self, request: &Request<'_>) -> CheckResult {
         match request {
             Request::Get { key } | Request::Delete { key } | Request::Ttl { key } => self.pair(*key, None),
             Request::Put { key, value } => self.pair(*key, Some(*value)),
@@ -253,7 +253,7 @@ impl KeyChecks<'_> {
         }
     }
 
-    fn transaction(&self, steps: &Steps<'_>) -> Checked {
+    fn transaction(&self, steps: &Steps<'_>) -> CheckResult {
         let count = steps.count();
         if !(1..=TRANSACTION_STEPS_MAX).contains(&count) {
             return Err(bad_request(format!(
@@ -279,7 +279,7 @@ impl KeyChecks<'_> {
     fn share_a_tag<'a>(
         &self,
         pairs: impl ExactSizeIterator<Item = (Slice<'a>, Option<Slice<'a>>)>,
-    ) -> Checked<bool> {
+    ) -> CheckResult<bool> {
         if pairs.len() > BATCH_OPERATIONS_MAX {
             return Err(bad_request(format!(
                 "more than {BATCH_OPERATIONS_MAX} keys in one request"
@@ -293,7 +293,7 @@ impl KeyChecks<'_> {
         Ok(are_together)
     }
 
-    fn pair(&self, key: Slice<'_>, value: Option<Slice<'_>>) -> Checked {
+    fn pair(&self, key: Slice<'_>, value: Option<Slice<'_>>) -> CheckResult {
         self.length(key.0)?;
         if self.database == 0 && kv::database::is_reserved(key.0) {
             return Err(bad_request(
@@ -308,7 +308,7 @@ impl KeyChecks<'_> {
         }
     }
 
-    fn length(&self, key: &[u8]) -> Checked {
+    fn length(&self, key: &[u8]) -> CheckResult {
         let most = self.limits.key_bytes_max;
         match key.len() > most {
             true => Err(Rejection::KeyTooLarge(most as u64)),
@@ -317,7 +317,7 @@ impl KeyChecks<'_> {
     }
 }
 
-fn time_to_live(ttl_ms: Option<u64>, least: u64) -> Checked {
+fn time_to_live(ttl_ms: Option<u64>, least: u64) -> CheckResult {
     match ttl_ms {
         Some(ttl_ms) if !(least..=TTL_MS_MAX).contains(&ttl_ms) => Err(bad_request(format!(
             "the time to live must be between {least} ms and 1,000 years, but is {ttl_ms} ms"

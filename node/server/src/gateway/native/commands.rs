@@ -11,7 +11,7 @@ use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::{self as kv, Command, Condition, ExpireCondition, KeyCommand, Query, Step, StringCommand};
 
 /// The kind of a request, which determines how its answer is converted into a response.
-pub(super) enum Asked {
+pub(super) enum RequestKind {
     Get,
     Put,
     Delete,
@@ -27,28 +27,28 @@ pub(super) enum Asked {
     Transaction(Layout),
 }
 
-impl Asked {
+impl RequestKind {
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Asked::Get => "get",
-            Asked::Put => "put",
-            Asked::Delete => "delete",
-            Asked::Cas => "cas",
-            Asked::Batch => "batch",
-            Asked::Scan { .. } => "scan",
-            Asked::Meta => "meta",
-            Asked::Expire => "expire",
-            Asked::Ttl => "ttl",
-            Asked::Increment => "increment",
-            Asked::GetMany => "get_many",
-            Asked::DeleteMany => "delete_many",
-            Asked::Transaction(_) => "transaction",
+            RequestKind::Get => "get",
+            RequestKind::Put => "put",
+            RequestKind::Delete => "delete",
+            RequestKind::Cas => "cas",
+            RequestKind::Batch => "batch",
+            RequestKind::Scan { .. } => "scan",
+            RequestKind::Meta => "meta",
+            RequestKind::Expire => "expire",
+            RequestKind::Ttl => "ttl",
+            RequestKind::Increment => "increment",
+            RequestKind::GetMany => "get_many",
+            RequestKind::DeleteMany => "delete_many",
+            RequestKind::Transaction(_) => "transaction",
         }
     }
 }
 
 /// The routing key, the encoded command or query, and the kind of the request.
-pub(super) type Body<'a> = (Slice<'a>, Bytes, Asked);
+pub(super) type Body<'a> = (Slice<'a>, Bytes, RequestKind);
 
 /// Translates an action on stored keys, other than a scan, into a command or query. Returns `None` if the action
 /// names no key.
@@ -57,7 +57,7 @@ pub(super) fn body<'a>(action: &Action<'a>) -> Option<Body<'a>> {
         Action::Request(request) => request,
         Action::Transaction(steps) => {
             let (key, command, layout) = transaction::command(steps)?;
-            return Some((key, command, Asked::Transaction(layout)));
+            return Some((key, command, RequestKind::Transaction(layout)));
         }
         _ => return None,
     };
@@ -68,11 +68,11 @@ pub(super) fn body<'a>(action: &Action<'a>) -> Option<Body<'a>> {
     Some((Slice(query.routing_key()?), query.encode(), asked))
 }
 
-fn query<'a>(request: &Request<'a>) -> Option<(Query<'a>, Asked)> {
+fn query<'a>(request: &Request<'a>) -> Option<(Query<'a>, RequestKind)> {
     Some(match *request {
-        Request::Get { key } => (Query::Get { key: to_kv(key) }, Asked::Get),
-        Request::Ttl { key } => (Query::Expiry { key: to_kv(key) }, Asked::Ttl),
-        Request::GetMany { ref keys } => (Query::GetMany { keys: all(keys) }, Asked::GetMany),
+        Request::Get { key } => (Query::Get { key: to_kv(key) }, RequestKind::Get),
+        Request::Ttl { key } => (Query::Expiry { key: to_kv(key) }, RequestKind::Ttl),
+        Request::GetMany { ref keys } => (Query::GetMany { keys: all(keys) }, RequestKind::GetMany),
         _ => return None,
     })
 }
@@ -93,20 +93,23 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
     let (command, asked) = match *request {
         Request::Put { key, value } => {
             let (key, value) = (to_kv(key), to_kv(value));
-            (Command::String(StringCommand::Put { key, value }), Asked::Put)
+            (
+                Command::String(StringCommand::Put { key, value }),
+                RequestKind::Put,
+            )
         }
         Request::PutWithTtl { key, value, ttl_ms } => {
-            (set(key, value, Condition::Always, ttl_ms), Asked::Put)
+            (set(key, value, Condition::Always, ttl_ms), RequestKind::Put)
         }
         Request::Delete { key } => (
             Command::Key(KeyCommand::Delete { keys: all(&[key]) }),
-            Asked::Delete,
+            RequestKind::Delete,
         ),
         Request::DeleteMany { ref keys } => (
             Command::Key(KeyCommand::Delete { keys: all(keys) }),
-            Asked::DeleteMany,
+            RequestKind::DeleteMany,
         ),
-        Request::Cas { key, expect, value } => (compare_and_set(key, expect, value, None), Asked::Cas),
+        Request::Cas { key, expect, value } => (compare_and_set(key, expect, value, None), RequestKind::Cas),
         Request::CasWithTtl {
             key,
             expect,
@@ -114,11 +117,14 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
             ttl_ms,
         } => (
             compare_and_set(key, expect, Some(value), Some(ttl_ms)),
-            Asked::Cas,
+            RequestKind::Cas,
         ),
         Request::Batch { ref operations } => {
             let operations = operations.iter().map(operation).collect();
-            (Command::String(StringCommand::Batch { operations }), Asked::Batch)
+            (
+                Command::String(StringCommand::Batch { operations }),
+                RequestKind::Batch,
+            )
         }
         Request::Expire { key, ttl_ms } => {
             let (key, lifetime, condition) = (to_kv(key), lifetime(ttl_ms), ExpireCondition::default());
@@ -128,11 +134,11 @@ fn write<'a>(request: &Request<'a>) -> Option<Body<'a>> {
                     lifetime,
                     condition,
                 }),
-                Asked::Expire,
+                RequestKind::Expire,
             )
         }
         Request::Increment { key, by, ttl_ms } => {
-            return Some((key, increment(key, by, ttl_ms), Asked::Increment));
+            return Some((key, increment(key, by, ttl_ms), RequestKind::Increment));
         }
         _ => return None,
     };

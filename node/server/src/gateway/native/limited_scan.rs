@@ -5,7 +5,7 @@
 //! user may see, and skips the spans in which no pattern of the user can match.
 
 use super::answers;
-use super::commands::{self, Asked};
+use super::commands::{self, RequestKind};
 use super::databases::ScanWindow;
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User};
@@ -51,7 +51,7 @@ impl LimitedScan {
             let outcome = service::ask(service, request).await.unwrap_or(Outcome::Unknown);
             let Some(Answer::Page(page)) = answer_of(&outcome) else {
                 let values = self.values;
-                return answers::encode(&Asked::Scan { window, values }, outcome, version);
+                return answers::encode(&RequestKind::Scan { window, values }, outcome, version);
             };
             let Response::Page { mut rows, next } = window.response(&page) else {
                 unreachable!("a window responds with a page");

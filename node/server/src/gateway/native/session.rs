@@ -32,10 +32,10 @@ pub struct Principal {
     pub actor: Actor,
     guard: Arc<Guard>,
     version: u64,
-    standing: Standing,
+    standing: SessionRights,
 }
 
-enum Standing {
+enum SessionRights {
     /// The certificate is a node's, or no user names it and access is not strict.
     ImplicitAdmin,
     User(Arc<User>),
@@ -85,7 +85,7 @@ impl Session {
     /// Returns the name in the certificate if it is an admin only because no user names it.
     pub(super) fn unnamed(&self) -> Option<&str> {
         match (&self.certificate.holder, &self.principal().standing) {
-            (Holder::Client(name), Standing::ImplicitAdmin) => Some(name),
+            (Holder::Client(name), SessionRights::ImplicitAdmin) => Some(name),
             _ => None,
         }
     }
@@ -129,9 +129,9 @@ impl Principal {
     fn new(guard: &Arc<Guard>, client: &Client, certificate: &Certificate) -> Principal {
         let policy = guard.policy();
         let (user, standing) = match policy.judge(certificate) {
-            Judgement::User(name, user) => (name.to_owned(), Standing::User(user.clone())),
-            Judgement::Node | Judgement::Unnamed => (client.name.to_string(), Standing::ImplicitAdmin),
-            Judgement::Refused(why) => (client.name.to_string(), Standing::Refused(why)),
+            Judgement::User(name, user) => (name.to_owned(), SessionRights::User(user.clone())),
+            Judgement::Node | Judgement::Unnamed => (client.name.to_string(), SessionRights::ImplicitAdmin),
+            Judgement::Refused(why) => (client.name.to_string(), SessionRights::Refused(why)),
         };
         Principal {
             actor: Actor {
@@ -148,7 +148,7 @@ impl Principal {
 
     fn refusal(&self) -> Option<Refusal> {
         match self.standing {
-            Standing::Refused(refusal) => Some(refusal),
+            SessionRights::Refused(refusal) => Some(refusal),
             _ => None,
         }
     }
@@ -156,9 +156,9 @@ impl Principal {
     /// Returns `true` if the client has `right`.
     pub fn has(&self, right: Right) -> bool {
         match &self.standing {
-            Standing::ImplicitAdmin => true,
-            Standing::User(user) => user.has(right),
-            Standing::Refused(_) => false,
+            SessionRights::ImplicitAdmin => true,
+            SessionRights::User(user) => user.has(right),
+            SessionRights::Refused(_) => false,
         }
     }
 
@@ -178,7 +178,7 @@ impl Principal {
     pub(super) fn limited_user(&self, action: &str) -> Result<Option<&Arc<User>>, Rejection> {
         self.require(Right::Connect, action)?;
         Ok(match &self.standing {
-            Standing::User(user) if user.role != Some(Role::Admin) => Some(user),
+            SessionRights::User(user) if user.role != Some(Role::Admin) => Some(user),
             _ => None,
         })
     }
@@ -187,7 +187,9 @@ impl Principal {
     pub(super) fn deny(&self, action: &str, why: &str) -> Rejection {
         let name = &self.actor.user;
         let (kind, action, why) = match self.standing {
-            Standing::Refused(refusal) => (EventKind::LoginFailed, "connect", format!("{name}: {refusal}")),
+            SessionRights::Refused(refusal) => {
+                (EventKind::LoginFailed, "connect", format!("{name}: {refusal}"))
+            }
             _ => (EventKind::Denied, action, format!("the user {name} {why}")),
         };
         self.guard.record(kind, self.actor.clone(), action, &why);
@@ -202,7 +204,7 @@ impl Principal {
     /// Returns the answer to `flotilla user whoami`.
     pub fn identity(&self) -> Identity {
         let user = match &self.standing {
-            Standing::User(user) => Some(user),
+            SessionRights::User(user) => Some(user),
             _ => None,
         };
         let certificate = self

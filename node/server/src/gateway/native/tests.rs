@@ -94,9 +94,9 @@ impl Service for TwoRanges {
     }
 }
 
-struct Nobody;
+struct StubAdmin;
 
-impl Admin for Nobody {
+impl Admin for StubAdmin {
     fn span(self: Arc<Self>, _: SpanRequest, _: Duration, done: Box<dyn FnOnce(Bytes) + Send>) {
         done(Response::Done.encode_in(Version::Two));
     }
@@ -112,7 +112,7 @@ impl Admin for Nobody {
         }
     }
 
-    fn ranges(&self, done: Done) {
+    fn ranges(&self, done: ResponseCallback) {
         done(Response::Ranges(vec![RangeRow {
             id: 2,
             ..RangeRow::default()
@@ -149,24 +149,24 @@ impl Admin for Nobody {
         Vec::new()
     }
 
-    fn order(self: Arc<Self>, _: Actor, _: meta::Command, _: Duration, done: Ordered) {
+    fn order(self: Arc<Self>, _: Actor, _: meta::Command, _: Duration, done: OrderCallback) {
         done(Outcome::Unknown);
     }
 
-    fn cluster_state(&self, _client: Option<SocketAddr>, done: Done) {
+    fn cluster_state(&self, _client: Option<SocketAddr>, done: ResponseCallback) {
         done(Response::Picture(vec![1]));
     }
 
-    fn inquire(self: Arc<Self>, _: Arc<Principal>, question: Bytes, done: Done) {
+    fn inquire(self: Arc<Self>, _: Arc<Principal>, question: Bytes, done: ResponseCallback) {
         done(Response::Inquired(question.to_vec()));
     }
 
-    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: Done) {
+    fn receive(&self, caller: Option<NodeId>, newcomer: Bytes, done: ResponseCallback) {
         assert_eq!(caller, None);
         done(Response::Received(newcomer.to_vec()));
     }
 
-    fn replica(&self, range: GroupId, done: Done) {
+    fn replica(&self, range: GroupId, done: ResponseCallback) {
         let row = ReplicaRow {
             id: 70,
             ..ReplicaRow::default()
@@ -174,7 +174,7 @@ impl Admin for Nobody {
         done(Response::Replica((range == GroupId(2)).then_some(row)));
     }
 
-    fn split(&self, _: &Actor, order: SplitOrder, _timeout: Duration, done: Done) {
+    fn split(&self, _: &Actor, order: SplitOrder, _timeout: Duration, done: ResponseCallback) {
         done(Response::Split(SplitReport {
             borders: order.keys,
             ..SplitReport::default()
@@ -182,16 +182,16 @@ impl Admin for Nobody {
     }
 }
 
-struct Sent(mpsc::Sender<Bytes>);
+struct ReplySender(mpsc::Sender<Bytes>);
 
-impl Reply for Sent {
+impl Reply for ReplySender {
     fn send(self, payload: Bytes) {
         self.0.send(payload).expect("the test waits");
     }
 }
 
 struct Gateway {
-    native: Native<Sent>,
+    native: Native<ReplySender>,
     service: Arc<TwoRanges>,
     guard: Arc<Guard>,
     /// The session of a client with the certificate `app`.
@@ -214,7 +214,7 @@ impl Gateway {
         Gateway {
             session: session(&guard, "app"),
             guard,
-            native: Native::new(service.clone(), Arc::new(Nobody), limits, 300, Arc::default()),
+            native: Native::new(service.clone(), Arc::new(StubAdmin), limits, 300, Arc::default()),
             service,
         }
     }
@@ -225,7 +225,7 @@ impl Gateway {
 
     fn raw(&self, payload: &Bytes) -> Bytes {
         let (sender, receiver) = mpsc::channel();
-        self.native.call(&self.session, payload, Sent(sender));
+        self.native.call(&self.session, payload, ReplySender(sender));
         receiver.try_recv().expect("answered at once")
     }
 
@@ -335,7 +335,7 @@ fn keys_are_written_read_and_removed() {
 }
 
 #[test]
-fn compare_and_set_tells_the_version() {
+fn compare_and_set_returns_the_version() {
     let gateway = Gateway::new();
     let cas = |expect| Request::Cas {
         key: Slice(b"k"),
@@ -457,7 +457,7 @@ fn limits_and_nonsense_are_refused_before_the_service() {
 }
 
 #[test]
-fn outcomes_are_not_blurred() {
+fn each_outcome_has_its_own_response() {
     let gateway = Gateway::new();
     let cases = [
         (Outcome::Unknown, "Rejected(Unknown)"),
@@ -509,7 +509,9 @@ fn answers_may_come_late_and_in_any_order() {
             }
             .encode_frame(number, &mut frame);
             let payload = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
-            gateway.native.call(&gateway.session, &payload, Sent(sender));
+            gateway
+                .native
+                .call(&gateway.session, &payload, ReplySender(sender));
             receiver
         })
         .collect();
@@ -523,7 +525,7 @@ fn answers_may_come_late_and_in_any_order() {
 }
 
 #[test]
-fn the_node_tells_about_the_cluster() {
+fn the_gateway_answers_queries_about_the_cluster() {
     let gateway = Gateway::new();
     assert_eq!(gateway.ask(Request::Ping), "Done");
     assert!(
@@ -570,7 +572,7 @@ fn each_answer_is_in_the_version_of_its_request() {
 }
 
 #[test]
-fn a_request_of_a_next_version_is_refused_with_what_to_do() {
+fn a_request_of_a_newer_version_is_rejected_as_unsupported() {
     let gateway = Gateway::new();
     let why = format!("{UNSUPPORTED} (unknown Request number 99)");
     let refusal = Response::Rejected(Rejection::BadRequest(why));

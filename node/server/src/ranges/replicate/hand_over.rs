@@ -6,7 +6,7 @@
 //! that is behind, and then transfers the leadership regardless.
 
 use super::{Replicator, Task};
-use crate::ranges::local::Local;
+use crate::ranges::local::LocalNode;
 use flotilla_meta::{Operation, OperationKind};
 use multiraft::{GroupId, Index, NodeId, ReplicaId, Sending, Status};
 use std::collections::BTreeSet;
@@ -72,7 +72,7 @@ fn targets(status: &Status, kind: Option<OperationKind>, successor: ReplicaId) -
         .collect()
 }
 
-impl<L: Local> Replicator<L> {
+impl<L: LocalNode> Replicator<L> {
     /// Starts to transfer the leadership of `group`, preferably to `successor`. Does nothing while that
     /// replica's node does not respond, while all targets are behind, or shortly after an attempt. Returns an
     /// error if the operation has failed.
@@ -105,7 +105,7 @@ impl<L: Local> Replicator<L> {
                     task.told = None;
                 }
                 let step = format!("waiting for node {} to apply the range's log", node.0);
-                self.tell(task, operation, &step).await;
+                self.report_step(task, operation, &step).await;
                 return Ok(());
             }
             // A node that has just failed also counts as behind.
@@ -145,15 +145,15 @@ mod tests {
     #[test]
     fn each_hand_over_gets_its_time_and_each_operation_its_own_count_and_deadline() {
         let (mut task, start) = (Task::default(), Instant::now());
-        assert!(task.goes_on(Some(1), start));
+        assert!(task.is_within_deadline(Some(1), start));
         (task.hand_over.attempts, task.hand_over.asked) = (ATTEMPTS_MAX, Some(start));
         assert_eq!(
             task.hand_over.may_ask(start + Duration::from_millis(300)),
             Ok(false)
         );
         assert!(task.hand_over.may_ask(start + ATTEMPT_PAUSE).is_err());
-        assert!(!task.goes_on(Some(1), start + OPERATION_MAX));
-        assert!(task.goes_on(Some(2), start + OPERATION_MAX));
+        assert!(!task.is_within_deadline(Some(1), start + OPERATION_MAX));
+        assert!(task.is_within_deadline(Some(2), start + OPERATION_MAX));
         assert_eq!(task.hand_over.may_ask(start + OPERATION_MAX), Ok(true));
     }
 

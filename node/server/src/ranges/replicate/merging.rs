@@ -2,8 +2,8 @@
 //! left frozen. `ranges/merge.rs` contains the steps of a merge.
 
 use super::Replicator;
-use crate::ranges::local::Local;
-use crate::ranges::merge::Stopped;
+use crate::ranges::local::LocalNode;
+use crate::ranges::merge::MergeFailure;
 use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::{Ending, Operation, OperationKind, Placement};
 use multiraft::GroupId;
@@ -15,13 +15,13 @@ const THAW_PAUSE: Duration = Duration::from_millis(250);
 /// waiting requests to finish.
 const REFREEZE_PAUSE: Duration = Duration::from_secs(1);
 
-impl<L: Local> Replicator<L> {
-    /// Calls [`Replicator::tend`], and repeats it while it fails and leaves the range frozen. A frozen range
+impl<L: LocalNode> Replicator<L> {
+    /// Calls [`Replicator::advance_range`], and repeats it while it fails and leaves the range frozen. A frozen range
     /// serves no key, so it must not wait for `LATER`. Returns `false` if work remains.
-    pub(super) async fn tend_until_thawed(&self, group: GroupId) -> bool {
+    pub(super) async fn advance_until_thawed(&self, group: GroupId) -> bool {
         loop {
             let was_frozen = self.view.frozen(group).is_some();
-            let is_settled = self.tend(group).await;
+            let is_settled = self.advance_range(group).await;
             if is_settled || self.view.leads(group).is_none() {
                 return is_settled;
             }
@@ -54,7 +54,7 @@ impl<L: Local> Replicator<L> {
                         let (holds, most) = (bytes >> 20, MERGED_BYTES_MAX >> 20);
                         let why =
                             format!("the range holds {holds} MiB, but the limit for a merge is {most} MiB");
-                        Err(Stopped::Failed(why))
+                        Err(MergeFailure::Failed(why))
                     }
                     Some(_) => {
                         self.while_running(operation, merger.merge(group, into, generation))
@@ -87,8 +87,8 @@ impl<L: Local> Replicator<L> {
     async fn while_running(
         &self,
         operation: &Operation,
-        merge: impl Future<Output = Result<(), Stopped>>,
-    ) -> Result<(), Stopped> {
+        merge: impl Future<Output = Result<(), MergeFailure>>,
+    ) -> Result<(), MergeFailure> {
         let mut placement = self.placement.clone();
         let has_ended = |placement: &Option<Placement>| {
             let mut running = placement.iter().flat_map(|placement| &placement.running);
@@ -98,20 +98,20 @@ impl<L: Local> Replicator<L> {
         tokio::select! {
             biased;
             merged = merge => merged,
-            true = ended => Err(Stopped::Failed("the operation ended during the merge".to_owned())),
+            true = ended => Err(MergeFailure::Failed("the operation ended during the merge".to_owned())),
         }
     }
 
     /// Records the result of a merge operation in the meta group, unless another node has taken it over.
     /// Returns the reason if the range was not merged.
-    async fn end_merge(&self, operation: &Operation, merged: Result<(), Stopped>) -> Result<(), String> {
+    async fn end_merge(&self, operation: &Operation, merged: Result<(), MergeFailure>) -> Result<(), String> {
         match merged {
             Ok(()) => {
                 let why = "the range was merged into its left neighbour";
                 self.end(operation, Ending::Done, why).await;
                 Ok(())
             }
-            Err(Stopped::Failed(why)) => {
+            Err(MergeFailure::Failed(why)) => {
                 // The attempt may have left the range frozen. Thawing must not wait for the meta group, which
                 // may be unavailable.
                 let group = operation.planned.group;
@@ -123,7 +123,7 @@ impl<L: Local> Replicator<L> {
                 tokio::join!(self.end(operation, Ending::Failed, &why), thaw);
                 Err(why)
             }
-            Err(Stopped::Superseded) => Err("another node has taken over the merge".to_owned()),
+            Err(MergeFailure::Superseded) => Err("another node has taken over the merge".to_owned()),
         }
     }
 }
@@ -207,9 +207,9 @@ mod tests {
     }
 
     /// A local node for tests that do not use it.
-    struct Unused;
+    struct UnusedNode;
 
-    impl Local for Unused {
+    impl LocalNode for UnusedNode {
         fn now(&self) -> Instant {
             unreachable!()
         }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     /// Returns the replicator of a node that leads a frozen range in a [`LossyCluster`], and that cluster.
-    fn leader_of_a_frozen_range() -> (Replicator<Unused>, Arc<LossyCluster>) {
+    fn leader_of_a_frozen_range() -> (Replicator<UnusedNode>, Arc<LossyCluster>) {
         let (node, view) = (NodeId(1), View::default());
         let leadership = LeadershipChange {
             term: Term(1),
@@ -266,7 +266,7 @@ mod tests {
             node,
             client: client.clone(),
             view,
-            local: Unused,
+            local: UnusedNode,
             node_list: watch::channel(NodeList::default()).1,
             placement: watch::channel(None).1,
             due: Arc::default(),
@@ -284,10 +284,10 @@ mod tests {
     #[tokio::test]
     async fn a_frozen_range_is_thawed_although_the_first_attempt_fails() {
         let (once, _) = leader_of_a_frozen_range();
-        once.tend(FROZEN).await;
+        once.advance_range(FROZEN).await;
         assert_eq!(once.view.frozen(FROZEN), Some(GroupId(2)));
         let (repeated, _) = leader_of_a_frozen_range();
-        repeated.tend_until_thawed(FROZEN).await;
+        repeated.advance_until_thawed(FROZEN).await;
         assert_eq!(repeated.view.frozen(FROZEN), None);
     }
 
@@ -322,7 +322,7 @@ mod tests {
         let mut poll = || merge.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         assert!(poll().is_pending());
         placement.send_replace(Some(Placement::default()));
-        assert!(matches!(poll(), Poll::Ready(Err(Stopped::Failed(_)))));
+        assert!(matches!(poll(), Poll::Ready(Err(MergeFailure::Failed(_)))));
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ mod queues;
 mod values;
 
 use super::{Verdict, require};
-use crate::machine::{Executed, State};
+use crate::machine::{ExecutedCommand, State};
 use crate::report::Totals;
 use crate::transactions::operation::is_list_or_account;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ use flotilla_request::range_ops::merge::{self, Merge};
 use flotilla_request::range_ops::split;
 use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
-use values::{Changes, Plain, Values};
+use values::{Changes, ExpectedResult, Values};
 
 const CHANGES_FIT: &str = "changes_fit";
 const ONE_OUTCOME: &str = "one_outcome";
@@ -79,8 +79,8 @@ pub(super) struct Transactions {
 
 impl Transactions {
     /// Checks an entry that no replica has applied before.
-    pub(super) fn on_executed(&mut self, executed: &Executed) -> Verdict {
-        let Executed {
+    pub(super) fn on_executed(&mut self, executed: &ExecutedCommand) -> Verdict {
+        let ExecutedCommand {
             group,
             payload,
             answer,
@@ -264,7 +264,7 @@ impl Transactions {
         {
             return self.queues.on_logged(mark.number, answer).map(drop);
         }
-        let mut plain = Plain::default();
+        let mut plain = ExpectedResult::default();
         self.values.run(payload, &mut plain);
         let Some(id) = self.values.writer(&plain.changes) else {
             return Ok(());

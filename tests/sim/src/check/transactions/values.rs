@@ -15,7 +15,7 @@ pub(super) type Changes = BTreeMap<Bytes, Bytes>;
 
 /// The expected result of a command that runs within one range.
 #[derive(Debug, Default)]
-pub(super) struct Plain {
+pub(super) struct ExpectedResult {
     /// The lists and accounts that the command reads or writes.
     pub(super) keys: Vec<Bytes>,
     pub(super) changes: Changes,
@@ -34,7 +34,7 @@ pub(super) struct Values {
 
 impl Values {
     /// Runs a command on the expected values, without changing them.
-    pub(super) fn run(&self, payload: &[u8], plain: &mut Plain) {
+    pub(super) fn run(&self, payload: &[u8], plain: &mut ExpectedResult) {
         match Command::decode(payload) {
             Ok(Command::Once { command, .. }) => {
                 plain.is_marked = true;
@@ -54,7 +54,7 @@ impl Values {
         }
     }
 
-    fn run_step(&self, step: &Step<'_>, plain: &mut Plain) {
+    fn run_step(&self, step: &Step<'_>, plain: &mut ExpectedResult) {
         match step {
             Step::Write(command) => self.run(command.0, plain),
             Step::Read(query) => {
@@ -65,7 +65,7 @@ impl Values {
         }
     }
 
-    fn change(&self, key: &[u8], plain: &mut Plain, new: impl FnOnce(Option<&Bytes>) -> Vec<u8>) {
+    fn change(&self, key: &[u8], plain: &mut ExpectedResult, new: impl FnOnce(Option<&Bytes>) -> Vec<u8>) {
         let key = Bytes::copy_from_slice(key);
         let value = new(plain.changes.get(&key).or(self.expected.get(&key)));
         plain.keys.push(key.clone());

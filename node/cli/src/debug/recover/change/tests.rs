@@ -76,7 +76,7 @@ fn changed(
     groups: &[RestoredGroup],
     known: &[Tombstone],
 ) -> Result<Changes, Failure> {
-    let stored = Stored {
+    let stored = StoreContents {
         node: NodeId(node),
         groups,
         tombstones: known.iter().map(|known| (known.group, known.lowest)).collect(),

@@ -92,7 +92,7 @@ fn verdicts(plan: &Plan) -> Vec<(u64, Verdict)> {
 }
 
 #[test]
-fn only_ranges_that_nobody_could_lead_are_touched() {
+fn only_ranges_without_a_majority_are_recovered() {
     let infos = [
         info(
             1,
@@ -128,7 +128,7 @@ fn only_ranges_that_nobody_could_lead_are_touched() {
 }
 
 #[test]
-fn the_furthest_log_goes_on_and_the_other_replicas_end() {
+fn the_replica_with_the_newest_log_survives_and_the_others_are_removed() {
     let five = [1, 2, 3, 4, 5];
     let choose = |logs: [(u64, u64); 2]| {
         let [one, two] = logs;
@@ -170,7 +170,7 @@ fn nothing_is_missing_where_the_lost_nodes_were_no_majority() {
 }
 
 #[test]
-fn who_has_no_state_is_barred_or_has_left_does_not_go_on() {
+fn uninitialized_barred_and_removed_replicas_are_not_chosen_as_survivors() {
     let changed: [fn(&mut Replica); 3] = [
         |replica| replica.has_state = false,
         |replica| replica.is_barred = true,
@@ -207,7 +207,7 @@ fn while_voters_change_both_halves_are_needed() {
 }
 
 #[test]
-fn nodes_that_nothing_is_known_of_are_asked_for() {
+fn the_files_of_unaccounted_nodes_are_requested() {
     let infos = [info(1, vec![replica(2, 1, &[1, 2, 3], (1, 9))])];
     let lost = |nodes: &[u64]| plan(&infos, Some(nodes.iter().copied().collect()));
     assert_eq!(
@@ -529,7 +529,7 @@ fn a_new_meta_group_keeps_the_number_of_replicas() {
 }
 
 #[test]
-fn a_second_plan_ends_what_a_half_applied_one_left() {
+fn a_second_plan_removes_the_replicas_that_a_half_applied_one_left() {
     let applied = holding(2, &[1], span("", None, 9));
     let applied = Replica {
         last: Place {

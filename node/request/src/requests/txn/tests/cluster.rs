@@ -1,7 +1,7 @@
 //! Two routers with a manual clock, over ranges in memory. Node 2 leads all ranges, and node 1 has no replica.
 //! A test can hold entries back, lose their answers, and cut the link.
 
-use crate::requests::{CallFailed, Done, Requests, Wiring};
+use crate::requests::{CallCallback, CallFailure, Requests, Wiring};
 use crate::view::View;
 use bytes::Bytes;
 use flotilla_kv::txn::Place;
@@ -30,7 +30,7 @@ pub(super) const STEP: Duration = Duration::from_millis(2);
 struct Wires {
     elapsed: Duration,
     events: Vec<Event>,
-    calls: Vec<(usize, Bytes, Done)>,
+    calls: Vec<(usize, Bytes, CallCallback)>,
 }
 
 pub(super) struct Range {
@@ -247,7 +247,7 @@ impl Cluster {
         drop(wires);
         for (to, request, done) in calls {
             match self.is_cut {
-                true => done(Err(CallFailed::NoLink)),
+                true => done(Err(CallFailure::NoLink)),
                 false => self.nodes[to].serve(request, Box::new(|reply| done(Ok(reply)))),
             }
         }
@@ -255,7 +255,7 @@ impl Cluster {
         events.sort_by_key(|event| matches!(event, Event::Propose { .. }));
         events.into_iter().for_each(|event| self.handle(event));
         for node in &self.nodes {
-            node.attend();
+            node.process_deadlines();
         }
     }
 

@@ -42,7 +42,7 @@ impl Gateway {
         envelope.encode_frame_in(Version::Two, 1, &mut frame);
         let (sender, receiver) = mpsc::channel();
         let payload = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
-        self.native.call(&self.session, &payload, Sent(sender));
+        self.native.call(&self.session, &payload, ReplySender(sender));
         tokio::task::spawn_blocking(move || receiver.recv().unwrap())
             .await
             .unwrap()

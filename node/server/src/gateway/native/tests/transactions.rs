@@ -5,11 +5,11 @@ use flotilla_client::protocol::{Transacted, Verdict};
 use flotilla_client::{Condition, Transaction};
 
 /// The values that a transaction read, and its verdict.
-type Evaluated = (Vec<Option<String>>, Verdict);
+type Evaluation = (Vec<Option<String>>, Verdict);
 
 impl Gateway {
     /// Runs a transaction with the mark `number`. Returns the `Debug` representation of a rejection as an error.
-    fn transact(&self, number: Option<u64>, transaction: &Transaction) -> Result<Evaluated, String> {
+    fn transact(&self, number: Option<u64>, transaction: &Transaction) -> Result<Evaluation, String> {
         let (client, expires) = (1, 100);
         let mark = number.map(|number| Mark {
             client,
