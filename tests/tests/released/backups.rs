@@ -1,9 +1,15 @@
-//! Reads the repository in `tests/released/backup-1`, which `flotilla backup follow` wrote in format 1.
+//! Reads the backups, the export and the cursor that releases wrote. Every later version must read them.
 //!
-//! It holds a full and an incremental backup. Every later version must read them, so the files are never changed.
+//! `tests/released/backup-1` is a repository that `flotilla backup follow` wrote in format 1, with a full and an
+//! incremental backup. The backup and the export of 0.1.2 hold the keys of its sample clusters.
 
+use super::data::{promised, require_all, require_replies, unpack};
+use super::dev::{self, Dev};
+use super::surface::R66AEA52;
+use flotilla_client::Cursor;
 use flotilla_tests::cluster::run;
 use serde_json::Value;
+use std::process::Command;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released/backup-1");
 
@@ -39,4 +45,42 @@ fn the_backups_of_format_1_are_sound_and_hold_the_same_keys() {
             "{id}"
         );
     }
+}
+
+/// Loads the keys of the sample clusters of 0.1.2 into an empty cluster with the command `line`, and reads them.
+fn loads_whole(line: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    unpack(R66AEA52, folder.path());
+    let export = concat!(env!("CARGO_MANIFEST_DIR"), "/released/66aea52/export.jsonl.xz");
+    let export = Command::new("xz")
+        .args(["-dc", export])
+        .output()
+        .expect("xz runs");
+    std::fs::write(folder.path().join("export.jsonl"), export.stdout).unwrap();
+    let dev = Dev::start(folder.path(), &["--nodes", "1"]);
+    let output = dev::run(folder.path(), line);
+    assert!(output.status.success(), "{output:?}");
+    require_all(dev.resp_port, &promised(folder.path()));
+    // Neither the backup nor the export has users.
+    require_replies(dev.resp_port, folder.path(), Some("AUTH"));
+}
+
+#[test]
+fn a_backup_of_66aea52_is_restored_whole() {
+    loads_whole("restore backup");
+}
+
+#[test]
+fn an_export_of_66aea52_is_imported_whole() {
+    loads_whole("import export.jsonl");
+}
+
+#[test]
+fn a_cursor_of_66aea52_has_the_same_positions() {
+    let text = include_str!("../../released/66aea52/cursor.txt").trim_end();
+    let cursor: Cursor = text.parse().unwrap();
+    let versions = ["user9", "user:a", "user:z", "user;"].map(|key| cursor.version_of(key.as_bytes()));
+    assert_eq!(versions, [None, Some(3), Some(5), None]);
+    // Release 0.1.2 can read the cursors of this version only if their text is the same.
+    assert_eq!(cursor.to_string(), text);
 }

@@ -3,9 +3,10 @@
 //! an alias. Also checks exit codes and their names.
 
 use super::dev::run;
-use super::surface::{RELEASES, quoted, require_none, sections};
+use super::surface::{quoted, require_none, sections};
 use flotilla_config::exit::Code;
 use flotilla_config::options::TABLE;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Returns the `-h` text of each argument and flag, as one line with single spaces.
@@ -157,12 +158,14 @@ fn exit_codes_have_their_numbers_and_words() {
         Code::NewerFormat,
         Code::Port,
         Code::Configuration,
+        Code::Denied,
         Code::Interrupted,
     ];
     let now = codes.map(|code| format!("* {} `{}`", code as u8, code.name()));
     let is_code = |line: &&str| line.starts_with("* ") && line.as_bytes()[2].is_ascii_digit();
-    for release in RELEASES {
-        let before: Vec<&str> = release.section("Exit codes").filter(is_code).collect();
-        assert_eq!(before, now, "{}", release.commit);
-    }
+    let listed: Vec<&str> = sections("Exit codes").filter(is_code).collect();
+    assert_eq!(
+        BTreeSet::from_iter(listed),
+        now.iter().map(String::as_str).collect()
+    );
 }

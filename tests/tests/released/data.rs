@@ -1,11 +1,13 @@
 //! Starts the data directories of each release's sample clusters, one killed and one stopped, and reads every key.
 
 use super::dev::{Dev, run};
-use super::surface::{C145072, E9C6B76, Release};
+use super::surface::{C145072, E9C6B76, R66AEA52, Release};
 use aws_lc_rs::digest::{SHA256, digest};
 use flotilla_tests::cluster::wait_until;
 use redis::Commands;
 use serde_json::Value;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -15,7 +17,7 @@ const CERTIFICATES_HOLD: Duration = Duration::from_secs(1_860_000_000);
 
 /// Unpacks a release's sample clusters. The node files of 0.1.0 are sparse, and `tar` restores their holes,
 /// so 6 TiB take 16 MiB.
-fn unpack(release: Release, folder: &Path) {
+pub(super) fn unpack(release: Release, folder: &Path) {
     let archive =
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{}/data.tar.xz", release.commit));
     let mut tar = Command::new("tar");
@@ -41,14 +43,14 @@ fn from_hex(text: &str) -> Vec<u8> {
 }
 
 /// A key that the sample clusters hold.
-struct Row {
+pub(super) struct Row {
     key: Vec<u8>,
     value_hash: Vec<u8>,
     /// The answer of `PEXPIRETIME`, if the list records one.
     deadline: Option<i64>,
 }
 
-fn promised(folder: &Path) -> Vec<Row> {
+pub(super) fn promised(folder: &Path) -> Vec<Row> {
     let text = std::fs::read_to_string(folder.join("keys.jsonl")).expect("it was unpacked");
     let row = |line: &str| {
         let row: Value = serde_json::from_str(line).expect("a line is an object");
@@ -63,7 +65,7 @@ fn promised(folder: &Path) -> Vec<Row> {
 }
 
 /// Reads every key on the list through one node.
-fn require_all(port: u16, rows: &[Row]) {
+pub(super) fn require_all(port: u16, rows: &[Row]) {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).expect("an address");
     let mut connection = client.get_connection().expect("a ready node takes connections");
     let is_kept = |row: &&Row| {
@@ -80,6 +82,42 @@ fn require_all(port: u16, rows: &[Row]) {
     );
 }
 
+/// Appends one reply in RESP2 to `reply`, byte for byte.
+fn read_reply(from: &mut impl BufRead, reply: &mut Vec<u8>) {
+    let mut line = String::new();
+    from.read_line(&mut line).expect("a reply");
+    reply.extend(line.as_bytes());
+    match (line.as_bytes()[0], line[1..].trim_end().parse::<u64>()) {
+        (b'$', Ok(length)) => drop(from.take(length + 2).read_to_end(reply).expect("a string")),
+        (b'*', Ok(count)) => (0..count).for_each(|_| read_reply(from, reply)),
+        _ => {}
+    }
+}
+
+/// Sends the commands in `replies.jsonl` that precede the command `until`, and compares their replies. They read
+/// collections and another database, and log in as a user.
+pub(super) fn require_replies(port: u16, folder: &Path, until: Option<&str>) {
+    let text = std::fs::read_to_string(folder.join("replies.jsonl")).expect("it was unpacked");
+    let mut stream = BufReader::new(TcpStream::connect(("127.0.0.1", port)).expect("a ready node"));
+    let rows = text
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).expect("an object"));
+    for row in rows.take_while(|row| row["command"][0].as_str() != until) {
+        let mut command = redis::Cmd::new();
+        for word in row["command"].as_array().expect("a list") {
+            command.arg(word.as_str().map_or_else(|| word.to_string(), str::to_owned));
+        }
+        let mut reply = Vec::new();
+        stream
+            .get_mut()
+            .write_all(&command.get_packed_command())
+            .expect("a request is taken");
+        read_reply(&mut stream, &mut reply);
+        let is_same = digest(&SHA256, &reply).as_ref() == from_hex(row["sha256"].as_str().expect("text"));
+        assert!(is_same, "{}: {}", row["command"], String::from_utf8_lossy(&reply));
+    }
+}
+
 fn opens_whole(release: Release, name: &str) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     unpack(release, folder.path());
@@ -93,8 +131,13 @@ fn opens_whole(release: Release, name: &str) {
         .collect();
     for start in ["first", "second"] {
         let dev = Dev::start(folder.path(), &options);
-        // Node 4 of the 0.1.1 clusters has left.
-        (0..3).for_each(|node| require_all(dev.resp_port + node, &rows));
+        // Node 4 of the clusters of 0.1.1 and 0.1.2 has left.
+        for port in (0..3).map(|node| dev.resp_port + node) {
+            require_all(port, &rows);
+            if release.commit == R66AEA52.commit {
+                require_replies(port, folder.path(), None);
+            }
+        }
         assert_eq!(dev.stop().code(), Some(0), "{start} start");
     }
 }
@@ -117,6 +160,16 @@ fn data_of_a_killed_cluster_of_e9c6b76_opens_whole() {
 #[test]
 fn data_of_a_stopped_cluster_of_e9c6b76_opens_whole() {
     opens_whole(E9C6B76, "stopped");
+}
+
+#[test]
+fn data_of_a_killed_cluster_of_66aea52_opens_whole() {
+    opens_whole(R66AEA52, "killed");
+}
+
+#[test]
+fn data_of_a_stopped_cluster_of_66aea52_opens_whole() {
+    opens_whole(R66AEA52, "stopped");
 }
 
 #[test]

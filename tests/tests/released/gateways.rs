@@ -3,7 +3,7 @@
 
 use super::dev::{Dev, run};
 use super::json;
-use super::surface::{C145072, E9C6B76, Release, quoted, require_none};
+use super::surface::{C145072, E9C6B76, R66AEA52, Release, quoted, require_none};
 use flotilla_tests::cluster::wait_until;
 use redis::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,8 +145,8 @@ fn first_line(mut stream: &TcpStream, command: &str) -> String {
     line.trim_end_matches(['\r', '\n']).to_owned()
 }
 
-/// The errors of requests that an upgraded cluster serves: keys without a common tag, and other databases. The
-/// tests of `flotilla-resp` check that they remain until all nodes are upgraded.
+/// The errors of 0.1.0 and 0.1.1 for requests that are served now: keys without a common tag, and other
+/// databases.
 const LIFTED: [&str; 3] = [
     "CROSSRANGE ",
     "ERR DB index is out of range",
@@ -160,8 +160,10 @@ fn missing_errors(release: Release, port: u16) -> Vec<String> {
     let pairs = lines.filter_map(|line| line.strip_prefix("* `")?.strip_suffix('`')?.split_once("` -> `"));
     let shared = connect(port);
     let complaint = |(command, error): (&str, &str)| {
-        // A subscribed connection rejects most commands, so SUBSCRIBE gets a connection of its own.
-        let now = match release.errors_share_a_connection && !command.starts_with("SUBSCRIBE ") {
+        // A subscribed connection rejects most commands, so SUBSCRIBE gets a connection of its own if the
+        // release did not know it.
+        let is_apart = command.starts_with("SUBSCRIBE ") && error.starts_with("ERR ");
+        let now = match release.errors_share_a_connection && !is_apart {
             true => first_line(&shared, command),
             false => first_line(&connect(port), command),
         };
@@ -170,7 +172,10 @@ fn missing_errors(release: Release, port: u16) -> Vec<String> {
         let promised = format!("-{}", error.split(": {user7}").next().unwrap_or(error));
         let has_come = error.starts_with("ERR unknown command") && !now.starts_with("-ERR unknown command");
         let is_lifted = LIFTED.iter().any(|lifted| error.starts_with(lifted)) && !now.starts_with('-');
-        let is_lost = !has_come && !is_lifted && !now.starts_with(&promised);
+        // The list also has the replies of commands that succeeded. An error starts with a code and a space.
+        let was_error = error.starts_with(char::is_uppercase) && error.contains(' ');
+        let still_succeeds = !was_error && !now.starts_with('-');
+        let is_lost = !has_come && !is_lifted && !still_succeeds && !now.starts_with(&promised);
         is_lost.then(|| format!("`{command}` -> `{error}`\n    now `{now}`"))
     };
     pairs.filter_map(complaint).collect()
@@ -237,4 +242,9 @@ fn a_running_cluster_serves_the_surface_of_c145072() {
 #[test]
 fn a_running_cluster_serves_the_surface_of_e9c6b76() {
     serves_released_surface(E9C6B76);
+}
+
+#[test]
+fn a_running_cluster_serves_what_66aea52_served() {
+    serves_what_it_served(R66AEA52);
 }

@@ -1,5 +1,5 @@
-//! Checks this build against what the releases 0.1.0 (c145072) and 0.1.1 (e9c6b76) promised: their
-//! interfaces, programs that use their crates, and the data of their clusters. The files are in
+//! Checks this build against what the releases 0.1.0 (c145072), 0.1.1 (e9c6b76) and 0.1.2 (66aea52) promised:
+//! their interfaces, programs that use their crates, and the data of their clusters. The files are in
 //! `tests/released` and are never changed.
 //!
 //! Additions are allowed, except for members of exhaustive types. A test names each thing that is missing or
@@ -12,6 +12,7 @@ mod command_line;
 mod data;
 mod gateways;
 mod json;
+mod library_export;
 mod native;
 mod program;
 mod surface;
@@ -28,3 +29,8 @@ mod items_c145072;
 #[allow(unused_qualifications)]
 #[path = "../../released/e9c6b76/items/mod.rs"]
 mod items_e9c6b76;
+
+#[allow(clippy::all, clippy::pedantic, deprecated, elided_lifetimes_in_paths, unused)]
+#[allow(unused_qualifications)]
+#[path = "../../released/66aea52/items/mod.rs"]
+mod items_66aea52;

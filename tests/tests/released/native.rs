@@ -2,7 +2,7 @@
 //! numbers of variants and the order of fields, so new ones may only be appended. The check reads the source
 //! code, because `postcard` encodes no names.
 
-use super::surface::{RELEASES, quoted, require_none, sections};
+use super::surface::{R66AEA52, RELEASES, quoted, require_none, sections};
 use std::path::Path;
 
 fn source(path: &str) -> String {
@@ -67,7 +67,7 @@ fn older_programs_understand_the_native_protocol() {
 }
 
 #[test]
-fn nodes_speak_the_version_that_the_nodes_of_both_releases_speak() {
+fn nodes_speak_the_version_that_the_nodes_of_all_releases_speak() {
     let hello = source("transport-quic/src/hello.rs");
     let line = hello.lines().find(|line| line.contains("const WIRE_VERSIONS:"));
     let line = line.expect("the versions stand in one line");
@@ -93,4 +93,6 @@ fn names_in_certificates_are_unchanged() {
             assert!(release.section("Exit codes").any(|old| old == line), "{line}");
         }
     }
+    let line = format!("* SHARED_NODE_NAME `\"{}\"`", transport_quic::SHARED_NODE_NAME);
+    assert!(R66AEA52.section("Exit codes").any(|old| old == line), "{line}");
 }

@@ -25,7 +25,13 @@ pub(super) const E9C6B76: Release = Release {
     dev_options: "--nodes 4 --storage-ring-bytes 64MiB --storage-memtable-bytes 16MiB",
 };
 
-pub(super) const RELEASES: [Release; 2] = [C145072, E9C6B76];
+pub(super) const R66AEA52: Release = Release {
+    commit: "66aea52",
+    surface: include_str!("../../released/66aea52/surface.md"),
+    ..E9C6B76
+};
+
+pub(super) const RELEASES: [Release; 3] = [C145072, E9C6B76, R66AEA52];
 
 impl Release {
     /// Returns the lines of the section whose heading starts with `heading`.
