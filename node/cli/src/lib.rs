@@ -30,6 +30,7 @@ mod init;
 mod inquire;
 mod inspect;
 mod kv;
+mod legacy_report;
 mod meta;
 mod moves;
 mod node;

@@ -12,7 +12,6 @@ use clap::Args;
 use flotilla_client::{Client, Error};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_meta::{Answer, Command};
 use flotilla_placement::ClusterState;
 use flotilla_placement::orders::{
@@ -153,7 +152,7 @@ impl Channel for ClientChannel<'_> {
             Err(error) if error.is_denied() => Err(failure(error)),
             // The cluster does not support this command yet. An older node cannot decode it, and a newer node
             // rejects it while older nodes run.
-            Err(Error::BadRequest(_)) if command.feature_level() >= FENCING_LEVEL => Ok(None),
+            Err(Error::BadRequest(_)) if command.is_new_in_0_1_2() => Ok(None),
             Err(error) => Err(unanswered(error)),
         }
     }

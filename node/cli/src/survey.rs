@@ -5,6 +5,7 @@
 
 use super::connect::failure;
 use super::inquire::decode_each;
+use super::legacy_report::{self, LegacyRange};
 use super::meta;
 use super::meta::not_understood;
 use flotilla_client::{Client, Error, NodeRow, RangeRow};
@@ -15,7 +16,6 @@ use flotilla_placement::health::{
 };
 use flotilla_placement::{ClusterState, Health, Range};
 use flotilla_server::admin::inquiry::{Question, RangeLoad, Responses, Silence};
-use flotilla_server::admin::legacy_report::{self, LegacyRange};
 use flotilla_server::admin::stats::Stats;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -39,8 +39,7 @@ const STEP_KEYS_MAX: usize = 2048;
 /// The number of rewritten bytes after which a step of a repair stops.
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// The log entry that repairs a range's clock. It may be proposed only once all nodes have reached
-/// `FENCING_LEVEL`.
+/// The log entry that repairs a range's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repair {
     /// The milliseconds to add to the clock and to all deadlines.

@@ -8,7 +8,7 @@
 //! state. New behaviour needs a new command with a new feature level (`feature_level.rs`).
 
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::{BASE_LEVEL, EXEC_LEVEL, TRANSACTION_LEVEL};
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::Install;
 use crate::keyspace::span::Span;
@@ -60,8 +60,7 @@ pub enum Command<'a> {
         command: Slice<'a>,
     },
     /// Runs a transaction as `Transaction` does, but changes nothing and answers `Failed(AnswerTooLong)` if
-    /// the answers would exceed `bytes_max`. Nodes at feature level 1 cannot decode it, so it is proposed
-    /// only once all nodes have reached `EXEC_LEVEL`.
+    /// the answers would exceed `bytes_max`.
     Exec {
         /// The keys that must be unchanged for the transaction to run.
         watched: Vec<Watched<'a>>,
@@ -158,8 +157,8 @@ impl<'a> Command<'a> {
             Command::Install(install) => return install.info(),
             Command::Transaction { watched, steps } => (Keys::Steps(watched, steps), BASE_LEVEL),
             Command::Once { mark, command } => (Keys::Once(mark, *command), BASE_LEVEL),
-            Command::Exec { watched, steps, .. } => (Keys::Steps(watched, steps), EXEC_LEVEL),
-            Command::Atomic { steps, .. } => (Keys::Steps(&[], steps), TRANSACTION_LEVEL),
+            Command::Exec { watched, steps, .. } => (Keys::Steps(watched, steps), BASE_LEVEL),
+            Command::Atomic { steps, .. } => (Keys::Steps(&[], steps), BASE_LEVEL),
         };
         CommandInfo {
             keys,

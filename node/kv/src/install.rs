@@ -5,7 +5,7 @@
 //! which this command is applied.
 
 use crate::answer::{self, Failure};
-use crate::feature_level::COLLECTION_LEVEL;
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::change::Change;
@@ -36,7 +36,7 @@ impl<'a> Install<'a> {
             keys: Keys::Named(NamedKeys::Checked(&self.checks)),
             growth: if self.grows { Growth::Payload } else { Growth::None },
             answer: AnswerSize::Short,
-            level: COLLECTION_LEVEL,
+            level: BASE_LEVEL,
         }
     }
 

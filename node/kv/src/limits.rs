@@ -36,7 +36,7 @@ pub const LOOKED_KEYS_MAX: usize = 2048;
 /// The size of the returned values, in bytes, at which a `MultiGet` stops.
 pub const LOOK_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of keys in a `Query::GetMany`, `Exists` or `Versions`, which cannot return a partial
-/// answer. Only older nodes request this many keys at once.
+/// answer.
 pub const KEYS_AT_ONCE_MAX: usize = 64 << 10;
 /// The maximum size of the values in one answer to `Query::GetMany`, in bytes. It is slightly below the 16
 /// MiB that a node accepts in a response from another node.

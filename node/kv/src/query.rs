@@ -10,7 +10,7 @@ pub mod multi_get;
 
 use crate::answer::{self, Failure, Page};
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::{BASE_LEVEL, COLLECTION_LEVEL, TRANSACTION_LEVEL};
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::budget::Budget;
 use crate::keyspace::head::{Kind, Summary, weight};
@@ -210,19 +210,19 @@ impl<'a> Query<'a> {
                 (Keys::From(Span::new(start, end)), answer, BASE_LEVEL)
             }
             Query::ScanKind(Scan { start, end, examine, .. }, _) => {
-                (Keys::From(Span::new(start, end)), AnswerSize::Keys(examine), COLLECTION_LEVEL)
+                (Keys::From(Span::new(start, end)), AnswerSize::Keys(examine), BASE_LEVEL)
             }
-            Query::Typed(ref typed) => (Keys::list(&typed.keys, Read), AnswerSize::Tree, COLLECTION_LEVEL),
-            Query::Heads { ref keys, .. } => (Keys::list(keys, Read), Values, COLLECTION_LEVEL),
-            Query::Members(Members { key, .. }) => (Keys::one(key, Read), Rows, COLLECTION_LEVEL),
-            Query::Describe { key } | Query::Release { key, .. } => (Keys::one(key, Metadata), Short, COLLECTION_LEVEL),
-            Query::Await { key, .. } => (Keys::one(key, Metadata), Short, COLLECTION_LEVEL),
+            Query::Typed(ref typed) => (Keys::list(&typed.keys, Read), AnswerSize::Tree, BASE_LEVEL),
+            Query::Heads { ref keys, .. } => (Keys::list(keys, Read), Values, BASE_LEVEL),
+            Query::Members(Members { key, .. }) => (Keys::one(key, Read), Rows, BASE_LEVEL),
+            Query::Describe { key } | Query::Release { key, .. } => (Keys::one(key, Metadata), Short, BASE_LEVEL),
+            Query::Await { key, .. } => (Keys::one(key, Metadata), Short, BASE_LEVEL),
             Query::Count => (Keys::All, Short, BASE_LEVEL),
             Query::Versions { ref keys } => (Keys::list(keys, Metadata), Short, BASE_LEVEL),
             Query::CountSpan { start, end } => (Keys::Exactly(Span::new(start, end)), Short, BASE_LEVEL),
             Query::Weigh { start, end, .. } => (Keys::From(Span::new(start, end)), Short, BASE_LEVEL),
-            Query::Check { key, expect: Expect::Value(_) } => (Keys::one(key, Read), Short, TRANSACTION_LEVEL),
-            Query::Check { key, .. } => (Keys::one(key, Metadata), Short, TRANSACTION_LEVEL),
+            Query::Check { key, expect: Expect::Value(_) } => (Keys::one(key, Read), Short, BASE_LEVEL),
+            Query::Check { key, .. } => (Keys::one(key, Metadata), Short, BASE_LEVEL),
         };
         CommandInfo { keys, growth: Growth::None, answer, level }
     }

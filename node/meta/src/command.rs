@@ -6,7 +6,7 @@ use crate::record::{
     Ending, JournalKind, LastBackup, Member, NodeState, OperationKind, Planned, Settings, StoredAccess,
 };
 use bytes::Bytes;
-use flotilla_kv::feature_level::{ACCESS_LEVEL, BASE_LEVEL, FEED_LEVEL, FENCING_LEVEL, PLACEMENT_LEVEL};
+use flotilla_kv::feature_level::BASE_LEVEL;
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -183,30 +183,25 @@ pub struct Reported {
 }
 
 impl Command {
-    /// Returns the feature level that all nodes must support before this command may be proposed.
+    /// Returns the feature level that all nodes must support before this command may be proposed. A command
+    /// that a release after 0.1.2 adds must return the level of that release.
     pub fn feature_level(&self) -> u16 {
-        let is_new = match self {
+        BASE_LEVEL
+    }
+
+    /// Returns `true` for the commands that a cluster rejects while one of its nodes runs 0.1.0 or 0.1.1. The
+    /// command line can still reach such a cluster.
+    pub fn is_new_in_0_1_2(&self) -> bool {
+        matches!(
+            self,
             Command::Conditional { .. }
-            | Command::Maintain { .. }
-            | Command::EndMaintenance { .. }
-            | Command::Stay { .. } => return FENCING_LEVEL,
-            Command::NoteBackup(_) | Command::ForgetBackup { .. } => return FEED_LEVEL,
-            Command::SetAccess { .. } => return ACCESS_LEVEL,
-            Command::Begin(Planned { kind, .. })
-            | Command::Record {
-                planned: Planned { kind, .. },
-                ..
-            } => !matches!(kind, OperationKind::AddReplica | OperationKind::SplitRange),
-            Command::End { ending, .. } => *ending == Ending::Cancelled,
-            Command::SetNode { .. }
-            | Command::Label { .. }
-            | Command::Configure(_)
-            | Command::Decline { .. }
-            | Command::CountRanges(_)
-            | Command::Merged { .. } => true,
-            _ => false,
-        };
-        if is_new { PLACEMENT_LEVEL } else { BASE_LEVEL }
+                | Command::Maintain { .. }
+                | Command::EndMaintenance { .. }
+                | Command::Stay { .. }
+                | Command::NoteBackup(_)
+                | Command::ForgetBackup { .. }
+                | Command::SetAccess { .. }
+        )
     }
 
     /// Returns `true` if this is an admin request, which a client may send for an operator. Only nodes send

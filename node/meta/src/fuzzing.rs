@@ -205,7 +205,7 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-/// Returns the commands that need `FENCING_LEVEL`.
+/// Returns the commands for conditions and maintenance.
 fn conditional_commands() -> Vec<Command> {
     let node = NodeId(3);
     let maintain = Command::Maintain {
@@ -236,7 +236,7 @@ fn last_backup() -> LastBackup {
     }
 }
 
-/// Returns the commands that need `FEED_LEVEL` or a later level.
+/// Returns the commands for backups and users.
 fn later_commands() -> [Command; 3] {
     let repository = last_backup().repository;
     [

@@ -44,9 +44,6 @@ const BLOCKS_MAX: usize = 8;
 pub trait MetaGroup {
     /// Proposes `command`, and returns the meta group's answer.
     fn order(&self, command: &Command) -> impl Future<Output = Result<Answer, Failed>>;
-
-    /// Returns `true` if every node can apply conditional commands.
-    fn enforces_conditions(&self) -> bool;
 }
 
 /// Starts the operations that a cluster state calls for. It never reads a clock, because the caller passes in
@@ -288,17 +285,11 @@ impl<M: MetaGroup> Planner<M> {
         Ok(())
     }
 
-    /// Sends `command` on the condition that `cluster_state` still holds, if all nodes can enforce that.
-    /// Returns `None` if the cluster has changed, in which case the next round plans again.
+    /// Sends `command` on the condition that `cluster_state` still holds. Returns `None` if the cluster has
+    /// changed, in which case the next round plans again.
     async fn order(&self, cluster_state: &ClusterState, command: &Command) -> Result<Option<Answer>, Failed> {
-        let answer = match self.client.enforces_conditions() {
-            true => {
-                let conditional = command.only_if(orders::condition_for(cluster_state, command));
-                self.client.order(&conditional).await?
-            }
-            false => self.client.order(command).await?,
-        };
-        match answer {
+        let conditional = command.only_if(orders::condition_for(cluster_state, command));
+        match self.client.order(&conditional).await? {
             Answer::Refused(
                 Refused::Changed(_)
                 | Refused::Busy { .. }

@@ -57,7 +57,7 @@ use chunked::{ChunkedResponses, IncomingResponse};
 use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
 use flotilla_kv::answer::{failed, is_locked, is_wrong_range};
-use flotilla_kv::feature_level::FENCING_LEVEL;
+use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::txn::protocol::{is_lock, is_message};
 use flotilla_kv::{Command, Failure};
 use flotilla_service::slow::SlowLog;
@@ -148,8 +148,11 @@ struct Shared {
     reservations: reservations::Reservations,
     hold: cut::Hold,
     peers: peers::Peers,
-    /// The check for feature levels. Until it is set, only the original commands are allowed.
+    /// The check for feature levels. Until it is set, only commands of `BASE_LEVEL` are allowed.
     level: OnceLock<LevelCheck>,
+    /// Set by [`Requests::disable_fences`].
+    #[cfg(feature = "testing")]
+    without_fences: OnceLock<()>,
 }
 
 impl Requests {
@@ -192,6 +195,8 @@ impl Requests {
             hold: cut::Hold::default(),
             peers: peers::Peers::default(),
             level: OnceLock::new(),
+            #[cfg(feature = "testing")]
+            without_fences: OnceLock::new(),
         });
         shared.deliver_notifications();
         let hears = Arc::downgrade(&shared);
@@ -235,6 +240,12 @@ impl Requests {
     pub fn service(&self, api: Api) -> Arc<dyn Service> {
         let shared = self.shared.clone();
         Arc::new(ServiceHandle { shared, api })
+    }
+
+    /// Forwards writes without fences from now on. This is a seeded bug, which the simulator must find.
+    #[cfg(feature = "testing")]
+    pub fn disable_fences(&self) {
+        self.shared.without_fences.get_or_init(|| ());
     }
 
     /// Installs the check that decides whether commands of a newer feature level may be sent (see
@@ -415,7 +426,7 @@ impl Shared {
     }
 
     fn allows(&self, level: u16) -> bool {
-        self.level.get().is_some_and(|heeded| heeded(level))
+        level <= BASE_LEVEL || self.level.get().is_some_and(|check| check(level))
     }
 
     /// Checks a write that this node is about to propose. See [`Checker::admit`].
@@ -543,9 +554,9 @@ impl Shared {
             return self.refuse(open, Refusal::TooLarge);
         }
         let (group, kind) = (open.group, open.request.kind);
-        // A working relay implies that all nodes support `FENCING_LEVEL`, even if this node has not learned
-        // that yet.
-        let is_fenced = kind == Kind::Write && (path.via.is_some() || self.allows(FENCING_LEVEL));
+        let is_fenced = kind == Kind::Write;
+        #[cfg(feature = "testing")]
+        let is_fenced = is_fenced && self.without_fences.get().is_none();
         let fence = is_fenced.then(|| self.fence(path, group));
         let is_inquiry = fence.is_some_and(|fence| fence.tenure == Tenure::UNKNOWN);
         open.attempt = Attempt {

@@ -9,7 +9,6 @@ use crate::program::{Environment, Job, Limit, Program};
 use crate::protocol::reply::Protocol;
 use crate::protocol::shape::prerendered;
 use bytes::Bytes;
-use flotilla_kv::feature_level::TRANSACTION_LEVEL;
 use flotilla_kv::program::{Involvement, involvement};
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::{Slice, Step, answer};
@@ -89,7 +88,6 @@ fn is_marked_by_option(node: &Node, request: &Request) -> bool {
     node.options.exactly_once
         && request.kind == Kind::Write
         && is_whole(keys_of(request.kind, &request.payload).len())
-        && node.service.allows(TRANSACTION_LEVEL)
 }
 
 /// Returns the job that runs `request` as a program, and answers `ticket`.

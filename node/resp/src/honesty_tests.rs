@@ -3,7 +3,6 @@
 
 use crate::RespOptions;
 use crate::tests::Rig;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_service::Kind;
 use multiraft::{Outcome, Refusal};
 use std::time::Duration;
@@ -81,14 +80,6 @@ fn a_flush_continues_after_a_lost_response() {
 }
 
 #[test]
-fn a_flush_whose_answer_is_lost_is_not_repeated_without_a_fence() {
-    let mut rig = flushing(Duration::from_secs(60));
-    rig.service.set_level(FENCING_LEVEL - 1);
-    let reply = flushed(&mut rig, [Some(Outcome::Unknown), None]);
-    assert!(reply.starts_with("-UNKNOWN "), "{reply}");
-}
-
-#[test]
 fn a_flush_names_the_keys_that_it_deletes_and_nothing_overtakes_it() {
     let mut rig = flushing(Duration::from_secs(60));
     for number in 0..300 {
@@ -128,28 +119,9 @@ fn take_all(rig: &mut Rig) -> String {
 
 #[test]
 fn a_transaction_whose_replies_are_too_long_changes_nothing() {
-    for rules in [u16::MAX, 1] {
-        let mut rig = Rig::new(RespOptions::default());
-        rig.service.set_level(rules);
-        let reply = take_all(&mut rig);
-        assert!(reply.starts_with("-EXECABORT "), "{reply}");
-        assert!(reply.ends_with("nothing was changed\r\n"), "{reply}");
-        assert_eq!(rig.send("EXISTS {q}0 {q}39 {q}n\r\n"), ":2\r\n");
-    }
-}
-
-#[test]
-fn while_older_nodes_are_there_a_lost_reply_does_not_read_as_if_nothing_was_done() {
     let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_level(1);
-    rig.send("MULTI\r\n");
-    for number in 0..40 {
-        rig.send(&format!(
-            "SETRANGE {{q}}{number} 1048575 x\r\nGETDEL {{q}}{number}\r\n"
-        ));
-    }
-    rig.send("INCR {q}n\r\n");
-    let reply = rig.send("EXEC\r\n");
-    let lost = reply.matches("\r\n-UNKNOWN ").count();
-    assert_eq!((lost, reply.matches("-ERR").count()), (18, 0));
+    let reply = take_all(&mut rig);
+    assert!(reply.starts_with("-EXECABORT "), "{reply}");
+    assert!(reply.ends_with("nothing was changed\r\n"), "{reply}");
+    assert_eq!(rig.send("EXISTS {q}0 {q}39 {q}n\r\n"), ":2\r\n");
 }

@@ -45,7 +45,7 @@ impl Marker {
         }
     }
 
-    /// Submits a write that names a key. All nodes must have `TRANSACTION_LEVEL`.
+    /// Submits a write that names a key.
     pub(crate) fn submit(&self, source: Source, request: Request, ticket: Ticket) {
         // A range sweeps its old answers at certain numbers. Scrambling them, which keeps them distinct, lets every range
         // get such numbers even if the writes alternate between ranges.

@@ -13,8 +13,8 @@ use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::txn::protocol::{Change, Row};
 use flotilla_kv::txn::run::{Input, Transaction};
 use flotilla_kv::{
-    Answer, Applier, Command, Expiring, Failure, InheritedState, Install, MultiGet, Query, Slice, Span,
-    State, StringCommand, Watched, evaluate_within, next_expiry,
+    Answer, Applier, Command, Failure, InheritedState, Install, Query, Slice, Span, State, StringCommand,
+    Watched, evaluate_within, next_expiry,
 };
 use flotilla_service::interests::Interests;
 use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Target};
@@ -22,7 +22,7 @@ use multiraft::{GroupId, NodeId, Outcome, Queried, Stamp, Ticket};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -34,12 +34,9 @@ pub struct MemoryService {
     groups: Mutex<BTreeMap<GroupId, Rows>>,
     /// The current time in milliseconds since 1970. 0 means that the wall clock is used.
     clock: AtomicU64,
-    /// The highest feature level that `Service::allows` accepts.
-    level: AtomicU16,
     held: Mutex<Option<Vec<(Request, Ticket)>>>,
     /// The size of the largest answer so far, in bytes.
     longest: AtomicUsize,
-    is_old: AtomicBool,
     /// The time at which a transaction across ranges last changed a key. Every request holds this lock while it
     /// runs, which isolates such transactions.
     installed: Mutex<Option<Instant>>,
@@ -64,10 +61,8 @@ impl MemoryService {
             ranges: Mutex::new(vec![all]),
             groups: Mutex::default(),
             clock: AtomicU64::new(0),
-            level: AtomicU16::new(u16::MAX),
             held: Mutex::default(),
             longest: AtomicUsize::new(0),
-            is_old: AtomicBool::new(false),
             installed: Mutex::default(),
             node: NodeId(1),
             listeners: Arc::default(),
@@ -112,19 +107,9 @@ impl MemoryService {
         self.clock.store(milliseconds, Ordering::Relaxed);
     }
 
-    /// Simulates a cluster in which some node supports only the feature level `level`.
-    pub fn set_level(&self, level: u16) {
-        self.level.store(level, Ordering::Relaxed);
-    }
-
     /// Returns the size of the largest answer so far, in bytes.
     pub fn longest_answer(&self) -> usize {
         self.longest.load(Ordering::Relaxed)
-    }
-
-    /// Makes all ranges reject the queries that version 0.1.0 cannot decode.
-    pub fn grow_old(&self) {
-        self.is_old.store(true, Ordering::Relaxed);
     }
 
     /// Discards the stored number of keys of each range, as a split does.
@@ -282,10 +267,6 @@ impl MemoryService {
             start: &range.start,
             end: range.end.as_deref(),
         };
-        let is_new = MultiGet::decode(payload).is_ok() || Expiring::decode(payload).is_ok();
-        if self.is_old.load(Ordering::Relaxed) && is_new {
-            return Answer::Failed(Failure::Undecodable).encode();
-        }
         let mut groups = locked(&self.groups);
         let rows = groups.entry(group).or_default();
         answer(rows, &self.interests, span, kind, payload, self.now())
@@ -404,10 +385,6 @@ impl Service for MemoryService {
 
     fn layout(&self) -> u64 {
         locked(&self.ranges).len() as u64
-    }
-
-    fn allows(&self, level: u16) -> bool {
-        level <= self.level.load(Ordering::Relaxed)
     }
 
     fn node(&self) -> NodeId {

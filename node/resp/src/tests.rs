@@ -7,7 +7,6 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::testing::MemoryService;
 use crate::{Client, Node, RespOptions};
 use flotilla_access::{Certificate, DefaultUser, Guard, PasswordHash};
-use flotilla_kv::feature_level::{EXEC_LEVEL, TRANSACTION_LEVEL};
 use flotilla_service::Kind;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -157,22 +156,23 @@ const RIGHT: GroupId = GroupId(3);
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut rig = Rig::new(RespOptions::default());
-    // Below `EXEC_LEVEL`, the gateway does not combine pipelined requests into one.
-    rig.service.set_level(EXEC_LEVEL - 1);
     rig.service.hold();
-    assert_eq!(rig.send("SET a 1\nGET a\nGET z\nSET a 2\nGET a\n"), "");
+    assert_eq!(rig.send("SET a 1\nGET a\nGET z\n"), "");
     assert_eq!(
         rig.service.held(),
         [(LEFT, Kind::Write), (RIGHT, Kind::Read)],
         "the other group does not wait"
     );
     assert_eq!(rig.release(0), "+OK\r\n");
+    // The commands arrive one at a time, because the gateway would join several that wait into one request.
+    assert_eq!(rig.send("SET a 2\n"), "");
     assert_eq!(
         rig.service.held(),
         [(RIGHT, Kind::Read), (LEFT, Kind::Read)],
         "the second write waits for the read"
     );
     assert_eq!(rig.release(1), "$1\r\n1\r\n");
+    assert_eq!(rig.send("GET a\n"), "");
     assert_eq!(
         rig.release(1),
         "",
@@ -676,63 +676,6 @@ fn client_reply_off_and_skip_silence_replies() {
 }
 
 #[test]
-fn until_all_nodes_are_upgraded_a_failed_select_blocks_commands_on_keys() {
-    let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_level(TRANSACTION_LEVEL - 1);
-    rig.expect(&[("CONFIG GET databases", "*2 $9 databases $1 1")]);
-    let refused = "-ERR this connection chose another database than 0";
-    assert_eq!(rig.send("SELECT 1\n"), "-ERR DB index is out of range\r\n");
-    for command in ["SET a 1", "GET a", "DBSIZE", "MGET a b", "OBJECT ENCODING a"] {
-        assert!(
-            rig.send(&format!("{command}\n")).starts_with(refused),
-            "{command}"
-        );
-    }
-    assert_eq!(rig.send("PING\n"), "+PONG\r\n");
-    assert_eq!(rig.send("SELECT 0\nEXISTS a\n"), "+OK\r\n:0\r\n");
-    let replies = rig.send("MULTI\nSELECT 1\nSET a 1\nEXEC\n");
-    assert!(
-        replies.contains(&format!("*2\r\n-ERR DB index is out of range\r\n{refused}")),
-        "{replies}"
-    );
-    assert_eq!(rig.send("RESET\nEXISTS a\n"), "+RESET\r\n:0\r\n");
-}
-
-#[test]
-fn until_all_nodes_are_upgraded_keys_must_share_a_tag() {
-    let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_level(TRANSACTION_LEVEL - 1);
-    for (command, keys) in [
-        ("MSET order:1 a order:2 b", "'order:1' and 'order:2' do not"),
-        ("RENAME {a}1 {b}1", "'{a}1' and '{b}1' do not"),
-        ("WATCH one two", "'one' and 'two' do not"),
-        ("COPY one two", "'one' and 'two' do not"),
-        ("BITOP AND {a}1 {a}2 three", "'{a}1' and 'three' do not"),
-        ("MULTI\nGET a\nGET b", "'a' and 'b' do not"),
-        ("DBSIZE", "DBSIZE involves all ranges"),
-    ] {
-        let reply = rig.send(&format!("{command}\n"));
-        let reply = reply.lines().last().unwrap();
-        assert!(
-            reply.starts_with("-CROSSRANGE ") && reply.contains(keys) && reply.ends_with("upgraded"),
-            "{reply}"
-        );
-    }
-}
-
-#[test]
-fn commands_that_older_nodes_do_not_know_wait_for_them() {
-    let mut rig = Rig::new(RespOptions::default());
-    rig.service.set_level(1);
-    for command in ["SETBIT a 1 1", "COPY {a}1 {a}2", "BITOP NOT {a}1 {a}2"] {
-        assert!(
-            rig.send(&format!("{command}\n"))
-                .contains("is not available until all nodes are upgraded")
-        );
-    }
-}
-
-#[test]
 fn info_counts_keys_unless_a_range_does_not_answer() {
     let mut rig = Rig::new(RespOptions::default());
     let counted = "$44\r\n# Keyspace\r\ndb0:keys=2,expires=0,avg_ttl=0\r\n\r\n";
@@ -746,13 +689,6 @@ fn info_counts_keys_unless_a_range_does_not_answer() {
         reply += &rig.release(0);
     }
     assert_eq!(reply, "$30\r\n# Cluster\r\ncluster_enabled:0\r\n\r\n");
-    let mut rig = Rig::new(RespOptions::default());
-    rig.service.grow_old();
-    rig.send("SET a 1\nSET z 1\n");
-    assert!(
-        rig.send("INFO keyspace\n").ends_with("db0:keys=2\r\n\r\n"),
-        "as far as older nodes can tell"
-    );
 }
 
 #[test]

@@ -8,7 +8,6 @@ mod heat;
 pub(crate) mod history;
 pub mod inquiry;
 mod leaders;
-pub mod legacy_report;
 pub(crate) mod monitor;
 pub(crate) mod orders;
 mod page;
@@ -42,7 +41,7 @@ use flotilla_client::protocol::{
 };
 use flotilla_config::options::NodeOptions;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_meta::{Command, Failed, LastBackup, Member, NodeList, NodeState, Placement, Refused};
+use flotilla_meta::{Command, LastBackup, Member, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Load, Loads};
 use flotilla_request::range_ops::audit::Verdict;
 use flotilla_request::requests::Requests;
@@ -286,10 +285,6 @@ impl Admin for Overview {
                         .into_iter()
                         .for_each(|client| orders.remember(client, &cluster_state));
                     Response::Picture(cluster_state.encode())
-                }
-                Err(Failed::Refused(Refused::Undecodable)) => {
-                    let why = "the leader of the meta group runs an older version; upgrade all nodes first";
-                    Response::Rejected(Rejection::BadRequest(why.to_owned()))
                 }
                 Err(why) => Response::Rejected(Rejection::BadRequest(why.to_string())),
             });

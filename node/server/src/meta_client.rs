@@ -10,7 +10,6 @@ pub use due::DueGroups;
 pub use ids::Ids;
 
 use bytes::Bytes;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_meta::Failed;
 use flotilla_meta::answer::{Answer, KnownRange, NodeList, Overview, Placement, Refused};
 use flotilla_meta::command::{Command, Reported};
@@ -201,14 +200,12 @@ impl MetaClient {
     pub async fn maintenance(&self) -> Result<BTreeMap<u64, u64>, Failed> {
         match self.read(&Query::Maintenance).await? {
             Answer::Maintenance(ends) => Ok(ends),
-            // The leader has an older version, so no maintenance can have been announced.
-            Answer::Refused(Refused::Undecodable) => Ok(BTreeMap::new()),
             other => Err(unexpected(other)),
         }
     }
 
     /// Returns the group's clock as of its last entry, in milliseconds since 1970. While maintenance is announced, the
-    /// scheduler adds an entry every second. A leader that is too old for maintenance refuses the query.
+    /// scheduler adds an entry every second.
     pub async fn clock(&self) -> Result<u64, Failed> {
         match self.read(&Query::Clock).await? {
             Answer::Clock(clock) => Ok(clock),
@@ -220,8 +217,6 @@ impl MetaClient {
     pub async fn backups(&self) -> Result<Vec<LastBackup>, Failed> {
         match self.read(&Query::Backups).await? {
             Answer::Backups(backups) => Ok(backups),
-            // The leader has an older version, so no backup can have been recorded.
-            Answer::Refused(Refused::Undecodable) => Ok(Vec::new()),
             other => Err(unexpected(other)),
         }
     }
@@ -230,8 +225,6 @@ impl MetaClient {
     pub async fn access(&self, known_version: u64) -> Result<StoredAccess, Failed> {
         match self.read(&Query::Access { known_version }).await? {
             Answer::Access(access) => Ok(access),
-            // The leader has an older version, so no table can have been stored.
-            Answer::Refused(Refused::Undecodable) => Ok(StoredAccess::default()),
             other => Err(unexpected(other)),
         }
     }
@@ -251,11 +244,6 @@ impl MetaClient {
             by,
         })
         .await
-    }
-
-    /// Returns `true` if all nodes can apply `Command::Conditional`.
-    pub fn enforces_conditions(&self) -> bool {
-        self.service.allows(FENCING_LEVEL)
     }
 
     /// Returns those of `groups` that were merged away, each paired with the range that absorbed it.
@@ -284,7 +272,7 @@ impl MetaClient {
     }
 
     async fn write(&self, command: &Command) -> Result<Answer, Failed> {
-        if command.feature_level() > 0 && !self.service.allows(command.feature_level()) {
+        if !self.service.allows(command.feature_level()) {
             return Err(Failed::Outdated);
         }
         self.ask(Kind::Write, command.encode()).await

@@ -94,8 +94,4 @@ impl MetaGroup for MetaClient {
     fn order(&self, command: &Command) -> impl Future<Output = Result<Answer, Failed>> {
         MetaClient::order(self, command)
     }
-
-    fn enforces_conditions(&self) -> bool {
-        MetaClient::enforces_conditions(self)
-    }
 }

@@ -4,7 +4,8 @@
 //!
 //! 1. It loads its certificates and binds its TCP ports (`ports`, `tls_ports`), so that common mistakes fail early.
 //!    With `--node-id auto`, it reads or draws its ID (`node_id`).
-//! 2. It opens the store (`disk`).
+//! 2. It checks that no peer runs a release that is too old (`cluster/old_releases.rs`), and opens the store
+//!    (`disk`).
 //! 3. If it is not a member of a cluster, it waits until it has joined or created one (`unjoined`).
 //! 4. It starts the transport, the Raft workers and request routing (`wiring`).
 //! 5. It starts the gateways (`gateways`) and the background tasks (`tasks`).
@@ -45,7 +46,9 @@ mod tests;
 pub use dev::{Cluster, run_dev};
 
 use crate::admin::exposures;
+use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::join::Joins;
+use crate::cluster::old_releases;
 use file_watch::Baseline;
 use flotilla_config::exit::{Code, Failure, damage};
 use flotilla_config::options::{
@@ -57,6 +60,7 @@ use multiraft::NodeId;
 use node::Node;
 use plan::Plan;
 use ports::Listeners;
+use runtime::Runtime;
 use service_manager::ServiceManager;
 use signals::{ProcessEvent, Signals};
 use std::fs::{DirBuilder, File};
@@ -97,6 +101,8 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
     let certs = options.certs.clone();
     let files = Baseline::read([&*certs.ca, &certs.cert, &certs.key]);
     let credentials_at_start = identify(&mut options)?;
+    let joins = Joins::of(&options)?;
+    check_releases(&options, &joins)?;
     let resources = Resources::of(&options, 1);
     threads::choose(&mut options, resources);
     let plan = Plan {
@@ -107,7 +113,7 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
         is_dev: false,
     };
     let listen = plan.options.listen.clone();
-    let (id, joins) = (plan.options.node_id, Joins::of(&plan.options)?);
+    let id = plan.options.node_id;
     memory::log_estimate(&plan.options);
     let (manager, stop_delay) = (ServiceManager::from_environment(), plan.options.stop_delay);
     let wait_for_cluster = |pause| {
@@ -144,6 +150,26 @@ fn run_until_stopped(mut options: NodeOptions) -> Result<(), Failure> {
     node.announce_stop(delay);
     node.leave();
     ended
+}
+
+/// Fails if another member runs a release that is too old for this one. It runs before the store is opened,
+/// because an old release cannot open the store again once this one has converted it.
+fn check_releases(options: &NodeOptions, joins: &Joins) -> Result<(), Failure> {
+    let Ok(cluster_file) = ClusterFile::open(&options.data_dir, options.node_id) else {
+        return Ok(()); // `Node::start` reports a file that cannot be read.
+    };
+    let mut addresses = wiring::peers(options, &cluster_file);
+    addresses.retain(|node, _| cluster_file.may_be_too_old(*node));
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    let runtime = Runtime::start(&format!("checking-{}", options.node_id.0))?;
+    let checked = runtime.handle().block_on(old_releases::check_peers(
+        addresses.into_values().collect(),
+        joins,
+    ));
+    runtime.stop(Duration::ZERO);
+    checked
 }
 
 /// Creates a data directory that only its owner may enter, and makes its name durable. A directory that exists keeps

@@ -27,8 +27,7 @@ pub enum Target {
     /// in different ranges, it is divided into parts and their answers are combined.
     Key(Bytes),
     /// All keys that the request names, wherever they lie. The request is strictly serializable, and runs as
-    /// a transaction if it spans ranges. It must name no span. The variant holds the request's routing key,
-    /// and needs `TRANSACTION_LEVEL`.
+    /// a transaction if it spans ranges. It must name no span. The variant holds the request's routing key.
     Keys(Bytes),
     /// A specific Raft group, whichever keys it holds.
     Group(GroupId),
@@ -144,7 +143,7 @@ pub trait Service: Send + Sync {
     fn peers(&self) -> Vec<NodeId> {
         Vec::new()
     }
-    /// Sends `message` to the listener of the node `to`, which needs `COLLECTION_LEVEL`. The message arrives at most
+    /// Sends `message` to the listener of the node `to`. The message arrives at most
     /// once. `done` runs at once if the node is known to be unreachable, but the call has no timeout.
     fn call_peer(&self, to: NodeId, message: Bytes, done: Respond) {
         let _ = (to, message);

@@ -14,7 +14,6 @@ use super::schedule::WorldEvent;
 use super::traffic::kind_of;
 use super::world::World;
 use bytes::Bytes;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_request::requests::{CallCallback, CallFailure, Requests, Wiring};
 use flotilla_request::view::View;
 use flotilla_service::{self as service, Service, Target};
@@ -111,10 +110,9 @@ impl Router {
             worker_of: Arc::new(|_| 0),
             now: Arc::new(move || clock.instant()),
         });
-        // All simulated nodes run the same version, so they have every feature level unless a seeded bug
-        // disables fences.
-        let is_fenced = bug != Some(Bug::ForwardsAreUnfenced);
-        requests.set_level_check(Arc::new(move |rules| is_fenced || rules < FENCING_LEVEL));
+        if bug == Some(Bug::ForwardsAreUnfenced) {
+            requests.disable_fences();
+        }
         Router {
             meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
             service: requests.service(Api::Native),

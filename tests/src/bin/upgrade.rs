@@ -50,9 +50,9 @@ fn write(ports: &[u16], written: &AtomicU64, is_over: &AtomicBool) -> Duration {
 }
 
 /// A guard that stops the clients, even if the test fails.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -90,7 +90,10 @@ fn upgrade_under_load(binary: &Path) {
         operate(cluster, binary);
     };
     let longest = std::thread::scope(|scope| {
-        let (writer, over) = (scope.spawn(|| write(&ports, &written, &is_over)), Over(&is_over));
+        let (writer, over) = (
+            scope.spawn(|| write(&ports, &written, &is_over)),
+            StopOnDrop(&is_over),
+        );
         for bank in &banks {
             scope.spawn(|| bank.run(&ports, &is_over));
         }

@@ -14,6 +14,7 @@ mod gateways;
 mod json;
 mod library_export;
 mod native;
+mod old_nodes;
 mod program;
 mod surface;
 

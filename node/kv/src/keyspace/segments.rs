@@ -67,7 +67,7 @@ pub enum FenceState {
     Loaded,
     /// The restore was aborted, so the segment's keys may only be deleted.
     Aborted,
-    /// The segment's only key has some pieces of its restored collection. It needs `COLLECTION_LEVEL`.
+    /// The segment's only key has some pieces of its restored collection.
     Partial,
 }
 

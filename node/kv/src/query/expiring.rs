@@ -1,8 +1,7 @@
 //! The query that counts the keys with a deadline and sums their remaining time to live, for the Redis
 //! command INFO.
 //!
-//! Like `MultiGet`, this query has its own format byte. Older nodes therefore answer `Undecodable`, and it
-//! cannot be a step of a transaction.
+//! Like `MultiGet`, this query has its own format byte, so it cannot be a step of a transaction.
 
 use crate::answer;
 use crate::database;
@@ -29,7 +28,7 @@ pub struct Expiring<'a> {
     /// The cursor from the previous answer, or empty to start at the beginning.
     pub from: Slice<'a>,
     /// The only database whose keys are counted, or `None` for all. It is encoded as two more bytes at the
-    /// end, which nodes below `TRANSACTION_LEVEL` reject.
+    /// end.
     #[serde(skip)]
     pub database: Option<u16>,
 }

@@ -3,8 +3,8 @@
 //! Each request reads only as many keys as the range can serve without delaying other requests. The caller
 //! then sends the remaining keys to whichever range holds them at that time.
 //!
-//! A `MultiGet` has its own format byte, and older nodes answer it with `Undecodable`. It cannot be a step of
-//! a transaction, because a log entry must have the same effect on all replicas.
+//! A `MultiGet` has its own format byte. It cannot be a step of a transaction, because a log entry must
+//! have the same effect on all replicas.
 //!
 //! **Several requests can show half a transaction**, if one is answered before the transaction locks its keys
 //! and another after it has installed its changes. That installation then happened during the command. So a
@@ -46,8 +46,7 @@ impl<'a> MultiGet<'a> {
         self.encode_as(FORMAT)
     }
 
-    /// Encodes the query so that its answer ends with an age, which [`take_age`] removes. This form needs
-    /// `TRANSACTION_LEVEL`.
+    /// Encodes the query so that its answer ends with an age, which [`take_age`] removes.
     pub fn encode_dated(&self) -> Bytes {
         self.encode_as(DATED_FORMAT)
     }

@@ -1,4 +1,4 @@
-//! The log entries and the reads of feeds and fences, and their answers. They need `FEED_LEVEL`.
+//! The log entries and the reads of feeds and fences, and their answers.
 //!
 //! Each request is routed by the start of its span, and is served only up to the end of that range. The answer
 //! names that end. A request that a range cannot serve gets an ordinary `Answer::Failed`, such as `WrongRange`.
@@ -51,9 +51,9 @@ pub enum Action<'a> {
     /// Removes the fences of the restore with this name.
     Unfence(&'a str),
     /// Invalidates every position in the whole range, because `debug recover` may have lost changes. It changes
-    /// nothing in a range without feeds and fences, so it needs no feature level.
+    /// nothing in a range without feeds and fences.
     Invalidate,
-    /// Replaces the keys of a fenced span as `Load` does, with strings and collections. It needs `COLLECTION_LEVEL`.
+    /// Replaces the keys of a fenced span as `Load` does, with strings and collections.
     LoadCollections {
         /// The name of the restore.
         restore: &'a str,
@@ -63,7 +63,7 @@ pub enum Action<'a> {
         /// entry, whose span has only that key.
         pieces: Vec<Piece<'a>>,
     },
-    /// Writes pieces outside a fence, and keeps the other keys of the span. It needs `COLLECTION_LEVEL`.
+    /// Writes pieces outside a fence, and keeps the other keys of the span.
     Import(Vec<Piece<'a>>),
 }
 

@@ -2,7 +2,7 @@
 
 use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
-use crate::feature_level::{BASE_LEVEL, EXEC_LEVEL};
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
@@ -111,7 +111,7 @@ impl<'a> KeyCommand<'a> {
                 (Keys::Within(Span::new(start, end)), Growth::None, Short, BASE_LEVEL)
             }
             Self::Copy { key, ref to, .. } => {
-                (Keys::one_and((key, Read), (slice::from_ref(to), Write)), Extend(0), Short, EXEC_LEVEL)
+                (Keys::one_and((key, Read), (slice::from_ref(to), Write)), Extend(0), Short, BASE_LEVEL)
             }
         };
         CommandInfo { keys, growth, answer, level }

@@ -8,7 +8,7 @@ pub use bits::BitOperation;
 
 use crate::answer::{self, Failure};
 use crate::encoding::{Slice, commands};
-use crate::feature_level::{BASE_LEVEL, EXEC_LEVEL};
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::{Applier, check_length};
 use crate::keyspace::state::State;
@@ -185,10 +185,10 @@ impl<'a> StringCommand<'a> {
                 (Keys::Named(NamedKeys::Operations(operations)), growth, Short, BASE_LEVEL)
             }
             Self::SetBit { key, offset, bytes_max, .. } => {
-                (Keys::one(key, Update), Extend((offset / 8).min(bytes_max)), Short, EXEC_LEVEL)
+                (Keys::one(key, Update), Extend((offset / 8).min(bytes_max)), Short, BASE_LEVEL)
             }
             Self::Combine { to, ref keys, .. } => {
-                (Keys::one_and((to, Write), (keys, Read)), Extend(0), Short, EXEC_LEVEL)
+                (Keys::one_and((to, Write), (keys, Read)), Extend(0), Short, BASE_LEVEL)
             }
         };
         CommandInfo { keys, growth, answer, level }

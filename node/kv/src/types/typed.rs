@@ -14,7 +14,7 @@ use super::stream::StreamOperation;
 use crate::answer::{self, Failure};
 use crate::collection::{Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::feature_level::COLLECTION_LEVEL;
+use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::Budget;
@@ -100,7 +100,7 @@ impl<'a> Typed<'a> {
             keys: Keys::list(&self.keys, access),
             growth,
             answer: AnswerSize::Tree,
-            level: COLLECTION_LEVEL,
+            level: BASE_LEVEL,
         }
     }
 

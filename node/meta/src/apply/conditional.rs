@@ -7,7 +7,7 @@ use crate::condition::{Condition, Majorities, node_digest};
 use crate::record::{Operation, Planned};
 use crate::rows::{self, Table};
 use flotilla_kv::State;
-use flotilla_kv::feature_level::FENCING_LEVEL;
+use flotilla_kv::feature_level::BASE_LEVEL;
 use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
@@ -34,9 +34,13 @@ impl<S: State + ?Sized> Applier<'_, S> {
     /// even the journal, because the sender retries.
     pub(super) fn run_if(&mut self, condition: &Condition, order: &[u8]) -> Outcome {
         let order = Command::decode(order).map_err(|_| Refused::Undecodable)?;
-        // Replicas at `FENCING_LEVEL` apply a conditional command, but cannot decode a newer request inside it.
-        // All replicas must reach the same result.
-        if order.feature_level() > FENCING_LEVEL {
+        // All replicas must reach the same result. Release 0.1.2 rejects these three commands inside a condition,
+        // and cannot decode a command of a later level.
+        let is_excluded = matches!(
+            order,
+            Command::NoteBackup(_) | Command::ForgetBackup { .. } | Command::SetAccess { .. }
+        );
+        if is_excluded || order.feature_level() > BASE_LEVEL {
             return Err(Refused::Undecodable);
         }
         if !order.is_order() || matches!(order, Command::Conditional { .. }) {

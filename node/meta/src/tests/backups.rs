@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::limits::{REPOSITORIES_MAX, TEXT_BYTES_MAX};
-use flotilla_kv::feature_level::FEED_LEVEL;
 
 fn backup(repository: &str, time_ms: u64, expect_every_ms: Option<u64>) -> LastBackup {
     LastBackup {
@@ -90,12 +89,10 @@ fn an_empty_or_overlong_name_is_rejected() {
 }
 
 #[test]
-fn the_commands_cannot_reach_replicas_that_lack_the_feature_level() {
+fn the_commands_are_rejected_inside_a_condition() {
     let mut rows = founded();
     for command in [Command::NoteBackup(backup("a", 1, None)), forget("a")] {
-        assert_eq!(command.feature_level(), FEED_LEVEL);
         let conditional = command.only_if(Condition::of_rows(&rows, BTreeSet::new()));
-        assert!(conditional.feature_level() < FEED_LEVEL);
         assert_eq!(
             apply(&mut rows, 20, &conditional),
             Answer::Refused(Refused::Undecodable)

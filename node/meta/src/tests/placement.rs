@@ -200,30 +200,6 @@ fn a_replica_moves_only_from_its_node_to_a_node_without_one() {
 }
 
 #[test]
-fn only_placement_commands_need_the_placement_level() {
-    let old = [
-        founding(),
-        join(1, 1),
-        Command::Begin(planned(2, 1)),
-        Command::Resync,
-    ];
-    assert!(old.iter().all(|command| command.feature_level() == 0));
-    let moves = Planned {
-        kind: OperationKind::RemoveReplica,
-        ..planned(2, 1)
-    };
-    let new = [
-        set(1, NodeState::Draining),
-        Command::Configure(Settings::default()),
-        Command::Begin(moves),
-    ];
-    assert!(
-        new.iter()
-            .all(|command| command.feature_level() == flotilla_kv::feature_level::PLACEMENT_LEVEL)
-    );
-}
-
-#[test]
 fn only_neighbours_merge_and_a_merged_range_never_reappears() {
     let mut rows = joined();
     let merge = |group, into| {

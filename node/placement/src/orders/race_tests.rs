@@ -172,7 +172,7 @@ impl Channel for Race<'_> {
     }
 
     async fn send(&self, command: &Command) -> Result<Option<Answer>, AdminError> {
-        let is_known = !self.is_mixed || command.feature_level() < flotilla_kv::feature_level::FENCING_LEVEL;
+        let is_known = !self.is_mixed || !command.is_new_in_0_1_2();
         Ok(is_known.then(|| self.meta.apply(command)))
     }
 }

@@ -30,14 +30,12 @@ struct EndedOperations(RefCell<Vec<u64>>);
 
 impl MetaGroup for EndedOperations {
     async fn order(&self, command: &Command) -> Result<Answer, Failed> {
-        if let Command::End { id, .. } = command {
-            self.0.borrow_mut().push(*id);
+        if let Command::Conditional { order, .. } = command
+            && let Ok(Command::End { id, .. }) = Command::decode(order)
+        {
+            self.0.borrow_mut().push(id);
         }
         Ok(Answer::Done)
-    }
-
-    fn enforces_conditions(&self) -> bool {
-        false
     }
 }
 

@@ -64,7 +64,7 @@ struct Cluster {
     submitted: u64,
 }
 
-fn start_node(id: u64, incarnation: u64, rules: u16, wires: &Handle) -> Requests {
+fn start_node(id: u64, incarnation: u64, wires: &Handle) -> Requests {
     let range = |group, end| RangeDescriptor {
         group,
         start: Bytes::new(),
@@ -75,7 +75,7 @@ fn start_node(id: u64, incarnation: u64, rules: u16, wires: &Handle) -> Requests
     let view = View::default();
     view.learn(&[range(GroupId::META, Some(Bytes::new())), range(GROUP, None)]);
     let (inbox, links, clock, start) = (wires.clone(), wires.clone(), wires.clone(), Instant::now());
-    let requests = Requests::unattended(Wiring {
+    Requests::unattended(Wiring {
         node: NodeId(id),
         incarnation,
         view,
@@ -97,17 +97,15 @@ fn start_node(id: u64, incarnation: u64, rules: u16, wires: &Handle) -> Requests
         traces: vec![Arc::default()],
         worker_of: Arc::new(|_| 0),
         now: Arc::new(move || start + clock.lock().elapsed),
-    });
-    requests.set_level_check(Arc::new(move |wanted| wanted <= rules));
-    requests
+    })
 }
 
 impl Cluster {
     /// Returns a cluster in which node 2 leads, and has just answered a write of node 1.
-    fn new(rules: u16) -> Cluster {
+    fn new() -> Cluster {
         let wires = Handle::default();
         let mut cluster = Cluster {
-            nodes: (1..=5).map(|id| (id, start_node(id, 1, rules, &wires))).collect(),
+            nodes: (1..=5).map(|id| (id, start_node(id, 1, &wires))).collect(),
             wires,
             held: BTreeSet::new(),
             stalled: None,
@@ -259,21 +257,16 @@ impl Cluster {
 
 #[test]
 fn a_write_from_a_lost_link_does_not_follow_a_later_write_in_the_same_term() {
-    for (rules, log) in [
-        (FENCING_LEVEL, &["second"][..]),
-        (FENCING_LEVEL - 1, &["second", "first"]),
-    ] {
-        let mut cluster = Cluster::new(rules);
-        let late = cluster.abandon_write();
-        cluster.write(1, "second");
-        cluster.deliver_late(late);
-        assert_eq!(cluster.log, log, "rules {rules}");
-    }
+    let mut cluster = Cluster::new();
+    let late = cluster.abandon_write();
+    cluster.write(1, "second");
+    cluster.deliver_late(late);
+    assert_eq!(cluster.log, ["second"]);
 }
 
 #[test]
 fn a_late_write_is_rejected_when_its_leader_leads_again() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     let late = cluster.abandon_write();
     cluster.elect(3);
     cluster.write(1, "second");
@@ -286,7 +279,7 @@ fn a_late_write_is_rejected_when_its_leader_leads_again() {
 fn a_late_write_is_rejected_after_its_range_absorbed_a_neighbour() {
     let absorb = Merge::Absorb { attempt: 1, parts: 0 }.encode();
     for proposer in [2, 5] {
-        let mut cluster = Cluster::new(FENCING_LEVEL);
+        let mut cluster = Cluster::new();
         let late = cluster.abandon_write();
         cluster.write(proposer, absorb.clone());
         cluster.deliver_late(late);
@@ -297,10 +290,10 @@ fn a_late_write_is_rejected_after_its_range_absorbed_a_neighbour() {
 
 #[test]
 fn a_write_of_an_earlier_process_does_not_follow_one_of_its_successor() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     cluster.abandon_write();
     let late = cluster.abandon_write();
-    let restarted = start_node(1, 2, FENCING_LEVEL, &cluster.wires);
+    let restarted = start_node(1, 2, &cluster.wires);
     cluster.nodes.insert(1, restarted);
     cluster.write(1, "second");
     cluster.deliver_late(late);
@@ -310,7 +303,7 @@ fn a_write_of_an_earlier_process_does_not_follow_one_of_its_successor() {
 #[test]
 fn a_write_that_timed_out_in_an_inbox_is_not_proposed_in_a_later_term() {
     for gateway in [1, 2] {
-        let mut cluster = Cluster::new(FENCING_LEVEL);
+        let mut cluster = Cluster::new();
         cluster.stalled = Some(2);
         let first = cluster.submit(gateway, Kind::Write, "first");
         assert_eq!(cluster.outcome(first), Outcome::Unknown);
@@ -327,7 +320,7 @@ fn a_write_that_timed_out_in_an_inbox_is_not_proposed_in_a_later_term() {
 
 #[test]
 fn a_write_in_a_cut_link_does_not_follow_a_write_that_took_a_relay() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     cluster.held.insert((1, 2));
     let first = cluster.submit(1, Kind::Write, "first");
     assert_eq!(cluster.outcome(first), Outcome::Unknown);
@@ -339,7 +332,7 @@ fn a_write_in_a_cut_link_does_not_follow_a_write_that_took_a_relay() {
 
 #[test]
 fn a_write_that_is_overtaken_but_not_abandoned_is_repeated_and_takes_effect_once() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     let slow = cluster.submit(1, Kind::Write, "slow");
     let delayed = cluster.wires.lock().messages.pop().unwrap();
     cluster.abandon_write();
@@ -351,27 +344,25 @@ fn a_write_that_is_overtaken_but_not_abandoned_is_repeated_and_takes_effect_once
 
 #[test]
 fn a_node_without_a_replica_finds_the_successor_of_a_silent_leader() {
-    for rules in [FENCING_LEVEL, FENCING_LEVEL - 1] {
-        let mut cluster = Cluster::new(rules);
-        cluster.isolate(2);
-        let write = cluster.submit(1, Kind::Write, "in flight");
-        let read = cluster.submit(1, Kind::Read, "query");
-        cluster.run_for(Duration::from_millis(400));
-        let later = cluster.submit(1, Kind::Write, "later");
-        cluster.run_for(Duration::from_millis(200));
-        cluster.elect(4);
-        let elected = cluster.elapsed();
-        assert_eq!(cluster.outcome(write), Outcome::Unknown);
-        cluster.expect_answer(read);
-        cluster.expect_answer(later);
-        assert!(cluster.elapsed() - elected < Duration::from_millis(200));
-        assert_eq!(cluster.log, ["later"]);
-    }
+    let mut cluster = Cluster::new();
+    cluster.isolate(2);
+    let write = cluster.submit(1, Kind::Write, "in flight");
+    let read = cluster.submit(1, Kind::Read, "query");
+    cluster.run_for(Duration::from_millis(400));
+    let later = cluster.submit(1, Kind::Write, "later");
+    cluster.run_for(Duration::from_millis(200));
+    cluster.elect(4);
+    let elected = cluster.elapsed();
+    assert_eq!(cluster.outcome(write), Outcome::Unknown);
+    cluster.expect_answer(read);
+    cluster.expect_answer(later);
+    assert!(cluster.elapsed() - elected < Duration::from_millis(200));
+    assert_eq!(cluster.log, ["later"]);
 }
 
 #[test]
 fn a_write_after_an_idle_period_survives_a_leader_that_died_unnoticed() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     cluster.run_for(limits::IDLE_AFTER);
     cluster.isolate(2);
     cluster.elect(3);
@@ -386,7 +377,7 @@ fn a_write_after_an_idle_period_survives_a_leader_that_died_unnoticed() {
 
 #[test]
 fn silence_alone_does_not_end_a_write() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     cluster.held.insert((2, 1));
     let write = cluster.submit(1, Kind::Write, "slow");
     cluster.run_for(TIMEOUT / 2);
@@ -398,7 +389,7 @@ fn silence_alone_does_not_end_a_write() {
 #[test]
 fn a_read_in_a_link_that_is_cut_in_one_direction_is_repeated_through_a_relay() {
     for direction in [(1, 2), (2, 1)] {
-        let mut cluster = Cluster::new(FENCING_LEVEL);
+        let mut cluster = Cluster::new();
         cluster.held.insert(direction);
         let read = cluster.submit(1, Kind::Read, "query");
         cluster.expect_answer(read);
@@ -411,7 +402,7 @@ fn requests_reach_the_leader_through_one_or_two_relays() {
     let one_relay = [(1, 2)];
     let two_relays = [(1, 2), (1, 4), (1, 5), (3, 2), (3, 5)];
     for links in [&one_relay[..], &two_relays] {
-        let mut cluster = Cluster::new(FENCING_LEVEL);
+        let mut cluster = Cluster::new();
         cluster.take_down(links);
         cluster.write(1, "data");
         for kind in [Kind::Read, Kind::Write] {
@@ -424,7 +415,7 @@ fn requests_reach_the_leader_through_one_or_two_relays() {
 
 #[test]
 fn the_longest_request_and_a_long_answer_pass_a_relay() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     cluster.take_down(&[(1, 2)]);
     cluster.write(1, "finds the relay");
     cluster.answer = vec![7; WHOLE_BYTES_MAX + 1].into();
@@ -433,7 +424,7 @@ fn the_longest_request_and_a_long_answer_pass_a_relay() {
 
 #[test]
 fn another_relay_replaces_one_that_fails_and_the_direct_link_replaces_both() {
-    let mut cluster = Cluster::new(FENCING_LEVEL);
+    let mut cluster = Cluster::new();
     let via = |cluster: &Cluster| cluster.nodes[&1].shared.path_to(NodeId(2), GROUP).unwrap().via;
     cluster.take_down(&[(1, 2)]);
     cluster.write(1, "a");
@@ -450,15 +441,12 @@ fn another_relay_replaces_one_that_fails_and_the_direct_link_replaces_both() {
 
 #[test]
 fn a_write_for_an_unreachable_leader_is_refused_and_the_search_for_relays_ends() {
-    let unreachable = [(1, 2), (3, 2), (4, 2), (5, 2)];
-    for (rules, links) in [(FENCING_LEVEL, &unreachable[..]), (FENCING_LEVEL - 1, &[(1, 2)])] {
-        let mut cluster = Cluster::new(rules);
-        cluster.take_down(links);
-        let write = cluster.submit(1, Kind::Write, "write");
-        assert!(matches!(cluster.outcome(write), Outcome::Refused(_)));
-        cluster.run_for(10 * STEP);
-        let calls = cluster.wires.lock().calls;
-        cluster.run_for(TIMEOUT);
-        assert_eq!((cluster.wires.lock().calls, cluster.log.len()), (calls, 0));
-    }
+    let mut cluster = Cluster::new();
+    cluster.take_down(&[(1, 2), (3, 2), (4, 2), (5, 2)]);
+    let write = cluster.submit(1, Kind::Write, "write");
+    assert!(matches!(cluster.outcome(write), Outcome::Refused(_)));
+    cluster.run_for(10 * STEP);
+    let calls = cluster.wires.lock().calls;
+    cluster.run_for(TIMEOUT);
+    assert_eq!((cluster.wires.lock().calls, cluster.log.len()), (calls, 0));
 }

@@ -44,7 +44,7 @@ use flotilla_kv::spans::KeySpan;
 
 impl Requests {
     /// Makes one attempt to take a cut of `span`, and passes the result to `done`. With `pin`, each leader keeps
-    /// its captured rows in its [`Pins`](crate::view::Pins). `time_ms` is the current time. It needs `FEED_LEVEL`.
+    /// its captured rows in its [`Pins`](crate::view::Pins). `time_ms` is the current time.
     pub fn cut(
         &self,
         span: KeySpan,

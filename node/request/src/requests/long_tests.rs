@@ -126,9 +126,10 @@ fn a_request_that_fits_into_no_call_is_refused_at_once() {
 fn newer_commands_wait_until_all_nodes_are_known_to_have_their_rules() {
     let nobody = requests(1, Arc::new(|_, _| {}), Arc::new(|_, _, _| {}));
     let service = nobody.service(Api::Resp);
-    assert!(!service.allows(2), "nobody said so");
-    nobody.set_level_check(Arc::new(|rules| rules <= 2));
-    assert_eq!([2, 3].map(|rules| service.allows(rules)), [true, false]);
+    let allowed = || [0, 1, 2].map(|later| service.allows(BASE_LEVEL + later));
+    assert_eq!(allowed(), [true, false, false]);
+    nobody.set_level_check(Arc::new(|rules| rules <= BASE_LEVEL + 1));
+    assert_eq!(allowed(), [true, true, false]);
 }
 
 #[test]

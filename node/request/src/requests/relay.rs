@@ -9,7 +9,6 @@ use super::reach::{Path, Reach};
 use super::wire::{self, RelayedRequest};
 use super::{CallCallback, CallFailure, Reply, Shared, refusal};
 use bytes::Bytes;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use multiraft::{GroupId, NodeId, Refusal};
 use std::sync::{MutexGuard, PoisonError};
 
@@ -99,10 +98,9 @@ impl Shared {
         (self.call)(next, request, done);
     }
 
-    /// Passes a request of another node on. It is refused while the cluster has older nodes, because a relay reorders writes and
-    /// only fenced writes tolerate that.
+    /// Passes a request of another node on. A relay can reorder writes, which their fences make harmless.
     pub(super) fn relay(&self, relayed: RelayedRequest, reply: Reply) {
-        let may_relay = relayed.to != self.node && self.allows(FENCING_LEVEL);
+        let may_relay = relayed.to != self.node;
         let path = may_relay.then(|| self.probe(relayed.to, relayed.group, relayed.relays_left));
         let Some(path) = path.flatten() else {
             return reply(refusal(Refusal::NotLeader(None)));

@@ -11,10 +11,9 @@
 //!
 //! An answer that is too long for one message has code 10. The node field then holds the answer's ID,
 //! followed by `length u64` and the first chunk. The other chunks are requested with kind 2, which has that
-//! ID in the group field, followed by `start u64`. They arrive as ordinary answers. An older node treats code
-//! 10 as malformed and the outcome as unknown, just as when a long answer does not arrive at all.
+//! ID in the group field, followed by `start u64`. They arrive as ordinary answers.
 //!
-//! The following forms need `FENCING_LEVEL`. An older node replies to them with no bytes.
+//! Fenced writes and relayed requests have their own forms.
 //!
 //! ```text
 //! fenced write:    1 | kind 3 | group u64 | origin u64 | incarnation u64 | abandoned u64 | term u64 | merges u64 | payload
@@ -22,27 +21,27 @@
 //! relayed request: 1 | kind 4 | destination u64 | group u64 | relays left u8 | request
 //! ```
 //!
-//! The question whether a coordinator still runs an attempt needs `TRANSACTION_LEVEL`.
+//! An inquiry asks whether a coordinator still runs an attempt.
 //!
 //! ```text
 //! inquiry:      1 | kind 5 | node u64 | incarnation u64 | number u64
 //! its response: 1 | code 13 | 1 if the attempt runs and 0 otherwise, u64
 //! ```
 //!
-//! The calls of a cut need `FEED_LEVEL`. `cut/calls.rs` defines them and their responses.
+//! `cut/calls.rs` defines the calls of a cut and their responses.
 //!
 //! ```text
 //! call of a cut: 1 | kind 6 | 0 u64 | call
 //! ```
 //!
-//! A message between gateways needs `COLLECTION_LEVEL`. Its response is an ordinary outcome.
+//! The response to a message between gateways is an ordinary outcome.
 //!
 //! ```text
 //! message to a gateway: 1 | kind 7 | 0 u64 | message
 //! ```
 //!
-//! A ping is an empty read of group 0, which does not exist, so an older node refuses it. A newer node
-//! responds with code 12, and each relay adds one to the number in the node field.
+//! A ping is an empty read of group 0, which does not exist. The node responds with code 12, and each relay
+//! adds one to the number in the node field.
 
 use super::fence::{Era, Fence, Tenure};
 use super::limits::{HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
@@ -73,7 +72,8 @@ const PING: [u8; HEAD] = [FORMAT, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) group: GroupId,
-    /// The fence of a write. `None` for a read, and for a write in a cluster that has older nodes.
+    /// The fence of a write. `None` for a read, and for a write from a node of 0.1.2 that has not
+    /// yet learned that all nodes support fences.
     pub(super) fence: Option<Fence>,
     pub(super) payload: Bytes,
 }

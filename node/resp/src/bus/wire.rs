@@ -1,4 +1,4 @@
-//! The calls between the gateways of two nodes, and their encoding. They need `COLLECTION_LEVEL`.
+//! The calls between the gateways of two nodes, and their encoding.
 //!
 //! ```text
 //! publish: 1 | sender u64 | epoch u64 | first u64 | previous age u64 | (age u64 | kind u8 | channel | payload)*

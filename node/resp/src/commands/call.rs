@@ -22,7 +22,7 @@ use crate::task::Task;
 use crate::visibility::Visibility;
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
-use flotilla_kv::feature_level::{BASE_LEVEL, TRANSACTION_LEVEL};
+use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::info::{self, AnswerSize, CommandInfo, NamedKeys};
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_service::{Kind, Target};
@@ -35,13 +35,6 @@ use tokio::time::Instant;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-
-/// The error for a command on keys after a failed SELECT, until all nodes are upgraded. It is the text of
-/// release 0.1.1, so it must not change.
-const NO_DATABASE: &str =
-    "ERR this connection chose another database than 0, and there is none: nothing is done until SELECT 0";
-/// The maximum number of bytes of a key that an error message shows.
-const SHOWN_KEY_MAX: usize = 64;
 
 /// The description of a command, and the function that executes it.
 pub(crate) struct Handler {
@@ -167,7 +160,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns an error if some node does not support the feature level `level`.
-    pub(crate) fn check_level(&self, level: u16) -> Result<(), Refused> {
+    fn check_level(&self, level: u16) -> Result<(), Refused> {
         if level == BASE_LEVEL || self.node.service.allows(level) {
             return Ok(());
         }
@@ -215,42 +208,28 @@ impl<'a> Call<'a> {
     /// Sends `command`, which names the keys of this call, so that it takes effect atomically wherever the
     /// keys are.
     pub(crate) fn write_atomically<'c>(&self, command: impl Into<Command<'c>>, shape: Shape) -> Outcome {
-        let part = self.atomic(self.write_part(command)?, self.keys())?;
+        let part = self.atomic(self.write_part(command)?, self.keys());
         Ok(Some(Work::One(part, shape)))
     }
 
     /// Returns `part`, routed so that it accesses all its `keys` atomically. The request is unchanged if the
     /// keys share a tag. Otherwise it runs as a transaction if they are in several ranges when it arrives.
-    pub(crate) fn atomic<'k>(
-        &self,
-        mut part: Part,
-        keys: impl Iterator<Item = &'k [u8]>,
-    ) -> Result<Part, Refused> {
+    pub(crate) fn atomic<'k>(&self, mut part: Part, keys: impl Iterator<Item = &'k [u8]>) -> Part {
         let first = part.routing_key().clone();
         let mut others = keys.filter(|key| !tag::together(&first, key)).peekable();
-        let Some(other) = others.peek() else {
-            return Ok(part);
-        };
-        if !self.allows_transactions() {
-            return Err(cross_range(&self.spec.name.to_uppercase(), &first, other));
+        if others.peek().is_none() {
+            return part;
         }
         if others.any(|key| self.node.service.group_of(key) != part.group) {
             part.keys = Keys::Spanning;
         }
         part.target = Target::Keys(first.clone());
-        Ok(part)
-    }
-
-    /// Returns `true` if all nodes support transactions across ranges, and databases other than 0. Older nodes
-    /// can then no longer join the cluster, so call this only for a command that needs the answer.
-    pub(crate) fn allows_transactions(&self) -> bool {
-        self.node.service.allows(TRANSACTION_LEVEL)
+        part
     }
 
     /// Returns `true` if MGET, EXISTS or DEL must access all its keys in one atomic request.
     pub(crate) fn is_atomic(&self) -> bool {
-        let is_strict = || self.key_apart_from(self.argument(1)).is_none() || self.allows_transactions();
-        self.is_queued || (self.node.options.strict && is_strict())
+        self.is_queued || self.node.options.strict
     }
 
     /// Returns the keys among the arguments.
@@ -281,9 +260,9 @@ impl<'a> Call<'a> {
         groups
     }
 
-    /// Returns the selected database. `check_database` has rejected the commands on keys if there is none.
+    /// Returns the selected database.
     pub(crate) fn database(&self) -> Database {
-        self.session.database.unwrap_or(Database::ZERO)
+        self.session.database
     }
 
     /// Returns the keys of the selected database that the connection's user may list.
@@ -295,23 +274,12 @@ impl<'a> Call<'a> {
     /// Returns the database that the argument at index `at` names, or an error if it does not exist.
     pub(crate) fn database_at(&self, at: usize) -> Result<Database, Refused> {
         match i32::try_from(self.integer(at)?).map(u16::try_from) {
-            Ok(Ok(0)) => Ok(Database::ZERO),
-            Ok(Ok(number)) if number < self.node.options.databases && self.allows_transactions() => {
-                Ok(Database(number))
-            }
+            Ok(Ok(number)) if number < self.node.options.databases => Ok(Database(number)),
             Ok(_) => Err("ERR DB index is out of range".into()),
             Err(_) => {
                 let (least, most) = (i32::MIN, i32::MAX);
                 Err(format!("ERR value is out of range, value must between {least} and {most}").into())
             }
-        }
-    }
-
-    /// Returns an error if the command accesses keys although the connection has no database.
-    pub(crate) fn check_database(&self) -> Result<(), Refused> {
-        match self.session.database.is_none() && self.spec.is_about_data() {
-            true => Err(NO_DATABASE.into()),
-            false => Ok(()),
         }
     }
 
@@ -413,9 +381,8 @@ pub(crate) struct SessionState {
     pub(crate) delayed_until: Option<Instant>,
     /// The change of users that the current command has started, instead of writing a reply.
     pub(crate) edit: Option<PendingEdit>,
-    /// The database that the client has chosen with SELECT. Until all nodes are upgraded, a failed SELECT sets
-    /// this to `None`. Some clients ignore that error, and would otherwise write to database 0.
-    pub(crate) database: Option<Database>,
+    /// The database that the client has chosen with SELECT.
+    pub(crate) database: Database,
     /// The SELECT of an EXEC in flight, which is undone if the transaction is not executed.
     pub(crate) tentative: Option<TentativeSelect>,
     /// The reply mode that the client has set with CLIENT REPLY.
@@ -443,7 +410,7 @@ impl SessionState {
             login,
             delayed_until: None,
             edit: None,
-            database: Some(Database::ZERO),
+            database: Database::ZERO,
             tentative: None,
             replies: Replies::On,
             closing: false,
@@ -482,10 +449,10 @@ impl SessionState {
     }
 
     /// Makes `database` the connection's database.
-    pub(crate) fn select(&mut self, database: Option<Database>) {
+    pub(crate) fn select(&mut self, database: Database) {
         self.database = database;
         if !self.is_script {
-            self.client.facts().database = database.map_or(0, |database| database.0);
+            self.client.facts().database = database.0;
         }
     }
 
@@ -519,7 +486,7 @@ pub(crate) struct PendingEdit {
 /// A change of the database that depends on the outcome of an EXEC.
 pub(crate) struct TentativeSelect {
     /// The database before the EXEC.
-    pub(crate) previous: Option<Database>,
+    pub(crate) previous: Database,
     /// The outcome of the EXEC. See `Exec::was_executed`.
     pub(crate) was_executed: Arc<OnceLock<bool>>,
 }
@@ -558,9 +525,6 @@ pub(crate) struct Transaction {
     pub(crate) is_spoilt: bool,
     /// Whether a SELECT is queued.
     pub(crate) has_select: bool,
-    /// The first key that was watched or queued. Until all nodes are upgraded, all other keys must share its
-    /// tag.
-    pub(crate) key: Option<Bytes>,
 }
 
 /// A command that is queued until EXEC, with a copy of its arguments.
@@ -617,22 +581,6 @@ pub(crate) fn check_length(what: &str, length: usize, length_max: usize) -> Resu
         return Ok(());
     }
     Err(format!("ERR {what} too long: {length} bytes, but the limit is {length_max} bytes").into())
-}
-
-/// Returns the error for two keys that one command or transaction cannot access until all nodes are upgraded.
-/// `whose` names the command or transaction. The start of the text is that of release 0.1.1.
-pub(crate) fn cross_range(whose: &str, first: &[u8], other: &[u8]) -> Refused {
-    let [first, other] = [first, other].map(|key| as_c_string(key, SHOWN_KEY_MAX));
-    let parts: [&[u8]; 7] = [
-        b"CROSSRANGE the keys of ",
-        whose.as_bytes(),
-        b" must share a leading {tag}, so that one range holds them all: '",
-        first,
-        b"' and '",
-        other,
-        b"' do not; any keys are accepted once all nodes are upgraded",
-    ];
-    Refused(parts.concat().into())
 }
 
 /// Returns the error for a call of the command `name` with the wrong number of arguments.

@@ -85,7 +85,7 @@ impl<'a> Call<'a> {
             Effect::Reads => self.read_part(&Query::Typed(typed))?,
             Effect::Shrinks | Effect::Grows => self.write_part(Command::Typed(typed))?,
         };
-        self.atomic(part, self.keys())
+        Ok(self.atomic(part, self.keys()))
     }
 
     /// Returns the arguments from index `first` on.

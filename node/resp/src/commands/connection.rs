@@ -60,7 +60,7 @@ fn reset(call: &mut Call<'_>) -> Outcome {
     call.session.protocol = Protocol::Two;
     call.session.login.reset();
     call.session.replies = Replies::On;
-    call.session.select(Some(Database::ZERO));
+    call.session.select(Database::ZERO);
     call.session.forget_transaction();
     set_name(call, b"")?;
     call.reply().simple("RESET");
@@ -68,11 +68,7 @@ fn reset(call: &mut Call<'_>) -> Outcome {
 }
 
 fn select(call: &mut Call<'_>) -> Outcome {
-    let chosen = call.database_at(1);
-    if chosen.is_err() && call.integer(1).is_ok() && !call.allows_transactions() {
-        call.session.select(None);
-    }
-    call.session.select(Some(chosen?));
+    call.session.select(call.database_at(1)?);
     call.reply().ok();
     Ok(None)
 }

@@ -11,7 +11,6 @@ use crate::limits::{SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT, WALK_KEYS_MAX};
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use bytes::Bytes;
-use flotilla_kv::feature_level::COLLECTION_LEVEL;
 use flotilla_kv::head::Kind;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
 use flotilla_kv::{ExpireCondition, KeyCommand, Lifetime, Query, Slice};
@@ -100,7 +99,7 @@ fn copy(call: &mut Call<'_>) -> Outcome {
     let (key, to) = (Slice(call.argument(1)), Slice(&to));
     let part = call.write_part(KeyCommand::Copy { key, to, replace })?;
     Ok(Some(Work::One(
-        call.atomic(part, [key.0, to.0].into_iter())?,
+        call.atomic(part, [key.0, to.0].into_iter()),
         Shape::Plain,
     )))
 }
@@ -110,7 +109,7 @@ fn move_key(call: &mut Call<'_>) -> Outcome {
     let (key, to, absent) = (Slice(call.argument(1)), Slice(&to), true);
     let part = call.write_part(KeyCommand::Rename { key, to, absent })?;
     Ok(Some(Work::One(
-        call.atomic(part, [key.0, to.0].into_iter())?,
+        call.atomic(part, [key.0, to.0].into_iter()),
         Shape::ExistingOrZero,
     )))
 }
@@ -137,14 +136,9 @@ fn type_of(call: &mut Call<'_>) -> Outcome {
     describe(call, Slice(call.argument(1)), Shape::TypeName)
 }
 
-/// Reads the type, the form and the size of a key. Until all nodes support collections, every key is a string.
+/// Reads the type, the form and the size of a key.
 fn describe(call: &Call<'_>, key: Slice<'_>, shape: Shape) -> Outcome {
-    let query = match shape {
-        _ if call.node.service.allows(COLLECTION_LEVEL) => Query::Describe { key },
-        Shape::Size(_) => Query::Get { key },
-        _ => Query::Exists { keys: vec![key] },
-    };
-    call.read(&query, shape)
+    call.read(&Query::Describe { key }, shape)
 }
 
 /// Executes OBJECT. Strings are stored as plain bytes whatever they contain, so their encoding is always `raw`.
@@ -179,7 +173,7 @@ fn memory(call: &mut Call<'_>) -> Outcome {
         }
     }
     let key = Slice(call.argument(2));
-    describe(call, key, Shape::Size(key.0.len()))
+    describe(call, key, Shape::Size)
 }
 
 fn randomkey(call: &mut Call<'_>) -> Outcome {
@@ -308,9 +302,7 @@ fn scan(call: &mut Call<'_>) -> Outcome {
     let kind = match type_at.map(|at| (at, Kind::ALL.into_iter().find(|kind| call.is(at, kind.name())))) {
         None => None,
         Some((at, None)) if !call.is(at, "string") => return empty_scan(call),
-        Some((_, kind)) if call.node.service.allows(COLLECTION_LEVEL) => Some(kind),
-        Some((_, None)) => None,
-        Some((_, Some(_))) => return empty_scan(call),
+        Some((_, kind)) => Some(kind),
     };
     let node = call.node;
     let (step, part) = ScanStep::new(

@@ -83,7 +83,7 @@ impl Plan {
         if !step.session.login.is_unrestricted() {
             permission::check(&step, spec.id()).map_err(|denied| discarded(&denied))?;
         }
-        let reply = match step.check_database().and_then(|()| step.run(queued.handler)) {
+        let reply = match step.run(queued.handler) {
             Ok(None) => StepReply::Ready(out.freeze()),
             Ok(Some(Work::One(part, shape))) => {
                 self.add_step(call, spec, part)?;
@@ -166,20 +166,14 @@ impl Plan {
     }
 
     /// Returns the state of the EXEC `spec`. `atomic` is the request of the atomic part, if there is one.
-    /// `Exec::new` explains `held_back`.
-    pub(crate) fn into_exec(
-        self,
-        spec: &'static Spec,
-        atomic: Option<Part>,
-        held_back: Option<Part>,
-    ) -> Exec {
+    pub(crate) fn into_exec(self, spec: &'static Spec, atomic: Option<Part>) -> Exec {
         let atomic = atomic.map(|part| Stage {
             separate: None,
             parts: vec![part],
         });
         let after = self.after.into_iter().map(|(stage, ..)| stage);
         let stages = self.before.into_iter().chain(atomic).chain(after).collect();
-        Exec::new(spec, self.replies, stages, held_back)
+        Exec::new(spec, self.replies, stages)
     }
 }
 

@@ -9,7 +9,6 @@ use crate::protocol::spec::Spec;
 use crate::pubsub;
 use crate::task::{self, Class, Task};
 use bytes::Bytes;
-use flotilla_kv::feature_level::COLLECTION_LEVEL;
 use multiraft::Refusal;
 use std::collections::BTreeSet;
 
@@ -67,13 +66,12 @@ fn kind_of(spec: &Spec) -> Kind {
     }
 }
 
-/// Returns an error unless all nodes can exchange messages, and the command's channels have valid lengths.
+/// Returns an error unless the command's channels have valid lengths.
 fn check(call: &Call<'_>) -> Result<(), Refused> {
     let longest = channels(call.spec, call.arguments)
         .map(|(_, name)| name.len())
         .max();
-    check_length("channel", longest.unwrap_or(0), call.node.options.key_bytes_max)?;
-    call.check_level(COLLECTION_LEVEL)
+    check_length("channel", longest.unwrap_or(0), call.node.options.key_bytes_max)
 }
 
 fn check_not_queued(call: &Call<'_>) -> Result<(), Refused> {

@@ -16,7 +16,6 @@ use crate::protocol::value::write_value;
 use crate::routine::{Publications, Routine};
 use crate::task::{Class, Task};
 use bytes::{Bytes, BytesMut};
-use flotilla_kv::feature_level::COLLECTION_LEVEL;
 use flotilla_script::{Limits, Script, Stop, Value};
 pub(crate) use host::Lookup;
 use host::ScriptHost;
@@ -33,7 +32,6 @@ pub(crate) fn eval(call: &mut Call<'_>, lookup: Lookup) -> Outcome {
     if keys > call.arguments.len() - FIRST_KEY {
         return Err("ERR Number of keys can't be greater than number of args".into());
     }
-    call.check_level(COLLECTION_LEVEL)?;
     let (handler, _) = lookup(call.argument(0)).expect("the command was found by this name");
     let mut invocation = Invocation {
         command: QueuedCommand::new(handler, call.arguments.iter()),
@@ -190,7 +188,6 @@ fn check_flush_mode(call: &Call<'_>) -> Result<(), Refused> {
 
 /// Runs `work` on a thread that may block, and replies with its result.
 fn chore(call: &Call<'_>, work: impl FnOnce(&Node) -> Value + Send + 'static) -> Outcome {
-    call.check_level(COLLECTION_LEVEL)?;
     let (client, protocol) = (call.session.client.id, call.session.protocol);
     let bytes = call.arguments.iter().map(<[u8]>::len).sum();
     let encode = move |node: &Node| {

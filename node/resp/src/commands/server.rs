@@ -9,12 +9,11 @@ use crate::fanout::keyspace::Info;
 use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::Refused;
 use flotilla_access::EventKind;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_kv::glob;
 use flotilla_service::RangeRoute;
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The server commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
@@ -64,14 +63,8 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
             format!("NOPERM {name} is disabled on this node: set resp.allow_flush to enable it").into(),
         );
     }
-    // Retry a delete with an unknown outcome only if all nodes support fences. Without a fence, the first
-    // attempt could take effect after the reply to FLUSHALL, and delete keys that were written later.
-    let retry_time = match call.node.service.allows(FENCING_LEVEL) {
-        true => call.node.options.request_timeout,
-        false => Duration::ZERO,
-    };
     record(EventKind::Flush, "accepted");
-    let (flush, parts) = Flush::new(ranges, retry_time);
+    let (flush, parts) = Flush::new(ranges, call.node.options.request_timeout);
     Ok(Some(Work::Many(parts, Gather::new(Join::Flush(flush)))))
 }
 
@@ -279,12 +272,10 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
 fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
     let options = &call.node.options;
     let idle = options.idle_timeout.map_or(0, |timeout| timeout.as_secs());
-    let has_databases = is_asked(call, "databases") && call.allows_transactions();
-    let databases = if has_databases { options.databases } else { 1 };
     [
         ("appendfsync", "always".into()),
         ("appendonly", "yes".into()),
-        ("databases", databases.to_string()),
+        ("databases", options.databases.to_string()),
         ("maxclients", options.clients_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),

@@ -132,7 +132,7 @@ pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
     };
     let reading = MultiKeyRead::new(&call.arguments, groups, layout, values, value_bytes_max);
     let part = |(key, query)| match call.encoded_part(key, Kind::Read, query)? {
-        part if is_atomic => call.atomic(part, call.keys()),
+        part if is_atomic => Ok::<_, Refused>(call.atomic(part, call.keys())),
         part => Ok(part),
     };
     let parts = reading.queries().map(part).collect::<Result<_, _>>()?;

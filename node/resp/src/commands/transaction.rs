@@ -1,14 +1,11 @@
 //! The transaction commands: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
 //! Commands after MULTI are queued unchanged, and their handlers run at EXEC. The resulting requests are sent
-//! as one `flotilla_kv::Command::Exec`, or as a `Command::Transaction` while some node does not support
-//! `Exec`. The transaction is therefore atomic, and takes effect once or not at all. If its keys are in several
-//! ranges, the service coordinates them. Until all nodes support that, the keys must share a tag. A transaction
-//! with a script or a PUBLISH runs as a program instead (`exec_program.rs`).
+//! as one `flotilla_kv::Command::Exec`. The transaction is therefore atomic, and takes effect once or not at
+//! all. If its keys are in several ranges, the service coordinates them. A transaction with a script or a
+//! PUBLISH runs as a program instead (`exec_program.rs`).
 
-use super::call::{
-    Call, Handler, Outcome, QueuedCommand, TentativeSelect, Transaction, Work, commands, cross_range,
-};
+use super::call::{Call, Handler, Outcome, QueuedCommand, TentativeSelect, Transaction, Work, commands};
 use super::exec_program::{self, Action};
 use super::plan::Plan;
 use super::users;
@@ -20,9 +17,7 @@ use crate::limits::{EXEC_BYTES_MAX, PAYLOAD_BYTES_MAX, WATCHED_MAX};
 use crate::protocol::reply::Refused;
 use crate::protocol::spec::Spec;
 use crate::task::Task;
-use bytes::Bytes;
-use flotilla_kv::feature_level::EXEC_LEVEL;
-use flotilla_kv::{Command, Query, Slice, Step, StringCommand, Watched};
+use flotilla_kv::{Command, Query, Slice, Step, Watched};
 use flotilla_service::{Kind, Target};
 use std::sync::Arc;
 
@@ -58,11 +53,7 @@ fn multi(call: &mut Call<'_>) -> Outcome {
     if call.session.transaction.is_some() {
         return Err("ERR MULTI calls can not be nested".into());
     }
-    let watched = call.session.watches.first();
-    call.session.transaction = Some(Transaction {
-        key: watched.map(|watch| watch.keys[0].clone()),
-        ..Transaction::default()
-    });
+    call.session.transaction = Some(Transaction::default());
     call.reply().ok();
     Ok(None)
 }
@@ -80,8 +71,6 @@ fn watch(call: &mut Call<'_>) -> Outcome {
     if call.session.transaction.is_some() {
         return Err("ERR WATCH inside MULTI is not allowed".into());
     }
-    let first = call.session.watches.first().map(|watch| watch.keys[0].clone());
-    check_keys(call, first.as_deref().unwrap_or(call.argument(1)))?;
     let already: usize = call.session.watches.iter().map(|watch| watch.keys.len()).sum();
     if already + (call.arguments.len() - 1) > WATCHED_MAX {
         return Err(
@@ -94,7 +83,7 @@ fn watch(call: &mut Call<'_>) -> Outcome {
         watches.push(Arc::new(Watch::new(&keys)));
         // The service cannot divide this query, so it must be atomic in case a split separates its keys.
         let part = call.read_part(&Query::Versions { keys })?;
-        parts.push(call.atomic(part, places.iter().map(|at| call.argument(*at)))?);
+        parts.push(call.atomic(part, places.iter().map(|at| call.argument(*at))));
     }
     call.session.watches.extend(watches.iter().cloned());
     Ok(Some(Work::Many(parts, Gather::new(Join::Watch(watches)))))
@@ -106,35 +95,12 @@ fn unwatch(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// Returns a CROSSRANGE error if a key of the command does not share the tag of `first`, and some node does
-/// not support transactions across ranges.
-fn check_keys(call: &Call<'_>, first: &[u8]) -> Result<(), Refused> {
-    match call.key_apart_from(first) {
-        Some(other) if !call.allows_transactions() => Err(cross_range("a transaction", first, other)),
-        _ => Ok(()),
-    }
-}
-
 /// Adds a command to the open transaction and replies QUEUED. Returns an error if the command changes
-/// users, makes the transaction too large, or involves another range before all nodes are upgraded.
+/// users, or makes the transaction too large.
 pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     let spec = call.spec;
     if users::is_edit(spec, &call.arguments) {
         return Err("ERR Command not allowed inside a transaction".into());
-    }
-    if spec.is_about_all_keys() && !call.allows_transactions() {
-        let name = spec.name.to_uppercase();
-        return Err(format!(
-            "CROSSRANGE {name} involves all ranges, so it cannot be part of a transaction until all nodes are \
-             upgraded"
-        )
-        .into());
-    }
-    let transaction = call.session.transaction.as_ref().expect("a transaction is open");
-    let key = transaction.key.clone();
-    let key = key.or_else(|| spec.keys_of(&call.arguments).next().map(Bytes::copy_from_slice));
-    if let Some(key) = &key {
-        check_keys(call, key)?;
     }
     let queued = QueuedCommand::new(handler, call.arguments.iter());
     let transaction = call.session.transaction.as_mut().expect("a transaction is open");
@@ -144,7 +110,6 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
             format!("ERR the transaction exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes").into(),
         );
     }
-    transaction.key = key;
     transaction.has_select |= spec.name == "select";
     transaction.queued.push(queued);
     call.reply().simple("QUEUED");
@@ -203,10 +168,10 @@ fn prepare<'w>(
     }
     let actions = std::mem::take(&mut plan.actions);
     if actions.is_empty() && watched.is_empty() {
-        return Ok((plan.into_exec(call.spec, None, None), None));
+        return Ok((plan.into_exec(call.spec, None), None));
     }
     let Some(parts) = actions.iter().map(Action::as_request).collect::<Option<Vec<_>>>() else {
-        let exec = plan.into_exec(call.spec, None, None);
+        let exec = plan.into_exec(call.spec, None);
         if exec.has_separate() {
             return Err(MIXED.into());
         }
@@ -216,11 +181,8 @@ fn prepare<'w>(
             Some(move |exec| exec_program::task(exec, actions, &watched, client, protocol)),
         ));
     };
-    let (part, held_back) = match call.node.service.allows(EXEC_LEVEL) {
-        true => (exec_part(call, &parts, watched)?, None),
-        false => older_parts(call, &parts, watched)?,
-    };
-    Ok((plan.into_exec(call.spec, Some(part), held_back), None))
+    let part = exec_part(call, &parts, watched)?;
+    Ok((plan.into_exec(call.spec, Some(part)), None))
 }
 
 /// Returns the request that runs `parts` atomically unless one of the `watched` keys has changed.
@@ -232,7 +194,7 @@ fn exec_part(call: &Call<'_>, parts: &[&Part], watched: Vec<Watched<'_>>) -> Res
         bytes_max: EXEC_BYTES_MAX as u64,
     })?;
     let routing_keys = parts.iter().map(|part| &part.routing_key()[..]);
-    let mut exec = call.atomic(exec, routing_keys.chain(watched_keys))?;
+    let mut exec = call.atomic(exec, routing_keys.chain(watched_keys));
     // The routing key of a step stands for all its keys only if they share a tag.
     if parts.iter().any(|part| matches!(part.target, Target::Keys(_))) {
         exec.target = Target::Keys(exec.routing_key().clone());
@@ -241,55 +203,6 @@ fn exec_part(call: &Call<'_>, parts: &[&Part], watched: Vec<Watched<'_>>) -> Res
         exec.keys = Keys::Spanning;
     }
     Ok(exec)
-}
-
-/// Returns the first request of a transaction for nodes that do not support `Command::Exec`, and the request
-/// that is held back until the first is answered, if any.
-///
-/// `Command::Transaction` takes effect even if its answers are too long, and then loses some of them. If the
-/// answers could be too long, the first request reads the lengths of the values that it would return.
-fn older_parts(
-    call: &Call<'_>,
-    parts: &[&Part],
-    watched: Vec<Watched<'_>>,
-) -> Result<(Part, Option<Part>), Refused> {
-    let lengths: Vec<Bytes> = parts.iter().copied().flat_map(lengths_of).collect();
-    let transaction = call.write_part(Command::Transaction {
-        watched: watched.clone(),
-        steps: parts.iter().copied().map(step_of).collect(),
-    })?;
-    if lengths.len() * call.node.options.value_bytes_max < EXEC_BYTES_MAX {
-        return Ok((transaction, None));
-    }
-    let steps = lengths.iter().map(|query| Step::Read(Slice(query))).collect();
-    Ok((
-        call.write_part(Command::Transaction { watched, steps })?,
-        Some(transaction),
-    ))
-}
-
-/// Returns queries for the current lengths of the values that the request `part` would return as a step of a
-/// transaction. The lengths do not reflect earlier writes of the same transaction.
-fn lengths_of(part: &Part) -> Vec<Bytes> {
-    let keys = match part.kind {
-        Kind::Write => match Command::decode(&part.payload) {
-            Ok(
-                Command::String(StringCommand::Take { key })
-                | Command::String(StringCommand::Touch { key, .. })
-                | Command::String(StringCommand::Set { key, get: true, .. }),
-            ) => {
-                vec![key]
-            }
-            _ => Vec::new(),
-        },
-        Kind::Read => match Query::decode(&part.payload) {
-            Ok(Query::Get { key } | Query::Range { key, .. }) => vec![key],
-            Ok(Query::GetMany { keys }) => keys,
-            _ => Vec::new(),
-        },
-    };
-    let length = |key| Query::Length { key }.encode();
-    keys.into_iter().map(length).collect()
 }
 
 fn step_of(part: &Part) -> Step<'_> {

@@ -306,10 +306,10 @@ impl GroupOrder {
     }
 
     /// Returns the waiting requests that can be sent after an answer has arrived. `usual` is the expected
-    /// size of one answer in bytes. `may_join` returns whether all nodes support joined requests.
-    pub(crate) fn next(&mut self, usual: usize, may_join: impl FnOnce() -> bool) -> ReadyRequests {
+    /// size of one answer in bytes.
+    pub(crate) fn next(&mut self, usual: usize) -> ReadyRequests {
         let joined = self.joinable(JOINED_ANSWER_BYTES_MAX / (usual + ANSWER_FRAME_BYTES));
-        if joined > 1 && may_join() {
+        if joined > 1 {
             return match self.is_idle() {
                 true => {
                     self.several = true;

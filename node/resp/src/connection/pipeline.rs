@@ -48,7 +48,6 @@ use crate::node::{Client, Node};
 use crate::room::Share;
 use crate::task::{Class, Task};
 use bytes::{Bytes, BytesMut};
-use flotilla_kv::feature_level::EXEC_LEVEL;
 use flotilla_kv::growth::growth;
 use flotilla_service::{Kind, Request, Service, Source};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
@@ -218,7 +217,7 @@ impl Pipeline {
             Work::One(part, shape) if joins_programs => {
                 Slot::program(format, self.program(format, part), shape)
             }
-            work => Slot::new(format, work, &*self.service),
+            work => Slot::new(format, work),
         };
         self.add(slot);
         self.bytes += start.bytes();
@@ -544,8 +543,7 @@ impl Pipeline {
             self.unblocked.push(claim.group);
         }
         let again = order.again();
-        let service = &self.service;
-        let ready = order.next(self.usual, || service.allows(EXEC_LEVEL));
+        let ready = order.next(self.usual);
         if order.is_idle() {
             self.orders.remove(&claim.group);
         }

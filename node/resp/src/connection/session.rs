@@ -492,7 +492,6 @@ fn check(call: &mut Call<'_>, id: Option<CommandId>) -> Result<(), Refused> {
         checked => checked?,
     }
     id.map_or(Ok(()), |id| check_subscribed_mode(call, id))?;
-    call.check_database()?;
     let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
     check_length("argument", longest, call.node.options.value_bytes_max)
 }

@@ -135,14 +135,14 @@ impl Slot {
     }
 
     /// Returns the slot of a command that needs `work`, and the way to start that command.
-    pub(crate) fn new(format: ReplyFormat, work: Work, service: &dyn Service) -> (Slot, Start) {
+    pub(crate) fn new(format: ReplyFormat, work: Work) -> (Slot, Start) {
         let (parts, collector) = match work {
             Work::One(part, shape) => {
                 let state = State::One(Claim::of(&part), shape);
                 return (Slot { format, state }, Start::Requests(vec![part]));
             }
             Work::Many(mut parts, mut gather) => {
-                gather.cut(&mut parts, service);
+                gather.cut(&mut parts);
                 (parts, Collector::Gather(Box::new(gather)))
             }
             Work::Exec(parts, exec) => (parts, Collector::Exec(exec)),

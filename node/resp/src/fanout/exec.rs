@@ -12,7 +12,7 @@ use super::part::{NextAction, Part};
 use super::reading::TOO_LONG;
 use crate::limits::{EXEC_BYTES_MAX, GATHERED_BYTES_MAX};
 use crate::protocol::reply::{Refused, Reply};
-use crate::protocol::shape::{Shape, failure_text, refusal_text, too_long, unreadable_text, write_answer};
+use crate::protocol::shape::{Shape, failure_text, refusal_text, unreadable_text, write_answer};
 use crate::protocol::spec::Spec;
 use bytes::Bytes;
 use flotilla_kv::{Answer, Tree};
@@ -64,9 +64,6 @@ pub(crate) struct Exec {
     stages: VecDeque<Stage>,
     /// The index in `steps` of the separate command that is running, if any.
     separate: Option<usize>,
-    /// The request of the atomic part, which is held back while the gateway queries the lengths of the values
-    /// that it would return.
-    held_back: Option<Part>,
     abort: Option<Abort>,
     /// Whether a separate command has deleted keys.
     has_flushed: bool,
@@ -82,20 +79,13 @@ const FLUSHED_ONLY: &str = "UNKNOWN the transaction failed after its FLUSHDB or 
      other writes have not taken effect";
 
 impl Exec {
-    /// Returns the state of an EXEC whose first stage has not started. If `held_back` is given, the stage of
-    /// the atomic part only queries lengths, and `held_back` is sent if they are within the limit.
-    pub(crate) fn new(
-        spec: &'static Spec,
-        steps: Vec<StepReply>,
-        stages: VecDeque<Stage>,
-        held_back: Option<Part>,
-    ) -> Exec {
+    /// Returns the state of an EXEC whose first stage has not started.
+    pub(crate) fn new(spec: &'static Spec, steps: Vec<StepReply>, stages: VecDeque<Stage>) -> Exec {
         Exec {
             spec,
             steps,
             stages,
             separate: None,
-            held_back,
             abort: None,
             has_flushed: false,
             is_committed: false,
@@ -166,7 +156,7 @@ impl Exec {
             Outcome::Answered(bytes) => {
                 self.bytes += bytes.len();
                 match Answer::decode(bytes) {
-                    Some(Answer::Many(answers)) => return self.take_answers(answers, service),
+                    Some(Answer::Many(answers)) => self.take_answers(answers, service),
                     Some(Answer::Nil) => self.abort = Some(Abort::Void),
                     Some(Answer::Failed(failure)) => self.reject(failure_text(failure, self.spec)),
                     Some(Answer::Tree(Tree::Error(text))) => self.reject(Refused(text.to_vec().into())),
@@ -179,22 +169,8 @@ impl Exec {
         NextAction::Done
     }
 
-    /// Assigns `answers` to the steps of the atomic part in order. If that part has not been sent yet
-    /// (`held_back`), the answers are instead the lengths of the values that it would return, and it is sent
-    /// if their sum is within `EXEC_BYTES_MAX`.
-    pub(crate) fn take_answers(&mut self, answers: Vec<Answer>, service: &dyn Service) -> NextAction {
-        if let Some(transaction) = self.held_back.take() {
-            const AROUND_BYTES: u64 = 16;
-            let length = |answer: &Answer| match answer {
-                Answer::Integer(length) => length.unsigned_abs() + AROUND_BYTES,
-                _ => AROUND_BYTES,
-            };
-            if answers.iter().map(length).sum::<u64>() <= EXEC_BYTES_MAX as u64 {
-                return NextAction::More(transaction);
-            }
-            self.reject(too_long().into());
-            return NextAction::Done;
-        }
+    /// Assigns `answers` to the steps of the atomic part in order.
+    pub(crate) fn take_answers(&mut self, answers: Vec<Answer>, service: &dyn Service) {
         self.is_committed = true;
         let mut answers = answers.into_iter();
         let mut next = || answers.next().expect("each step has one answer");
@@ -208,7 +184,6 @@ impl Exec {
                 StepReply::Answered(..) => unreachable!("answers come once"),
             }
         }
-        NextAction::Done
     }
 
     /// Stores the encoded reply of the `Awaited` command at index `at`.

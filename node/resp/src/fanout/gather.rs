@@ -127,9 +127,9 @@ impl Gather {
 
     /// Divides large reads and deletes into several smaller requests. This is called only outside
     /// transactions, because a command in a transaction must be a single request.
-    pub(crate) fn cut(&mut self, parts: &mut Vec<Part>, service: &dyn Service) {
+    pub(crate) fn cut(&mut self, parts: &mut Vec<Part>) {
         match &mut self.join {
-            Join::Reading(reading) => reading.cut(parts, service),
+            Join::Reading(reading) => reading.cut(parts),
             Join::Sum(_) => *parts = std::mem::take(parts).into_iter().flat_map(cut_delete).collect(),
             _ => {}
         }
@@ -311,7 +311,6 @@ impl Join {
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
         match (self, failure) {
             (Join::Info(info), failure) => info.instead(part, failure),
-            (Join::Reading(reading), Failure::Undecodable) => reading.ask_for_all(part),
             (Join::Count(count), failure) => count.instead(part, failure),
             _ => None,
         }

@@ -25,8 +25,6 @@ pub(crate) struct Info {
     /// The progress in each range, indexed by the number of its request (`Part`).
     surveys: Vec<Survey>,
     lines: BTreeMap<Database, Line>,
-    /// Whether all ranges could count their expiring keys. Older nodes do not support that query.
-    tells_expiring: bool,
     /// Whether some range failed to answer.
     is_incomplete: bool,
 }
@@ -67,7 +65,6 @@ impl Info {
             text,
             surveys,
             lines: BTreeMap::new(),
-            tells_expiring: true,
             is_incomplete: false,
         };
         (info, parts)
@@ -105,16 +102,8 @@ impl Info {
     /// Returns a fallback request after the request with index `part` failed with `failure`, or `None` if
     /// there is no fallback.
     pub(crate) fn instead(&mut self, part: usize, failure: Failure) -> Option<Part> {
-        let Survey { range, step, .. } = &mut self.surveys[part];
-        match step {
+        match &mut self.surveys[part].step {
             Step::Count(_, tally) => tally.instead(failure),
-            // The range cannot count expiring keys. Send it a cheap query instead, whose answer is ignored, so
-            // that the command can complete.
-            Step::Expiring(..) if failure == Failure::Undecodable => {
-                self.tells_expiring = false;
-                let key = Slice(&range.start);
-                Some(read_part(range.group, key.0, &Query::Length { key }))
-            }
             Step::Find | Step::Expiring(..) => None,
         }
     }
@@ -131,12 +120,12 @@ impl Info {
         let between = if text.is_empty() { "" } else { "\r\n" };
         let _ = write!(text, "{between}# Keyspace\r\n");
         for (Database(number), line) in self.lines {
-            let _ = write!(text, "db{number}:keys={}", line.keys);
-            if self.tells_expiring {
-                let average = line.left.checked_div(line.expiring).unwrap_or(0);
-                let _ = write!(text, ",expires={},avg_ttl={average}", line.expiring);
-            }
-            text.push_str("\r\n");
+            let Line { keys, expiring, left } = line;
+            let average = left.checked_div(expiring).unwrap_or(0);
+            let _ = write!(
+                text,
+                "db{number}:keys={keys},expires={expiring},avg_ttl={average}\r\n"
+            );
         }
         reply.verbatim(&text);
     }
@@ -202,7 +191,6 @@ impl Survey {
         let expiring = Expiring {
             key: Slice(&self.range.start),
             from: Slice(from),
-            // Older nodes cannot decode this field, but they cannot be in a cluster with several databases.
             database: self.has_numbered.then_some(database.0),
         };
         Part {

@@ -25,7 +25,6 @@ use crate::limits::{GATHERED_BYTES_MAX, LOOK_NAMES_BYTES_MAX, PAYLOAD_BYTES_MAX,
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
-use flotilla_kv::feature_level::TRANSACTION_LEVEL;
 use flotilla_kv::limits::{
     GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX,
 };
@@ -177,11 +176,11 @@ impl MultiKeyRead {
 
     /// Replaces each request that reads all keys of a range at once with a request for the first batch. A
     /// request that must be atomic is not replaced.
-    pub(crate) fn cut(&mut self, parts: &mut [Part], service: &dyn Service) {
+    pub(crate) fn cut(&mut self, parts: &mut [Part]) {
         if matches!(parts[0].target, Target::Keys(_)) {
             return;
         }
-        self.is_dated = parts.len() > 1 && service.allows(TRANSACTION_LEVEL);
+        self.is_dated = parts.len() > 1;
         for (at, part) in parts.iter_mut().enumerate() {
             self.courses[at].begin(Pass::Read);
             *part = self.next_read(at);
@@ -196,17 +195,6 @@ impl MultiKeyRead {
     /// Returns `true` once the command is repeated as a transaction.
     pub(crate) fn is_repeated(&self) -> bool {
         self.transactions == Transactions::Repeated
-    }
-
-    /// Returns a request that reads all keys of the range with index `course` at once, as a fallback for a
-    /// leader that does not support `MultiGet`. Returns `None` if the request that failed already read all
-    /// keys at once.
-    pub(crate) fn ask_for_all(&mut self, course: usize) -> Option<Part> {
-        if self.courses[course].pass == Pass::Whole || self.is_repeated() {
-            return None;
-        }
-        self.courses[course].begin(Pass::Whole);
-        Some(self.next_read(course))
     }
 
     /// Handles an answer from the range with index `course`. Returns the next request to that range, or
@@ -232,7 +220,7 @@ impl MultiKeyRead {
         let now = &mut self.courses[course];
         if now.done < now.todo.len() || now.next_pass()? {
             // The other ranges of a command have requests in flight, so their form must not change.
-            self.is_dated |= self.courses.len() == 1 && service.allows(TRANSACTION_LEVEL);
+            self.is_dated |= self.courses.len() == 1;
             return Ok(Some(self.next_read(course)));
         }
         self.unfinished -= 1;

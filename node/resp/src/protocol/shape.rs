@@ -45,8 +45,8 @@ pub(crate) enum Shape {
     BitCount(Result<Bits, Refused>),
     /// Replies with the position of the first bit that has the given value, for BITPOS.
     BitPosition(bool, Result<Bits, Refused>),
-    /// Replies with the stored size of the key and its value, for MEMORY USAGE. Holds the length of the key.
-    Size(usize),
+    /// Replies with the stored size of the key and its value, for MEMORY USAGE.
+    Size,
     /// Replies with a page of ZSCAN, whose scores are strings even in RESP3.
     ScoresAsStrings,
 }
@@ -112,10 +112,6 @@ pub(crate) fn write_answer(reply: &mut Reply<'_>, spec: &Spec, shape: &Shape, an
         }
         (Shape::BitCount(bits), answer) => write_count(reply, value_of(answer), bits),
         (Shape::BitPosition(bit, bits), answer) => write_position(reply, value_of(answer), *bit, bits),
-        (Shape::Size(key), Answer::Record(record)) => {
-            let head = if record.deadline.is_some() { 18 } else { 10 };
-            reply.integer((1 + key + head + record.value.len()) as i64);
-        }
         (Shape::Remaining(_) | Shape::Deadline(_), Answer::Nil) => reply.integer(-2),
         (Shape::Remaining(_) | Shape::Deadline(_), Answer::Expiry { deadline: None, .. }) => {
             reply.integer(-1)
@@ -164,7 +160,7 @@ fn write_typed(reply: &mut Reply<'_>, shape: &Shape, tree: &Tree) {
                 name => write_tree(reply, name),
             });
         }
-        (Shape::Size(_), [_, _, size]) => write_tree(reply, size),
+        (Shape::Size, [_, _, size]) => write_tree(reply, size),
         (Shape::Encoding, [Tree::Bulk(name), is_large, _]) => {
             reply.bulk(match (&name[..], *is_large == true.into()) {
                 (b"string", _) => b"raw",
@@ -247,7 +243,7 @@ pub(crate) fn invalid_expire(spec: &Spec) -> Refused {
 }
 
 /// Returns the error for a transaction whose answers would exceed `EXEC_BYTES_MAX`.
-pub(crate) fn too_long() -> String {
+fn too_long() -> String {
     format!(
         "EXECABORT the transaction's replies would exceed the limit of {EXEC_BYTES_MAX} bytes: nothing \
          was changed"

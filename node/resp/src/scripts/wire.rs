@@ -1,4 +1,4 @@
-//! The calls between the script caches of two nodes. They need `COLLECTION_LEVEL`.
+//! The calls between the script caches of two nodes.
 //!
 //! A call is one byte, followed by its argument. The bytes differ from those of `bus::wire`.
 

@@ -40,22 +40,17 @@ fn mget(keys: usize) -> String {
 
 #[test]
 fn a_long_reply_is_put_together_from_answers_that_any_node_can_forward() {
-    for is_old in [false, true] {
-        let keys = if is_old { 9 } else { 17 };
-        let mut rig = filled(keys, "v");
-        if is_old {
-            rig.service.grow_old();
-        }
-        let reply = rig.send(&mget(keys));
-        assert!(
-            reply.starts_with(&format!("*{keys}\r\n$1048576\r\nv")),
-            "{}",
-            &reply[..40]
-        );
-        assert_eq!(reply.len(), 5 - usize::from(is_old) + keys * (MIB + 12));
-        assert!(rig.service.longest_answer() < FORWARDED_MAX);
-        assert!(is_old || rig.service.longest_answer() < 3 * MIB, "a short step");
-    }
+    let keys = 17;
+    let mut rig = filled(keys, "v");
+    let reply = rig.send(&mget(keys));
+    assert!(
+        reply.starts_with(&format!("*{keys}\r\n$1048576\r\nv")),
+        "{}",
+        &reply[..40]
+    );
+    assert_eq!(reply.len(), 5 + keys * (MIB + 12));
+    assert!(rig.service.longest_answer() < FORWARDED_MAX);
+    assert!(rig.service.longest_answer() < 3 * MIB, "a short step");
 }
 
 #[test]
@@ -118,8 +113,6 @@ fn many_keys_are_counted_in_steps() {
     assert_eq!(rig.send(&exists), ":5001\r\n");
     rig.service.forget_counts();
     assert_eq!(rig.send("DBSIZE\n"), ":5000\r\n");
-    rig.service.grow_old();
-    assert_eq!(rig.send(&exists), ":5001\r\n");
 }
 
 #[test]

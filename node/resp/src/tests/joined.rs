@@ -28,14 +28,6 @@ fn a_pipeline_of_writes_to_one_key_takes_two_requests() {
     assert_eq!(rig.send(&input), "");
     let counted: String = (1..=JOINED_MAX + 1).map(|sum| format!(":{sum}\r\n")).collect();
     assert_eq!(release_all(&mut rig), (counted, 2));
-
-    rig.service.set_level(EXEC_LEVEL - 1);
-    rig.send(&"INCR a\n".repeat(10));
-    assert_eq!(
-        release_all(&mut rig).1,
-        10,
-        "some node does not know joined requests"
-    );
 }
 
 #[test]

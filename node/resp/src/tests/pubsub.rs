@@ -4,7 +4,6 @@ use super::{Rig, words};
 use crate::limits::{SUBSCRIBER_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use crate::testing::MemoryService;
 use crate::{Node, RespOptions};
-use flotilla_kv::feature_level::COLLECTION_LEVEL;
 use flotilla_service::{Respond, Service};
 use multiraft::NodeId;
 use std::net::Ipv4Addr;
@@ -132,6 +131,4 @@ fn too_many_subscriptions_and_old_nodes_are_reported() {
         SUBSCRIPTIONS_MAX + 2
     ));
     assert!(reply.starts_with("-ERR too many subscriptions"));
-    rig.service.set_level(COLLECTION_LEVEL - 1);
-    assert!(rig.send("PUBLISH a 1\n").contains("until all nodes are upgraded"));
 }

@@ -4,7 +4,6 @@ use super::list::{expect_values, values};
 use super::{Rig, words};
 use crate::RespOptions;
 use crate::testing::MemoryService;
-use flotilla_kv::feature_level::COLLECTION_LEVEL;
 use multiraft::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,8 +116,6 @@ fn commands_that_a_script_may_not_call_are_named() {
         ("EVAL x -1", "-ERR Number of keys can't be negative"),
         ("SCRIPT KILL", "-NOTBUSY No scripts in execution right now."),
     ]);
-    rig.service.set_level(COLLECTION_LEVEL - 1);
-    assert!(eval(&mut rig, "return 1").contains("until all nodes are upgraded"));
 }
 
 #[test]

@@ -12,11 +12,8 @@
 
 use super::LocalTable;
 use super::exchange::ExchangeResult;
-use crate::cluster::cluster_file::ClusterFile;
-use crate::cluster::live_peers;
 use crate::meta_client::MetaClient;
 use flotilla_access::Table;
-use flotilla_kv::feature_level::ACCESS_LEVEL;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, StoredAccess};
 use flotilla_request::view::View;
@@ -43,7 +40,6 @@ pub(crate) struct Synchronizer {
     pub(crate) local: Arc<LocalTable>,
     pub(crate) meta: MetaClient,
     pub(crate) transport: Weak<Transport>,
-    pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) view: View,
     /// Serializes the edits through this node, so that they do not conflict with each other.
     pub(crate) editing: tokio::sync::Mutex<()>,
@@ -233,17 +229,9 @@ impl Synchronizer {
 
     /// Returns `true` if the node may serve with its own table, now that it has waited for a better one.
     fn may_serve(&self, has_response: bool) -> bool {
-        let has_link = self
-            .transport
-            .upgrade()
-            .is_some_and(|it| !live_peers(&it).is_empty());
-        // A node that is too old to respond is admitted only as long as the cluster cannot have users.
-        let has_old_peer = has_link && self.cluster_file.needed_level() < ACCESS_LEVEL;
         let routes = self.view.routes();
         let is_only_here =
             |range: &RangeDescriptor| range.replicas.len() == 1 && range.replica_on(self.node).is_some();
-        has_response
-            || has_old_peer
-            || (self.local.guard.version() == 0 && routes.descriptors().any(is_only_here))
+        has_response || (self.local.guard.version() == 0 && routes.descriptors().any(is_only_here))
     }
 }

@@ -4,7 +4,6 @@
 //! its sender was told that the outcome is unknown. A seed determines all of these faults.
 
 use super::{LocalTable, Synchronizer};
-use crate::cluster::cluster_file::ClusterFile;
 use crate::meta_client::MetaClient;
 use bytes::Bytes;
 use flotilla_access::{Actor, Edit, EditErrorKind, Existence, Port, Table, UserChange};
@@ -134,7 +133,6 @@ fn synchronizer(node: u64, group: &Arc<MetaGroup>) -> Arc<Synchronizer> {
         local: Arc::new(LocalTable::open("/nonexistent".as_ref(), &options, 1, false)),
         meta: MetaClient::new(group.clone(), Duration::from_secs(5)),
         transport: Weak::new(),
-        cluster_file: Arc::new(ClusterFile::open("/nonexistent".as_ref(), NodeId(node)).unwrap()),
         view: flotilla_request::view::View::default(),
         editing: tokio::sync::Mutex::default(),
     })

@@ -25,8 +25,6 @@ const CLIENTS_MAX: usize = 1024;
 pub(crate) struct OrderState {
     /// The baseline of the cluster state that each client last received, oldest first.
     baselines: Mutex<VecDeque<(SocketAddr, Baseline)>>,
-    /// Serializes the admin requests through this node while the meta group cannot enforce conditions.
-    turn: tokio::sync::Mutex<()>,
 }
 
 impl OrderState {
@@ -114,12 +112,7 @@ impl NodeChannel {
     }
 
     async fn order(&self, command: &Command) -> Result<Answer, SubmitError> {
-        let Overview { orders, meta, .. } = &*self.overview;
-        let _turn = match meta.enforces_conditions() {
-            true => None,
-            false => Some(orders.turn.lock().await),
-        };
-        let baseline = match orders.baseline(self.actor.address) {
+        let baseline = match self.overview.orders.baseline(self.actor.address) {
             Some(baseline) => baseline,
             None => Baseline::of(
                 &self

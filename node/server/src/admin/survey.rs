@@ -3,22 +3,18 @@
 
 use super::Overview;
 use super::inquiry::{Question, Silence};
-use super::stats::Stats;
-use crate::admin::legacy_report::{self, LegacyRange};
-use crate::cluster::{ANSWER_TIMEOUT, gossip, route_repair, usage};
+use crate::cluster::route_repair;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, NodeList, NodeRecord, NodeState, Settings};
 use flotilla_placement::health::{
-    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
+    Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
 };
 use flotilla_placement::pace::survey_pause;
-use flotilla_placement::usage::{Usage, Used};
 use flotilla_request::time::wall_clock;
-use multiraft::{GroupId, NodeId};
+use multiraft::GroupId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
 
 /// The timeout for a node's report. A node needs up to a second, because it waits for its peers and its
 /// followers.
@@ -223,8 +219,7 @@ impl Overview {
                 Some(doubted) => self.refresh_unreported(doubted).await.ok()?,
                 None => {}
             }
-            // If the query for the placement rules failed, use the last known rules. A meta group leader of
-            // an older version refuses that query, and places replicas by the default rules.
+            // If the query for the placement rules failed, use the last known rules.
             let known = || self.placement.borrow().as_ref().map(|it| it.settings.clone());
             Some((node_list, placement.ok().map(|it| it.settings).or_else(known)?))
         };
@@ -250,77 +245,12 @@ impl Overview {
         let answers = self
             .ask_within::<NodeReport>(&Question::Report { max_age_ms }, REPORT_TIMEOUT)
             .await;
-        let older = answers
-            .iter()
-            .filter(|(_, answer)| **answer == Err(Silence::NotUnderstood));
-        let mut older = self.legacy_reports(older.map(|(id, _)| *id).collect()).await;
-        let response = |(id, answer): (u64, Result<NodeReport, Silence>)| match answer
-            .or_else(|why| older.remove(&id).ok_or(why))
-        {
+        let response = |(id, answer): (u64, Result<NodeReport, Silence>)| match answer {
             Ok(report) => (id, Response::Report(report)),
             Err(Silence::Unreachable) => (id, Response::Unreachable),
             Err(Silence::NoAnswer | Silence::NotUnderstood) => (id, Response::NoAnswer),
         };
         answers.into_iter().map(response).collect()
-    }
-
-    /// Builds the reports of nodes that run an older version from the questions that they do answer.
-    async fn legacy_reports(self: &Arc<Self>, nodes: Vec<u64>) -> BTreeMap<u64, NodeReport> {
-        let Some(transport) = self.transport.upgrade().filter(|_| !nodes.is_empty()) else {
-            return BTreeMap::new();
-        };
-        let asked = nodes.into_iter().map(|id| {
-            let transport = transport.clone();
-            async move {
-                let links = gossip::ask(&transport, NodeId(id), u64::MAX);
-                let (links, usage) = tokio::join!(links, usage::ask(&transport, NodeId(id)));
-                Some((id, links?, usage))
-            }
-        });
-        let stats = self.ask_within::<Stats>(&Question::Stats, ANSWER_TIMEOUT);
-        let loads = self.ask_all(&Question::Loads { idle: false });
-        let (answers, stats, loads) = tokio::join!(asked.collect::<JoinSet<_>>().join_all(), stats, loads);
-        let stats: BTreeMap<u64, Stats> = stats
-            .into_iter()
-            .filter_map(|(id, it)| Some((id, it.ok()?)))
-            .collect();
-        let (homes, members) = (self.listed_ranges(), self.members());
-        let report = |(id, gossip, usage): (u64, gossip::Gossip, Option<Usage>)| {
-            let usage = usage.unwrap_or_else(|| self.presumed_usage(NodeId(id), &homes));
-            let led = usage.led.into_iter().filter_map(|used| {
-                Some(LegacyRange {
-                    id: used.range,
-                    homes: homes.get(&used.range)?.clone(),
-                    learners: used.learners.into_iter().collect(),
-                })
-            });
-            let linked = members
-                .iter()
-                .filter(|member| gossip.reaches([&member.node].into_iter()));
-            let report = NodeReport {
-                links: linked.map(|member| member.node.0).collect(),
-                barred: usage.barred.into_iter().collect(),
-                ..legacy_report::report(id, led.collect(), &stats, &loads)
-            };
-            (id, report)
-        };
-        answers.into_iter().flatten().map(report).collect()
-    }
-
-    /// Returns a usage report that lists the ranges that `node` leads according to this node's view. It is
-    /// used for a node whose version is too old to list them itself.
-    fn presumed_usage(&self, node: NodeId, homes: &BTreeMap<u64, BTreeSet<u64>>) -> Usage {
-        let led = homes
-            .keys()
-            .filter(|id| self.view.leader(GroupId(**id)) == Some(node));
-        let led = led.map(|id| Used {
-            range: *id,
-            ..Used::default()
-        });
-        Usage {
-            led: led.collect(),
-            ..Usage::default()
-        }
     }
 }
 

@@ -31,8 +31,7 @@ pub(crate) struct Introduction {
     pub file: u128,
     /// The highest feature level that the node supports.
     pub rules: u16,
-    /// The node's recent process starts, ending with the current one. Empty if the node runs an older
-    /// version, which does not send them.
+    /// The node's recent process starts, ending with the current one.
     pub starts: Vec<Start>,
 }
 
@@ -47,8 +46,8 @@ impl Introduction {
         }
     }
 
-    /// Decodes an introduction, with defaults for the fields that older versions omit. Returns `None` if the
-    /// bytes are malformed.
+    /// Decodes an introduction, with defaults for the fields that 0.1.0 omits, so that such a node gets a
+    /// rejection that names its version. Returns `None` if the bytes are malformed.
     fn decode(said: &[u8]) -> Option<Introduction> {
         let ((origin, file), appended) = postcard::take_from_bytes(said).ok()?;
         let appended = postcard::take_from_bytes(appended);
@@ -339,30 +338,27 @@ mod tests {
     }
 
     #[test]
-    fn older_versions_are_admitted_until_newer_rules_are_in_use() {
+    fn releases_before_0_1_2_are_rejected_and_later_ones_until_their_level_is_too_low() {
         let directory = tempfile::tempdir().unwrap();
-        let admission = || admission(directory.path());
-        let old = postcard::to_stdvec(&(7_u32, 1_u128)).unwrap();
+        let admission = admission(directory.path());
         let starts: [Start; 0] = [];
-        let new = |file| {
-            postcard::to_stdvec(&(7_u32, file, CURRENT_LEVEL, &starts[..], "a field of tomorrow")).unwrap()
+        let of_level = |level: u16| {
+            postcard::to_stdvec(&(7_u32, 1_u128, level, &starts[..], "a field of tomorrow")).unwrap()
         };
-        let first = admission();
-        assert_eq!(first.admit(NodeId(2), 1, &old), Ok(()));
-        assert_eq!(first.admit(NodeId(3), 1, &new(2_u128)), Ok(()));
-        assert!(
-            !first.cluster_file.use_level(CURRENT_LEVEL),
-            "node 2 would not understand"
-        );
-        assert_eq!(first.admit(NodeId(2), 2, &new(1_u128)), Ok(()));
-        assert_eq!(first.admit(NodeId(2), 3, &old), Ok(()), "nothing was used yet");
-        assert_eq!(first.admit(NodeId(2), 4, &new(1_u128)), Ok(()));
-        assert!(first.cluster_file.use_level(CURRENT_LEVEL));
-        for admission in [first, admission()] {
-            let why = admission.admit(NodeId(2), 5, &old).unwrap_err();
-            assert!(why.contains("older version"), "{why}");
-            assert!(admission.cluster_file.use_level(CURRENT_LEVEL));
+        for old in [postcard::to_stdvec(&(7_u32, 1_u128)).unwrap(), of_level(3)] {
+            let why = admission.admit(NodeId(2), 1, &old).unwrap_err();
+            assert!(why.contains("upgrade") && !why.contains(MUST_END), "{why}");
+            assert_eq!(admission.cluster_file.met(NodeId(2)), None);
         }
+        let next = CURRENT_LEVEL + 1;
+        assert_eq!(admission.admit(NodeId(2), 1, &of_level(CURRENT_LEVEL)), Ok(()));
+        assert!(!admission.cluster_file.use_level(next));
+        assert_eq!(admission.admit(NodeId(2), 2, &of_level(next)), Ok(()));
+        assert!(admission.cluster_file.use_level(next));
+        let why = admission
+            .admit(NodeId(2), 3, &of_level(CURRENT_LEVEL))
+            .unwrap_err();
+        assert!(why.contains("older version"), "{why}");
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //! response: 8 | 1 if the replica has applied the entry, and 0 otherwise
 //! ```
 //!
-//! The numbers are little-endian. An older node responds with no bytes.
+//! The numbers are little-endian.
 
 use super::ANSWER_TIMEOUT;
 use bytes::Bytes;
@@ -59,11 +59,9 @@ impl Request {
         Bytes::from_static(if is_applied { &APPLIED } else { &BEHIND })
     }
 
-    /// Asks `node`, and returns `true` if its replica has applied the entry. Also returns `true` if the node
-    /// is too old to support the request.
+    /// Asks `node`, and returns `true` if its replica has applied the entry.
     pub(crate) async fn ask(self, transport: &Transport, node: NodeId) -> bool {
-        // The transport reports the empty response of an older node as a lost link. If the link was really
-        // lost, a second call is either not sent, or gets a response over a new link.
+        // If the link is lost, a second call is either not sent, or gets a response over a new link.
         for _ in 0..2 {
             let (waiter, answer) = oneshot::channel();
             transport.call(node, self.encode().into(), |answered| {
@@ -76,6 +74,6 @@ impl Request {
                 _ => return false,
             }
         }
-        true
+        false
     }
 }

@@ -5,11 +5,12 @@
 
 use crate::cluster::disk_history::short;
 use crate::cluster::messages::Welcome;
+use crate::cluster::old_releases;
 use crate::cluster::placement::Placement;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::NodeOptions;
 use flotilla_config::options::values::{hex, unhex};
-use flotilla_kv::feature_level::{CURRENT_LEVEL, FENCING_LEVEL};
+use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::record::is_declared_lost;
 use flotilla_meta::{News, NodeRecord, NodeState};
@@ -27,11 +28,10 @@ use std::time::{Duration, Instant};
 
 /// The name of the file in the data directory.
 const FILE: &str = "cluster.json";
-/// The file format while the logs contain only commands that 0.1.0 understands.
-const FORMAT: u32 = 1;
-/// The file format once a newer feature level is in use. The layout is unchanged, but 0.1.0 rejects this
-/// number, which keeps it from skipping commands that it does not know.
-const FORMAT_WITH_LEVEL: u32 = 2;
+/// The file format that this version writes.
+const FORMAT: u32 = 2;
+/// The file format that older releases write until they record a feature level. Its layout is the same.
+const FIRST_FORMAT: u32 = 1;
 /// The pause before the node retries recording a newer feature level after the write failed, as on a full
 /// disk.
 const RULES_PAUSE: Duration = Duration::from_secs(10);
@@ -277,6 +277,9 @@ impl ClusterFile {
     /// Records a process start at which the store's log ends at `record`. Returns the most recent starts,
     /// including this one.
     ///
+    /// It also records that `BASE_LEVEL` is in use. The heartbeats pass that on to nodes of 0.1.2, which then
+    /// reject older nodes too.
+    ///
     /// # Errors
     ///
     /// Fails if the store is older than `cluster.json`, if the cluster was abandoned, or if the logs require
@@ -316,8 +319,13 @@ impl ClusterFile {
         starts.push(start);
         starts.drain(..starts.len().saturating_sub(STARTS_MAX));
         // A node with a full disk must still start and serve reads. A start that is missing from the file
-        // does no harm.
-        if let Err(error) = self.change(|notes| notes.starts.clone_from(&starts)) {
+        // does no harm, and neither does a missing `BASE_LEVEL`, because the next start assumes it again.
+        self.rules.fetch_max(BASE_LEVEL, Ordering::Relaxed);
+        let written = self.change(|notes| {
+            notes.starts.clone_from(&starts);
+            (notes.format, notes.rules) = (FORMAT, notes.rules.max(BASE_LEVEL));
+        });
+        if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot record this start of the node");
         }
         Ok(starts)
@@ -350,17 +358,7 @@ impl ClusterFile {
             return false;
         }
         let uptime = self.peer_reports().since.elapsed();
-        // Fences are used within seconds after an upgrade, so they take the later levels along. A node that joins
-        // afterwards learns those from the others, even if it cannot meet one of them.
-        let highest = if rules == FENCING_LEVEL {
-            CURRENT_LEVEL
-        } else {
-            rules
-        };
-        let level = [highest, rules]
-            .into_iter()
-            .find(|level| self.all_have(*level, uptime));
-        level.is_some_and(|level| self.need_rules(level))
+        self.all_have(rules, uptime) && self.need_rules(rules)
     }
 
     /// Returns `true` if every other node supports the feature level `rules` or is gone.
@@ -376,7 +374,16 @@ impl ClusterFile {
         })
     }
 
-    /// Returns the feature level that is in use, or 0 if the cluster still uses the original commands only.
+    /// Returns `true` if `node` is another member that may still run a release before 0.1.2, according to the
+    /// file. It returns `false` for all nodes after the first `begin`.
+    pub(crate) fn may_be_too_old(&self, node: NodeId) -> bool {
+        let notes = self.lock();
+        let level = notes.met.get(&node.0).map_or(0, |met| met.rules).max(notes.rules);
+        notes.belongs() && level < BASE_LEVEL && node != self.node && !notes.left.contains(&node.0)
+    }
+
+    /// Returns the feature level that is in use. Before `begin`, it is the level that the previous process
+    /// recorded, which can be below `BASE_LEVEL`.
     pub fn needed_level(&self) -> u16 {
         self.rules.load(Ordering::Relaxed)
     }
@@ -387,10 +394,7 @@ impl ClusterFile {
         if self.needed_level() >= rules {
             return true;
         }
-        let written = self.change(|notes| {
-            notes.rules = notes.rules.max(rules);
-            notes.format = FORMAT_WITH_LEVEL;
-        });
+        let written = self.change(|notes| notes.rules = notes.rules.max(rules));
         if let Err(error) = &written {
             tracing::warn!(%error, path = %self.path.display(), "cannot record the new feature level, so newer commands are not used yet");
             *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
@@ -404,12 +408,15 @@ impl ClusterFile {
     /// raised.
     pub fn is_outdated(&self, node: NodeId) -> bool {
         let needed = self.needed_level();
-        needed > 0 && self.lock().met.get(&node.0).is_some_and(|met| met.rules < needed)
+        self.lock().met.get(&node.0).is_some_and(|met| met.rules < needed)
     }
 
     /// Returns the reason to reject a node that supports only the feature level `rules`, or `None` if that
     /// level suffices.
     pub(crate) fn too_old(&self, rules: u16) -> Option<String> {
+        if rules < BASE_LEVEL {
+            return Some(old_releases::REJECTION.to_owned());
+        }
         let needed = self.needed_level();
         let says = || {
             format!(
@@ -767,7 +774,7 @@ impl ClusterFile {
 
 fn parse_notes(text: &[u8]) -> Result<Notes, String> {
     let notes: Notes = serde_json::from_slice(text).map_err(|error| error.to_string())?;
-    if ![FORMAT, FORMAT_WITH_LEVEL].contains(&notes.format) {
+    if ![FIRST_FORMAT, FORMAT].contains(&notes.format) {
         return Err(format!("unknown format {}", notes.format));
     }
     let groups = notes.founding.iter().flat_map(|founding| &founding.groups);
@@ -838,7 +845,7 @@ mod tests {
         assert_eq!(open().unwrap().founding(), Some((founding, true)));
         let path = directory.path().join(FILE);
         let text = std::fs::read_to_string(&path).unwrap();
-        for (from, to) in [("\"format\": 1", "\"format\": 3"), ("\"01", "\"0x"), ("{", "")] {
+        for (from, to) in [("\"format\": 2", "\"format\": 3"), ("\"01", "\"0x"), ("{", "")] {
             std::fs::write(&path, text.replacen(from, to, 1)).unwrap();
             let failure = open().err().expect("it is damaged");
             assert_eq!(failure.code, Code::Corruption, "{failure}");
@@ -846,19 +853,24 @@ mod tests {
     }
 
     #[test]
-    fn the_format_rises_once_a_newer_feature_level_is_used() {
+    fn a_start_raises_the_level_of_an_older_file_without_waiting_for_other_nodes() {
         let directory = tempfile::tempdir().unwrap();
-        let format = || {
-            let text = std::fs::read(directory.path().join(FILE)).unwrap();
-            serde_json::from_slice::<serde_json::Value>(&text).unwrap()["format"].clone()
-        };
-        let cluster_file = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
-        cluster_file.begin(1, 0).unwrap();
-        assert_eq!(format(), 1, "it may go back as long as nothing new was used");
-        assert!(cluster_file.use_level(FENCING_LEVEL));
-        assert_eq!(format(), 2);
-        let again = ClusterFile::open(directory.path(), NodeId(1)).unwrap();
-        assert_eq!(again.needed_level(), CURRENT_LEVEL);
+        let peer = |rules| format!(r#"{{"file":"07","incarnation":1,"rules":{rules}}}"#);
+        let [own, old, new, left] = [0, 3, 8, 3].map(peer);
+        let text = format!(
+            r#"{{"format":1,"joined":7,"left":[4],"met":{{"1":{own},"2":{old},"3":{new},"4":{left}}}}}"#
+        );
+        std::fs::write(directory.path().join(FILE), text).unwrap();
+        let open = || ClusterFile::open(directory.path(), NodeId(1)).unwrap();
+        let may_be_too_old = [1, 2, 3, 4].map(|node| open().may_be_too_old(NodeId(node)));
+        assert_eq!(may_be_too_old, [false, true, false, false]);
+        let started = open();
+        started.begin(1, 0).unwrap();
+        for cluster_file in [started, open()] {
+            assert_eq!(cluster_file.needed_level(), BASE_LEVEL);
+            assert_eq!(cluster_file.lock().format, FORMAT);
+            assert!(!cluster_file.may_be_too_old(NodeId(2)));
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use crate::cluster::advertise::{AdvertisedAddress, ProbeResult};
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::disk_history::Rejection;
 use crate::cluster::messages::Welcome;
+use crate::cluster::old_releases;
 use crate::meta_client::MetaClient;
 use bytes::Bytes;
 use flotilla_client::protocol::Status;
@@ -237,8 +238,10 @@ impl Joins {
         own: ProbeResult,
     ) -> Result<Reception, NoAnswer> {
         let client = endpoint.connect(&self.tls).await?;
+        let members = client.nodes().await;
+        old_releases::check_members(members.as_deref().unwrap_or_default())?;
         if own != ProbeResult::Own
-            && let Ok(members) = client.nodes().await
+            && let Ok(members) = members
             && let Some(conflict) = self.advertised.conflict(&members, own).await
         {
             return Err(conflict.into());
@@ -375,6 +378,7 @@ pub(crate) async fn receive(
         return Reception::Refused(format!("its certificate was not issued for node {}", node.0));
     }
     if let Some(why) = cluster_file.too_old(newcomer.rules) {
+        tracing::warn!(node = node.0, why, "rejected a join request");
         return Reception::Refused(format!("it {why}"));
     }
     let joined = async {

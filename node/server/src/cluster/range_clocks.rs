@@ -5,7 +5,6 @@ use super::clocks::{Clocks, WRONG_MS};
 use bytes::Bytes;
 use flotilla_kv::StringCommand;
 use flotilla_kv::clock_repair::Repair;
-use flotilla_kv::feature_level::FENCING_LEVEL;
 use flotilla_request::range_clock::confirmation::Confidence;
 use flotilla_service::{Kind, Request, Target, ask};
 use multiraft::{Clock, GroupId, Outcome};
@@ -70,12 +69,6 @@ impl Clocks {
         for wrong in self.wrong_ranges() {
             if !ranges.contains(&wrong.range) || wrong.is_repairing {
                 continue;
-            }
-            if !self.service.allows(FENCING_LEVEL) {
-                return Err(
-                    "some nodes run an older version, which cannot repair a clock. Upgrade all nodes first"
-                        .to_owned(),
-                );
             }
             tokio::spawn(self.clone().repair(wrong));
         }

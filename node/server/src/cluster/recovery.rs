@@ -1,7 +1,7 @@
 //! The part of `flotilla debug recover` that needs a running meta group.
 //!
 //! `apply` cannot write to the log of a meta group that has kept its majority. It leaves the work in `cluster.json` instead, and every
-//! recovered node does it after its start. All steps may be repeated, and they use only commands that older versions know.
+//! recovered node does it after its start. All steps may be repeated.
 
 use crate::cluster::cluster_file::ClusterFile;
 use crate::meta_client::MetaClient;

@@ -279,13 +279,8 @@ impl MetaSync {
             done.routes.step(&self.client, &self.view).await?;
         }
         self.client.replenish(self.member.node, &self.ids).await?;
-        match self.client.placement().await {
-            Err(Failed::Refused(_)) => {
-                // The meta group's leader runs an older version, which uses the default placement rules.
-                self.placement.send_replace(Some(Placement::default()));
-            }
-            placement => self.follow(placement?, map_interval, &mut done.map).await?,
-        }
+        let placement = self.client.placement().await?;
+        self.follow(placement, map_interval, &mut done.map).await?;
         if done.backups.is_none_or(|at| at.elapsed() >= BACKUPS_INTERVAL) {
             self.backups.send_replace(Some(self.client.backups().await?));
             done.backups = Some(Instant::now());

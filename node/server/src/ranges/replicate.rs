@@ -453,8 +453,8 @@ impl<L: LocalNode> Replicator<L> {
         }
     }
 
-    /// Takes over an operation that an earlier leader of the range started. This is needed because a meta
-    /// group leader of an older version does not list operations in its placement updates.
+    /// Takes over an operation that an earlier leader of the range started. This node's copy of the
+    /// operations may not list it yet.
     async fn adopt(&self, id: u64) -> Result<(), String> {
         let operations = self.client.operations().await.map_err(|why| why.to_string())?;
         let found = operations.into_iter().find(|operation| operation.id == id);

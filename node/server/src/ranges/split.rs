@@ -9,7 +9,6 @@ use crate::ranges::split_journal::{Reason, SplitJournal};
 use crate::rejection::refused;
 use bytes::Bytes;
 use flotilla_client::protocol::{self, PartRow, Rejection, SplitReport};
-use flotilla_kv::feature_level::TRANSACTION_LEVEL;
 use flotilla_kv::txn::locks::ignoring_locks;
 use flotilla_kv::{Answer, Query, Slice};
 use flotilla_meta::descriptor::RangeDescriptor;
@@ -304,10 +303,7 @@ impl Splitter {
         }
         .encode();
         // The size only guides a split, so it need not wait for the changes of open transactions.
-        let query = match self.service.allows(TRANSACTION_LEVEL) {
-            true => ignoring_locks(&query),
-            false => query,
-        };
+        let query = ignoring_locks(&query);
         let (sent, until) = (Instant::now(), order.measuring_deadline());
         let answer = self
             .ask(Target::Key(start.clone()), Kind::Read, query, until)

@@ -216,7 +216,6 @@ impl Core {
         let synchronizer = Arc::new(Synchronizer {
             node,
             local: self.users.clone(),
-            cluster_file: self.cluster_file.clone(),
             meta: MetaClient::new(self.requests.service(Api::Internal), meta_sync::REQUEST_TIMEOUT),
             transport: Arc::downgrade(&self.transport),
             view: self.view.clone(),

@@ -18,7 +18,6 @@ use crate::start::workers::{Frames, TracedSink, TracedStorage};
 use crate::turns::Turns;
 use flotilla_config::exit::Failure;
 use flotilla_config::options::NodeOptions;
-use flotilla_kv::feature_level::ACCESS_LEVEL;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{LastBackup, NodeList, NodeState, Placement};
 use flotilla_request::apply::{Audits, Expiries, Loads, Machine, Watch};
@@ -319,8 +318,11 @@ fn start_host(
     }
 }
 
+/// Reads this node's copy of the users. It must be called before `ClusterFile::begin` raises the feature level.
 fn open_users(options: &NodeOptions, opened: &Opened, cluster_file: &ClusterFile) -> Arc<LocalTable> {
-    let predates_users = !opened.groups.is_empty() && cluster_file.needed_level() < ACCESS_LEVEL;
+    /// Release 0.1.2 records at least this feature level before it stores the first user.
+    const USERS_LEVEL: u16 = 7;
+    let predates_users = !opened.groups.is_empty() && cluster_file.needed_level() < USERS_LEVEL;
     let state_file = u128::from_be_bytes(opened.file_uuid);
     Arc::new(LocalTable::open(
         &options.data_dir,
@@ -384,7 +386,7 @@ fn worker_parts(
 
 /// Returns the addresses of the nodes. `initial_cluster` takes precedence over the addresses saved in the
 /// cluster file. An isolated copy of a node uses only the addresses of the other copies.
-fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, String> {
+pub(super) fn peers(options: &NodeOptions, cluster_file: &ClusterFile) -> BTreeMap<NodeId, String> {
     if let Some(copies) = cluster_file.isolated() {
         return copies;
     }

@@ -7,7 +7,7 @@ use redis::{Commands, Connection, RedisResult, Value};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Sends commands that are separated by slashes. Returns each reply, or the text of its error.
-fn converse(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
+fn send_pipeline(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
     let mut connection = connect(port).expect("a ready node");
     let ask = |line: &str| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -20,7 +20,7 @@ fn converse(port: u16, conversation: &str) -> Vec<Result<Value, String>> {
 /// Returns `true` if the node at `port` accepts database 1, which a node of 0.1.2 does only at its own feature
 /// level.
 pub(crate) fn has_databases(port: u16) -> bool {
-    converse(port, "SELECT 1")[0].is_ok()
+    send_pipeline(port, "SELECT 1")[0].is_ok()
 }
 
 /// Uses each feature through each node, and checks its effect through the next node. `step` makes the keys unique.
@@ -51,7 +51,7 @@ fn check_transactions(port: u16, next: u16, name: &str) {
         "MSET {a} x {b} y / RENAME {a} {c} / COPY {b} {d} / \
          WATCH {a} {d} / MULTI / SET {a} z / APPEND {d} z / EXEC / MOVE {b} 1"
     );
-    let replies = converse(port, &writes);
+    let replies = send_pipeline(port, &writes);
     assert!(replies.iter().all(Result::is_ok), "{writes}: {replies:?}");
     let reads = format!("MGET {a} {b} {c} {d} / SELECT 1 / MGET {a} {b}");
     let expected = [
@@ -59,7 +59,7 @@ fn check_transactions(port: u16, next: u16, name: &str) {
         Value::Okay,
         Value::Array(vec![Value::Nil, text("y")]),
     ];
-    assert_eq!(converse(next, &reads), expected.map(Ok));
+    assert_eq!(send_pipeline(next, &reads), expected.map(Ok));
 }
 
 fn check_collections(port: u16, next: u16, name: &str) {
@@ -68,10 +68,13 @@ fn check_collections(port: u16, next: u16, name: &str) {
         "HSET {hash} field x / RPUSH {from} y z / LMOVE {from} {to} LEFT LEFT / \
          EVAL return(redis.call('ZADD',KEYS[1],7,'m')) 1 {sorted}"
     );
-    let replies = converse(port, &writes);
+    let replies = send_pipeline(port, &writes);
     assert!(replies.iter().all(Result::is_ok), "{writes}: {replies:?}");
     let reads = format!("HGET {hash} field / LPOP {to} / LPOP {from} / ZSCORE {sorted} m");
-    assert_eq!(converse(next, &reads), ["x", "y", "z", "7"].map(text).map(Ok));
+    assert_eq!(
+        send_pipeline(next, &reads),
+        ["x", "y", "z", "7"].map(text).map(Ok)
+    );
 }
 
 fn check_messages(port: u16, next: u16, channel: &str) {
@@ -81,7 +84,7 @@ fn check_messages(port: u16, next: u16, channel: &str) {
     subscriber
         .set_read_timeout(Some(WAIT_TIMEOUT))
         .expect("a timeout above 0");
-    let published = converse(port, &format!("PUBLISH {channel} message"));
+    let published = send_pipeline(port, &format!("PUBLISH {channel} message"));
     assert!(published[0].is_ok(), "{published:?}");
     let message = subscriber.get_message().expect("the message arrives");
     assert_eq!(message.get_payload_bytes(), b"message");

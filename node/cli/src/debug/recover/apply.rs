@@ -8,7 +8,6 @@ use crate::debug::{failure, open, open_cluster_file};
 use crate::output::{self, Format, KeyFormat};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values::hex;
-use flotilla_kv::feature_level::PLACEMENT_LEVEL;
 use flotilla_meta::encoding::Described;
 use flotilla_meta::limits::GRANT_IDS_MAX;
 use flotilla_meta::{self as meta, Command, Member, NodeState};
@@ -159,10 +158,8 @@ fn meta_commands(plan: &Plan, node: NodeId, notes: &ClusterFile, blocks: u64) ->
         let count = GRANT_IDS_MAX;
         commands.extend((0..blocks).map(|_| Command::Grant { node, count }));
     }
-    if notes.use_level(PLACEMENT_LEVEL) {
-        commands.extend(plan.new_meta.iter().flat_map(restore));
-        commands.extend(plan.lost.iter().map(|lost| take_out(NodeId(*lost))));
-    }
+    commands.extend(plan.new_meta.iter().flat_map(restore));
+    commands.extend(plan.lost.iter().map(|lost| take_out(NodeId(*lost))));
     commands
 }
 

@@ -174,7 +174,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             .map(|user| &user.rights)
             .filter(|_| fits);
         Ok(rights.is_some_and(|rights| {
-            permission::denial(rights, spec, id, arguments, self.session.database).is_none()
+            permission::denial(rights, spec, id, arguments, Some(self.session.database)).is_none()
         }))
     }
 

@@ -59,8 +59,7 @@ pub(super) fn encode_page(page: Response<'_>, values: bool, version: Version) ->
     }
 }
 
-/// Replaces `payload` with a rejection if it exceeds the client's size limit. This can happen because a
-/// leader of an older version returns more values at once than a client accepts.
+/// Replaces `payload` with a rejection if it exceeds the client's size limit.
 fn within_limit(payload: Bytes, version: Version) -> Bytes {
     match payload.len() > RESPONSE_BYTES_MAX {
         true => {

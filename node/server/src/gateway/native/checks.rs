@@ -7,7 +7,6 @@ use flotilla_client::protocol::{
 };
 use flotilla_config::options::RequestLimits;
 use flotilla_kv as kv;
-use flotilla_kv::feature_level::{COLLECTION_LEVEL, FEED_LEVEL, TRANSACTION_LEVEL};
 use flotilla_meta as meta;
 use flotilla_service::Service;
 
@@ -55,15 +54,6 @@ impl Checks<'_> {
             Action::Span(request) => self.span(request).map(|()| false)?,
             _ => return Err(unknown_step()),
         };
-        // Check the level last, because a positive answer keeps older nodes out of the cluster for good.
-        if (crosses_ranges || database > 0) && !self.service.allows(TRANSACTION_LEVEL) {
-            return Err(match envelope.action {
-                Action::Request(_) if database == 0 => Rejection::CrossRange,
-                _ => bad_request(format!(
-                    "{UNSUPPORTED} (transactions and databases are available once all nodes are upgraded)"
-                )),
-            });
-        }
         Ok(Scope {
             database,
             crosses_ranges,
@@ -80,7 +70,7 @@ impl Checks<'_> {
         }
     }
 
-    /// Checks the sizes in a request for a span, and that all nodes support it. The range checks the rest.
+    /// Checks the sizes in a request for a span. The range checks the rest.
     fn span(&self, request: &SpanRequest) -> CheckResult {
         match request {
             SpanRequest::AddFeed(span, feed) => {
@@ -114,21 +104,11 @@ impl Checks<'_> {
             } => {
                 named_span(span, restore.as_deref().unwrap_or("import"))?;
                 self.records(records)?;
-                if !self.service.allows(COLLECTION_LEVEL) {
-                    return Err(bad_request(format!(
-                        "{UNSUPPORTED} (collections are available once all nodes are upgraded)"
-                    )));
-                }
             }
             SpanRequest::Cut { span, .. } => named_span(span, "cut")?,
             _ => {}
         }
-        match self.service.allows(FEED_LEVEL) {
-            true => Ok(()),
-            false => Err(bad_request(format!(
-                "{UNSUPPORTED} (feeds and backups are available once all nodes are upgraded)"
-            ))),
-        }
+        Ok(())
     }
 
     /// Checks the keys and the strings that a restore or an import writes.
@@ -158,7 +138,7 @@ impl Checks<'_> {
             Ok(command) if !command.is_order() => {
                 Err(bad_request("only nodes can send this command to the meta group"))
             }
-            Ok(command) if command.feature_level() > 0 && !self.service.allows(command.feature_level()) => {
+            Ok(command) if !self.service.allows(command.feature_level()) => {
                 Err(bad_request(meta::Failed::Outdated.to_string()))
             }
             Ok(_) => Ok(()),

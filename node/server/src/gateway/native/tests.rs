@@ -24,8 +24,6 @@ struct TwoRanges {
     rows: Mutex<Rows>,
     /// The targets of all requests that were executed.
     targets: Mutex<Vec<Target>>,
-    /// Whether the cluster contains a node that is too old for transactions.
-    has_old_node: bool,
     /// If set, every request completes with this outcome instead of being executed.
     outcome: Mutex<Option<Outcome>>,
     /// The tickets of the requests that were left unanswered because `keep` is set.
@@ -87,10 +85,6 @@ impl Service for TwoRanges {
 
     fn layout(&self) -> u64 {
         1
-    }
-
-    fn allows(&self, level: u16) -> bool {
-        !self.has_old_node || level < kv::feature_level::TRANSACTION_LEVEL
     }
 }
 
@@ -411,25 +405,20 @@ fn scans_walk_from_range_to_range() {
 }
 
 #[test]
-fn a_batch_takes_any_keys_once_no_node_is_old() {
+fn a_batch_takes_any_keys() {
     let batch = |keys: [&'static [u8]; 2]| Request::Batch {
         operations: keys.map(|key| Operation::Put(Slice(key), Slice(b"v"))).into(),
     };
-    for (has_old_node, expected) in [(true, "Rejected(CrossRange)"), (false, "Done")] {
-        let gateway = Gateway::over(TwoRanges {
-            has_old_node,
-            ..TwoRanges::default()
-        });
-        assert_eq!(gateway.ask(batch([b"{t}a", b"{t}b"])), "Done");
-        assert_eq!(
-            *gateway.service.targets.lock().expect("sound"),
-            [Target::Key("{t}a".into())]
-        );
-        assert!(gateway.ask(get(b"{t}b")).starts_with("Value(Some"));
-        assert_eq!(gateway.ask(batch([b"a", b"z"])), expected);
-        assert_eq!(gateway.ask(get(b"z")).starts_with("Value(Some"), !has_old_node);
-        assert_eq!(gateway.ask(Request::Batch { operations: vec![] }), "Done");
-    }
+    let gateway = Gateway::new();
+    assert_eq!(gateway.ask(batch([b"{t}a", b"{t}b"])), "Done");
+    assert_eq!(
+        *gateway.service.targets.lock().expect("sound"),
+        [Target::Key("{t}a".into())]
+    );
+    assert!(gateway.ask(get(b"{t}b")).starts_with("Value(Some"));
+    assert_eq!(gateway.ask(batch([b"a", b"z"])), "Done");
+    assert!(gateway.ask(get(b"z")).starts_with("Value(Some"));
+    assert_eq!(gateway.ask(Request::Batch { operations: vec![] }), "Done");
 }
 
 #[test]

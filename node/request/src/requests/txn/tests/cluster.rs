@@ -79,7 +79,6 @@ fn start_node(id: u64, wires: &Arc<Mutex<Wires>>, start: Instant) -> Requests {
         worker_of: Arc::new(|_| 0),
         now: Arc::new(move || start + clock.lock().unwrap().elapsed),
     });
-    requests.set_level_check(Arc::new(|_| true));
     requests
 }
 

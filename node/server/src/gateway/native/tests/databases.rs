@@ -125,18 +125,14 @@ fn a_scan_returns_only_the_keys_of_its_database() {
 }
 
 #[test]
-fn a_database_cannot_be_reached_by_its_prefix_or_beyond_the_limit_or_beside_an_old_node() {
-    let service = TwoRanges {
-        has_old_node: true,
-        ..TwoRanges::default()
-    };
+fn a_database_cannot_be_reached_by_its_prefix_or_beyond_the_limit() {
+    let service = TwoRanges::default();
     let (gateway, stored) = (Gateway::with_key_limit(service, 16), database::key(1, b"k"));
     for (number, request, expected) in [
         (0, put(&stored), "reserved for databases"),
         (0, get(&stored), "reserved for databases"),
         (300, get(b"k"), "resp.databases, which is 300"),
         (65_537, get(b"k"), "there is no database 65537"),
-        (1, get(b"k"), UNSUPPORTED),
     ] {
         let response = gateway.ask_database(number, request);
         assert!(response.contains(expected), "{response}");

@@ -89,10 +89,7 @@ fn the_step_that_fails_is_named_and_nothing_is_written() {
 
 #[test]
 fn an_invalid_transaction_reaches_no_range() {
-    let gateway = Gateway::over(TwoRanges {
-        has_old_node: true,
-        ..TwoRanges::default()
-    });
+    let gateway = Gateway::new();
     let (new, long) = (Transaction::new, "12345678901234567");
     for (transaction, expected) in [
         (new(), "between 1 and 65536 steps"),
@@ -104,7 +101,6 @@ fn an_invalid_transaction_reaches_no_range() {
             new().put_with_ttl("k", "v", Duration::ZERO),
             "the time to live must be",
         ),
-        (new().get("k"), UNSUPPORTED),
     ] {
         let rejection = gateway.transact(None, &transaction).unwrap_err();
         assert!(rejection.contains(expected), "{rejection}");

@@ -1,11 +1,12 @@
-//! Builds a report for a node of an older version, which cannot report on itself, from the figures that it does offer.
+//! Builds a report for a node of 0.1.0 or 0.1.1, which cannot report on itself, from the figures that it does
+//! offer. An operator can thus check such a cluster with this command line before an upgrade.
 //!
 //! Such a leader samples its followers every five seconds, and only gives the largest number of entries that each node lacks. So a node that
 //! lags in one of its ranges counts as lagging in all of them.
 
-use crate::admin::inquiry::{RangeLoad, Responses};
-use crate::admin::stats::Stats;
 use flotilla_placement::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
+use flotilla_server::admin::inquiry::{Responses, Used};
+use flotilla_server::admin::stats::Stats;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The uptime in seconds after which a leader of an older version is sure to have sampled a restarted
@@ -15,15 +16,15 @@ const SAMPLED_SECONDS: u64 = 7;
 const TOGETHER_SECONDS: u64 = 2;
 
 /// A range that an older node leads.
-pub struct LegacyRange {
-    pub id: u64,
-    pub homes: BTreeSet<u64>,
-    pub learners: BTreeSet<u64>,
+pub(super) struct LegacyRange {
+    pub(super) id: u64,
+    pub(super) homes: BTreeSet<u64>,
+    pub(super) learners: BTreeSet<u64>,
 }
 
 /// Returns the report of `node`, without its links and its quarantined replicas. `stats` holds the statistics
 /// of all nodes that responded.
-pub fn report(
+pub(super) fn report(
     node: u64,
     led: Vec<LegacyRange>,
     stats: &BTreeMap<u64, Stats>,

@@ -1,0 +1,85 @@
+//! Keeps this version apart from nodes of 0.1.0 and 0.1.1, which would skip log entries that they cannot decode.
+//!
+//! Safety rests on `admission.rs`, which rejects their links. The checks here catch the operator's mistake
+//! earlier, while it is still free to undo: before a member converts its data, and before a new node joins.
+//! Both look only at nodes that are running, so a cluster that was stopped completely starts with this version.
+
+use crate::cluster::addresses::resolve;
+use crate::cluster::join::Joins;
+use flotilla_client::Tls;
+use flotilla_client::protocol::{NodeRow, Status};
+use flotilla_config::exit::{Code, Failure};
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// How long a start waits for a peer's version. Only the first start after an upgrade can wait.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The reason for rejecting a node of an old release. It follows the node's name. It must not contain
+/// `transport_quic::MUST_END`, because one node that was upgraded by mistake would then stop all others.
+pub(super) const REJECTION: &str = concat!(
+    "runs flotilla 0.1.0 or 0.1.1, which cannot run beside ",
+    env!("CARGO_PKG_VERSION"),
+    ". To upgrade it, stop all such nodes, and then start them with ",
+    env!("CARGO_PKG_VERSION"),
+    ", which converts their data (see docs/operating/upgrade.md)"
+);
+
+const HOW_TO_UPGRADE: &str = "upgrade all nodes to 0.1.2, one at a time, or stop all nodes before you \
+     start any with this version (see docs/operating/upgrade.md)";
+
+/// Returns the problem if `node` runs a `version` that is too old. The binaries of 0.1.0 and 0.1.1 both report
+/// the version 0.1.0.
+fn problem(node: u64, version: &str) -> Option<String> {
+    let own = env!("CARGO_PKG_VERSION");
+    (version == "0.1.0")
+        .then(|| format!("node {node} runs flotilla 0.1.0 or 0.1.1, which cannot run beside {own}"))
+}
+
+/// Checks the `members` of a cluster that this node is about to join. Returns the reason to wait if a live one
+/// runs an old release.
+pub(super) fn check_members(members: &[NodeRow]) -> Result<(), String> {
+    let mut live = members.iter().filter(|member| member.live);
+    match live.find_map(|member| problem(member.id, &member.version)) {
+        Some(problem) => Err(format!("{problem}: first {HOW_TO_UPGRADE}")),
+        None => Ok(()),
+    }
+}
+
+/// Asks the nodes at `addresses` for their versions.
+///
+/// # Errors
+///
+/// Fails if one of them responds in time, and runs an old release.
+pub(crate) async fn check_peers(addresses: Vec<String>, joins: &Joins) -> Result<(), Failure> {
+    let mut asked = JoinSet::new();
+    for address in addresses {
+        asked.spawn(tokio::time::timeout(
+            STATUS_TIMEOUT,
+            status(address, joins.tls().clone()),
+        ));
+    }
+    while let Some(response) = asked.join_next().await {
+        if let Ok(Ok(Some(status))) = response
+            && let Some(problem) = problem(status.node, &status.version)
+        {
+            let message = format!("{problem}: nothing was changed");
+            let hint =
+                format!("start this node with its previous release again. Then either {HOW_TO_UPGRADE}");
+            return Err(Failure::new(Code::Configuration, message).hint(hint));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the status of the node at `address`, or `None` if no member of a cluster responds there.
+async fn status(address: String, tls: Tls) -> Option<Status> {
+    for endpoint in resolve(&[address]).await.0 {
+        if !endpoint.is_closed().await
+            && let Ok(client) = endpoint.connect(&tls).await
+        {
+            return client.status().await.ok();
+        }
+    }
+    None
+}
