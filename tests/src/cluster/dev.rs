@@ -5,7 +5,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 
 /// A cluster in one process.
@@ -22,21 +21,10 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Starts the cluster in `folder`, and waits until it is ready. If it exits because a port is taken,
-    /// other ports are tried.
+    /// Starts the cluster in `folder`, and waits until it is ready.
     pub fn start(folder: &Path, more: &[&str]) -> Dev {
-        static STARTED: AtomicUsize = AtomicUsize::new(0);
-        let begin = std::process::id() as usize * 97 + STARTED.fetch_add(1, Ordering::Relaxed) * 1000;
-        let bases = (0..20).map(|turn| 12_000 + ((begin + turn * 50) % 19_000) as u16);
-        bases
-            .filter_map(|base| Dev::start_on(base, folder, more))
-            .next()
-            .expect("one of twenty sets of ports is free")
-    }
-
-    /// Tries to start the cluster. Nodes use every tenth port from `base` for QUIC, and the next port for
-    /// HTTP.
-    fn start_on(base: u16, folder: &Path, more: &[&str]) -> Option<Dev> {
+        // Nodes use every tenth port from `base` for QUIC, and the next port for HTTP.
+        let base = super::ports::free_block().start;
         let (http_port, resp_port) = (base + 1, base + 42);
         let (reader, writer) = io::pipe().expect("a pipe");
         let mut child = Command::new(flotilla())
@@ -60,19 +48,20 @@ impl Dev {
         let mut first_lines: Vec<String> = Vec::new();
         while first_lines.last().is_none_or(|line| line != "Ctrl-C stops.") {
             let Ok(line) = later_lines.recv() else {
-                let status = child.wait().expect("our own child");
-                assert_eq!(status.code(), Some(74), "dev ended before it was ready: {status}");
-                return None;
+                panic!(
+                    "dev ended before it was ready: {}",
+                    child.wait().expect("our own child")
+                );
             };
             first_lines.push(line);
         }
-        Some(Dev {
+        Dev {
             child,
             first_lines,
             later_lines,
             resp_port,
             http_port,
-        })
+        }
     }
 
     /// Stops the cluster with SIGTERM, and returns its exit status.

@@ -6,7 +6,6 @@ use flotilla_config::options::{DevOptions, Layers, resolve_shared};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,15 +63,21 @@ fn options(directory: &Path) -> DevOptions {
     }
 }
 
-/// Returns the first of `PORTS` consecutive free ports. Each call gets a different block, because tests run
-/// in parallel and release their ports while their nodes restart.
+/// Returns the first of `PORTS` consecutive free ports. Tests release their ports while their nodes restart, so
+/// this claims a block of 100 ports by listening on its first one, as `tests/src/cluster/ports.rs` does.
 fn free_base() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = 20_000 + (std::process::id() as u16 % 97) * 100;
-    std::iter::repeat_with(|| start + NEXT.fetch_add(1, Ordering::Relaxed) * PORTS)
-        .take(20)
-        .find(|base| (*base..base + PORTS).all(is_free))
-        .expect("50 free ports in a row")
+    let claim = |first: u16| {
+        let listener = TcpListener::bind(("127.0.0.1", first)).ok()?;
+        (first + 1..=first + PORTS)
+            .all(is_free)
+            .then_some((listener, first + 1))
+    };
+    let (listener, base) = (20_000..32_000)
+        .step_by(100)
+        .find_map(claim)
+        .expect("a free block of ports");
+    std::mem::forget(listener);
+    base
 }
 
 fn is_free(port: u16) -> bool {
