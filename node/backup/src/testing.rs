@@ -3,7 +3,6 @@
 use crate::format::{BackupId, Index, Manifest, Record, Scope, State};
 use crate::{Encryption, Identity, PartReader, PartWriter, Repository, Result, S3Options};
 use bytes::Bytes;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -32,13 +31,14 @@ impl Fixture {
         self.repository.locate(path).into()
     }
 
-    /// Creates a key pair, and encrypts further backups to it. Returns `None` if `age` is not installed.
-    pub(crate) async fn encrypt(&mut self, name: &str) -> Option<Identity> {
+    /// Creates a key pair, and encrypts further backups to it.
+    pub(crate) async fn encrypt(&mut self, name: &str) -> Identity {
         let file = self.directory.path().join(name);
-        if !is_installed("age-keygen") {
-            return None;
-        }
-        Command::new("age-keygen").arg("-o").arg(&file).output().unwrap();
+        Command::new("age-keygen")
+            .arg("-o")
+            .arg(&file)
+            .output()
+            .expect("age is installed");
         let recipient = Command::new("age-keygen")
             .arg("-y")
             .arg(&file)
@@ -48,7 +48,7 @@ impl Fixture {
         self.encryption = Encryption::new(&[String::from_utf8(recipient).unwrap()])
             .await
             .unwrap();
-        Some(Identity::new(&file).await.unwrap())
+        Identity::new(&file).await.unwrap()
     }
 
     /// Writes the files of a backup, and returns the manifest that would complete it.
@@ -144,14 +144,4 @@ pub(crate) fn string(database: u16, key: impl Into<Bytes>, value: impl Into<Byte
 /// Returns the path of the first part of a backup.
 pub(crate) fn first_part(manifest: &Manifest) -> String {
     manifest.id.path(&manifest.contents.parts[0].name)
-}
-
-/// Returns `true` if `program` can be run. Otherwise reports that the test was not run.
-pub(crate) fn is_installed(program: &str) -> bool {
-    let is_installed = Command::new(program).arg("--version").output().is_ok();
-    if !is_installed {
-        // The test harness does not capture direct writes to stderr.
-        writeln!(std::io::stderr(), "NOT RUN: {program} is not installed").unwrap();
-    }
-    is_installed
 }

@@ -47,18 +47,24 @@ pub struct Preload {
 }
 
 impl Preload {
-    /// Compiles the library. On an error, tests that need it must report that they were NOT RUN.
-    pub fn new() -> Result<Preload, String> {
+    /// Compiles the library with `cc`, which Rust needs as its linker too.
+    pub fn compile() -> Preload {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (source, library) = (dir.path().join("preload.c"), dir.path().join("preload.so"));
         std::fs::write(&source, include_str!("preload.c")).expect("a file");
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-U_FORTIFY_SOURCE", "-o"]);
-        match compiler.arg(&library).arg(&source).output() {
-            Ok(made) if made.status.success() => Ok(Preload { dir, library }),
-            Ok(made) => Err(format!("cc: {}", String::from_utf8_lossy(&made.stderr))),
-            Err(error) => Err(format!("no C compiler: {error}")),
-        }
+        let made = compiler
+            .arg(&library)
+            .arg(&source)
+            .output()
+            .expect("cc is installed");
+        assert!(
+            made.status.success(),
+            "cc: {}",
+            String::from_utf8_lossy(&made.stderr)
+        );
+        Preload { dir, library }
     }
 
     /// Makes the node load the fault-injection library from its next start on. No fault is enabled at first.

@@ -253,16 +253,12 @@ pub fn run(plan: Plan) -> Report {
 
 /// Starts the cluster, with the proxies and the preloaded library that faults need.
 fn start(plan: Plan) -> Nemesis {
-    let preload = Preload::new();
-    if let Err(why) = &preload {
-        println!("NOT RUN: wrong clocks and failing calls ({why})");
-    }
-    let (preload, gates) = (preload.ok(), Gates::default());
+    let (preload, gates) = (Preload::compile(), Gates::default());
     let prepare = |node: &mut Node| {
         node.add_flags(&tuning::ALWAYS);
         gates.equip(node, plan.seed);
         tuning::tune(node, plan.seed, 0);
-        preload.iter().for_each(|preload| preload.equip(node));
+        preload.equip(node);
     };
     let (mut cluster, links) = Cluster::start_behind_links(NODES, RANGES, prepare, plan.seed);
     cluster.dir.disable_cleanup(true);

@@ -233,8 +233,8 @@ impl Kind {
 pub(super) struct Nemesis {
     pub(super) cluster: Cluster,
     network: Network,
-    preload: Option<Preload>,
-    full: Option<machine::DescriptorShortage>,
+    preload: Preload,
+    full: Option<machine::Full>,
     guests: Vec<TcpStream>,
     rng: Rng,
     plan: Plan,
@@ -282,7 +282,7 @@ impl Nemesis {
     pub(super) fn new(
         cluster: Cluster,
         (links, gates): (Links, Gates),
-        preload: Option<Preload>,
+        preload: Preload,
         plan: Plan,
     ) -> Nemesis {
         let rng = Rng::new(plan.seed).fork("nemesis");
@@ -309,7 +309,6 @@ impl Nemesis {
     /// Returns the kinds of fault in the plan that this machine supports. Each is injected at least once.
     pub(super) fn kinds(&self) -> Vec<Kind> {
         let mut kinds = self.plan.kinds();
-        kinds.retain(|kind| self.preload.is_some() || !kind.is_preloaded());
         kinds
     }
 

@@ -123,9 +123,7 @@ fn assert_failed(output: std::io::Result<Output>, code: i32, phrases: &[&str]) {
 #[test]
 fn backups_in_s3_survive_wrong_settings_damage_and_kills() {
     let cluster = Cluster::start(1, 2, &LARGE_VALUES);
-    let Some(server) = Seaweed::start(cluster.dir.path()) else {
-        return;
-    };
+    let server = Seaweed::start(cluster.dir.path());
     let mut scene = Scene { cluster, server };
     a_backup_restores_the_same_keys(&scene);
     wrong_settings_are_explained(&scene);

@@ -118,16 +118,13 @@ fn a_backup_under_writes_holds_one_moment_of_all_databases() {
 #[test]
 fn shares_make_one_encrypted_backup_or_none() {
     let site = site_with_many_ranges();
-    let recipient = recipient(&site);
-    let encryption = recipient
-        .as_ref()
-        .map_or(String::new(), |key| format!("--recipient {key}"));
+    let encryption = format!("--recipient {}", recipient(&site));
     let share = |more: &str| site.spawn(&format!("backup create shared {encryption} --share {more}"));
     let shares = ["3/3", "1/3", "2/3"]
         .map(share)
         .map(|process| process.wait().created());
     assert!(shares.iter().all(|id| *id == shares[0]));
-    site.assert_current(&site.read("shared", &shares[0], recipient.as_ref().map(|_| "identity")));
+    site.assert_current(&site.read("shared", &shares[0], Some("identity")));
     let files = site.files("shared");
     for number in 1..=3 {
         assert!(
@@ -142,9 +139,7 @@ fn shares_make_one_encrypted_backup_or_none() {
         "{files:?}"
     );
 
-    if recipient.is_some() {
-        assert_fails(&site.run("backup create shared"), 4, "are encrypted");
-    }
+    assert_fails(&site.run("backup create shared"), 4, "are encrypted");
     assert_fails(
         &share("2/2 --share-wait 100ms").wait(),
         1,
@@ -223,16 +218,14 @@ fn a_share_that_is_restarted_as_the_backup_completes_keeps_its_files() {
 }
 
 /// Writes the file `identity`, and returns its public key.
-fn recipient(site: &Site) -> Option<String> {
-    let Ok(output) = Command::new("age-keygen").output() else {
-        println!("NOT RUN: the encryption of shares, because `age` is not installed");
-        return None;
-    };
+fn recipient(site: &Site) -> String {
+    let output = Command::new("age-keygen").output().expect("age is installed");
     std::fs::write(site.path("identity"), &output.stdout).expect("the file is written");
     let text = String::from_utf8(output.stdout).expect("UTF-8");
     text.split_whitespace()
         .find(|word| word.starts_with("age1"))
-        .map(str::to_owned)
+        .expect("age-keygen prints the public key")
+        .to_owned()
 }
 
 #[test]

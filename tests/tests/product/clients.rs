@@ -34,10 +34,10 @@ pub(crate) fn works(program: &str, arguments: &[&str], ports: &[String]) {
 
 #[test]
 fn clients_of_other_languages_work_on_a_cluster() {
-    if !packages().exists() {
-        println!("NOT RUN: the clients are not installed: tests/run does that (npm, php-redis)");
-        return;
-    }
+    assert!(
+        packages().exists(),
+        "the clients are not installed; run tests/run once"
+    );
     let cluster = Cluster::start(3, 16, &[]);
     let ports: Vec<String> = cluster
         .nodes

@@ -7,15 +7,14 @@ use std::time::{Duration, Instant, SystemTime};
 /// One hour in milliseconds.
 const HOUR: i64 = 3_600_000;
 
-/// Starts a cluster whose clocks are `ahead` milliseconds ahead. Returns `None` if this machine cannot build
-/// the library.
-fn start(count: usize, ranges: usize, ahead: i64) -> Option<(Cluster, Preload)> {
-    let clocks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
+/// Starts a cluster whose clocks are `ahead` milliseconds ahead.
+fn start(count: usize, ranges: usize, ahead: i64) -> (Cluster, Preload) {
+    let clocks = Preload::compile();
     let cluster = Cluster::start_prepared(count, ranges, |node| {
         clocks.equip(node);
         clocks.set(node, InjectedFault::Clock, ahead);
     });
-    Some((cluster, clocks))
+    (cluster, clocks)
 }
 
 fn connect(node: &Node) -> redis::Connection {
@@ -33,11 +32,9 @@ fn ask<T: redis::FromRedisValue>(connection: &mut redis::Connection, line: &str)
 }
 
 #[test]
-fn keys_keep_their_time_to_live_while_the_clock_is_set_forward_and_back() {
-    let Some((cluster, clocks)) = start(1, 1, HOUR) else {
-        return;
-    };
-    let set = |ahead| clocks.set(&cluster.nodes[0], InjectedFault::Clock, ahead);
+fn keys_live_as_long_as_they_were_told_while_the_clock_is_set_forward_and_back() {
+    let (cluster, clocks) = start(1, 1, HOUR);
+    let set = |ahead| clocks.set(&cluster.nodes[0], Wrong::Clock, ahead);
     let mut redis = connect(&cluster.nodes[0]);
     let () = ask(&mut redis, "SET before first EX 100");
     set(0);
@@ -61,10 +58,8 @@ fn keys_keep_their_time_to_live_while_the_clock_is_set_forward_and_back() {
 
 #[test]
 fn no_range_stays_ahead_when_all_clocks_were_so_for_a_moment() {
-    let Some((cluster, clocks)) = start(3, 1, 0) else {
-        return;
-    };
-    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, InjectedFault::Clock, ahead));
+    let (cluster, clocks) = start(3, 1, 0);
+    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, Wrong::Clock, ahead));
     let mut redis = connect(&cluster.nodes[0]);
     for ahead in [0, HOUR] {
         set(ahead);
@@ -108,9 +103,7 @@ fn time_to_live_passes_while_the_cluster_is_down() {
 fn a_node_with_a_wrong_clock_reports_it_and_transfers_its_leadership() {
     const LEADS: &str = "flotilla_raft_groups{role=\"leader\"}";
     const WRONG: &str = "flotilla_clock_wrong";
-    let Some((cluster, clocks)) = start(3, 3, 0) else {
-        return;
-    };
+    let (cluster, clocks) = start(3, 3, 0);
     let mut redis = connect(&cluster.nodes[1]);
     let keys: Vec<String> = (0..20).map(|key| format!("key{key}")).collect();
     let begun = Instant::now();
@@ -163,9 +156,7 @@ fn assert_dates_are_right(redis: &mut redis::Connection) {
 /// For each clock error in `errors`, restarts all `count` nodes at once. The wall clocks of the first `wrong`
 /// nodes are ahead by that many milliseconds.
 fn restart_with_wrong_clocks(count: usize, wrong: usize, errors: &[i64]) {
-    let Some((mut cluster, clocks)) = start(count, KEYS.len(), 0) else {
-        return;
-    };
+    let (mut cluster, clocks) = start(count, KEYS.len(), 0);
     let (mut redis, written) = (connect(&cluster.nodes[0]), Instant::now());
     for key in KEYS {
         let () = ask(&mut redis, &format!("SET {key}lock value EX 1000"));
@@ -208,9 +199,7 @@ fn long_run_late_clocks_and_two_wrong_clocks_at_a_full_restart_move_no_range() {
 fn a_repair_sets_the_clocks_of_ranges_back_and_keys_keep_their_time_to_live() {
     /// The number of expiring keys in one range. It is more than one step of a clock repair can process.
     const LOCKS: usize = 5000;
-    let Some((mut cluster, clocks)) = start(3, KEYS.len(), 48 * HOUR) else {
-        return;
-    };
+    let (mut cluster, clocks) = start(3, KEYS.len(), 48 * HOUR);
     let (mut redis, written) = (connect(&cluster.nodes[0]), Instant::now());
     let mut writes = redis::pipe();
     let locks = (0..LOCKS).map(|number| format!("1lock{number:04}"));

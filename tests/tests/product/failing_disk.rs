@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 const RANGES: usize = 8;
 
-/// Starts a cluster with the preloaded library. Returns `None` if this machine cannot build it.
-fn start(count: usize) -> Option<(Cluster, Preload)> {
-    let disks = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")).ok()?;
+/// Starts a cluster with the preloaded library.
+fn start(count: usize) -> (Cluster, Preload) {
+    let disks = Preload::compile();
     let cluster = Cluster::start_prepared(count, RANGES, |node| {
         disks.equip(node);
         node.add_flags(&["--storage-memtable-bytes", "1MiB"]);
     });
-    Some((cluster, disks))
+    (cluster, disks)
 }
 
 fn connect(node: &Node) -> redis::Connection {
@@ -61,8 +61,8 @@ impl Writer {
 }
 
 #[test]
-fn a_node_whose_checkpoints_hang_transfers_its_leadership_and_logs_why() {
-    let Some((cluster, disks)) = start(3) else { return };
+fn a_node_whose_checkpoints_hang_lets_others_lead_and_says_why() {
+    let (cluster, disks) = start(3);
     let node = &cluster.nodes[0];
     let leads = || node.metric("flotilla_raft_groups{role=\"leader\"}");
     wait_until("it leads some ranges", || leads() >= 2.0);
@@ -91,9 +91,7 @@ fn a_node_whose_checkpoints_hang_transfers_its_leadership_and_logs_why() {
 
 #[test]
 fn a_sync_that_fails_ends_the_node_and_loses_nothing() {
-    let Some((mut cluster, disks)) = start(1) else {
-        return;
-    };
+    let (mut cluster, disks) = start(1);
     let node = &mut cluster.nodes[0];
     let mut writer = Writer::new(node);
     assert!(writer.round());

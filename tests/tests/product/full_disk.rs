@@ -5,9 +5,8 @@
 //! same or exits with code 70. No acknowledged write is lost, even with kill -9, and the node resumes once
 //! there is space.
 //!
-//! Each disk is a tmpfs in the test's own mount namespace, which needs no privileges on most systems. If that
-//! is unavailable, the test prints NOT RUN. `store-redb/src/tests/space.rs` checks the same rules on a
-//! simulated disk.
+//! Each disk is a tmpfs in the test's own mount namespace, which needs no privileges on most systems.
+//! `store-redb/src/tests/space.rs` checks the same rules on a simulated disk.
 
 use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
@@ -85,11 +84,10 @@ fn may_mount(test: &str) -> bool {
         let tried = tried.args(["mount", "-t", "tmpfs", "tmpfs"]).arg(probe.path());
         tried.output().is_ok_and(|tried| tried.status.success())
     };
-    let Some(way) = WAYS.iter().find(is_open) else {
-        // Bypass the print macros, whose output is shown only when a test fails.
-        let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: no tmpfs can be mounted here");
-        return false;
-    };
+    let way = WAYS
+        .iter()
+        .find(is_open)
+        .expect("this machine permits a tmpfs in a mount namespace");
     let inside = unshare(way)
         .arg(std::env::current_exe().expect("a test has a path"))
         .args(["--exact", &format!("full_disk::{test}"), "--nocapture"])

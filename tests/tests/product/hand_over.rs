@@ -70,9 +70,7 @@ fn cluster_with_a_stalled_follower(disks: &Preload) -> Cluster {
 
 #[test]
 fn leadership_goes_to_a_replica_only_after_it_has_applied_its_log() {
-    let Ok(disks) = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")) else {
-        return;
-    };
+    let disks = Preload::compile();
     let cluster = cluster_with_a_stalled_follower(&disks);
     wait_until("the transfer fails", || {
         let output = transfer(&cluster);
@@ -95,9 +93,7 @@ fn a_drain_prefers_a_replica_that_has_applied_its_log() {
     // A drain also chooses node 1 if the other follower needs more than 300 ms to respond, which can happen
     // on a busy machine. The test therefore has three attempts.
     for _ in 0..3 {
-        let Ok(disks) = Preload::new().map_err(|why| eprintln!("NOT RUN: {why}")) else {
-            return;
-        };
+        let disks = Preload::compile();
         let cluster = cluster_with_a_stalled_follower(&disks);
         let drained = leader(&cluster).expect("the range has just accepted a write");
         let mut successor = None;

@@ -38,9 +38,7 @@ const ACKNOWLEDGED_MIN: usize = 20;
 #[test]
 fn workers_do_each_job_once() {
     const JOBS: usize = 24;
-    let Some(cluster) = start(layouts::start) else {
-        return;
-    };
+    let cluster = start(layouts::start);
     let mut queues = SCRIPTS.map(|script| Queue::new(script, &cluster, &[]));
     for queue in &mut queues {
         queue.start_worker(&cluster.nodes[0]);
@@ -81,9 +79,7 @@ fn long_run_acknowledged_jobs_are_done_during_a_minute_of_faults() {
 fn run_jobs_under_faults(kills_min: usize, duration: Duration) {
     // The workers of Celery and RQ also write strings, and exit if such a write fails with UNKNOWN.
     const EXACTLY_ONCE: &str = "--resp-exactly-once=true";
-    let Some(mut cluster) = start(|borders| start_with(borders, &[EXACTLY_ONCE])) else {
-        return;
-    };
+    let mut cluster = start(|borders| start_with(borders, &[EXACTLY_ONCE]));
     let mut queues = SCRIPTS.map(|script| Queue::new(script, &cluster, &["--faults"]));
     for (queue, (worker, producer)) in queues.iter_mut().zip([(0, 1), (0, 2), (1, 2)]) {
         queue.start_worker(&cluster.nodes[worker]);
@@ -146,19 +142,19 @@ fn python() -> PathBuf {
     packages().with_file_name("python/bin/python")
 }
 
-/// Starts three nodes by calling `launch` with the borders. Returns `None` if the libraries are not installed.
-fn start(launch: fn(&[String]) -> Cluster) -> Option<Cluster> {
-    if !python().exists() || !packages().join("bullmq").exists() {
-        println!("NOT RUN: Celery, RQ and BullMQ are not installed: tests/run does that");
-        return None;
-    }
+/// Starts three nodes by calling `launch` with the borders.
+fn start(launch: fn(&[String]) -> Cluster) -> Cluster {
+    assert!(
+        python().exists() && packages().join("bullmq").exists(),
+        "Celery, RQ and BullMQ are not installed; run tests/run once"
+    );
     let cluster = launch(&BORDERS.map(|border| hex(border.as_bytes())));
     for node in &cluster.nodes {
         wait_until("the node knows that all nodes support collections", || {
             query(node, &["SREM", "none", "none"])
         });
     }
-    Some(cluster)
+    cluster
 }
 
 /// The processes of one library. Dropping it kills them, and prints their output if the test has failed.

@@ -127,9 +127,10 @@ fn init_founds_no_cluster_while_the_resolver_cannot_be_reached() {
     .expect("a file");
     let mount = format!("mount --bind {} /etc/resolv.conf", resolver.display());
     let tried = Command::new("unshare").args(["-rm", "sh", "-c", &mount]).output();
-    if !tried.is_ok_and(|output| output.status.success()) {
-        return eprintln!("NOT RUN: a process cannot have a resolver of its own");
-    }
+    assert!(
+        tried.is_ok_and(|output| output.status.success()),
+        "a process cannot have a resolver of its own, because `unshare -rm` is not permitted"
+    );
     let node = &mut cluster.nodes[0];
     node.add_flags(&["--join", "second.test:7000,third.test:7000"]);
     node.limit(&format!(
@@ -156,9 +157,10 @@ fn a_node_tries_every_address_of_a_name_and_resolves_it_again() {
     std::fs::write(&hosts, "127.0.0.1 store\n").expect("a hosts file");
     let mount = format!("mount --bind {} /etc/hosts", hosts.display());
     let tried = Command::new("unshare").args(["-rm", "sh", "-c", &mount]).output();
-    if !tried.is_ok_and(|output| output.status.success()) {
-        return eprintln!("NOT RUN: a process cannot have a hosts file of its own");
-    }
+    assert!(
+        tried.is_ok_and(|output| output.status.success()),
+        "a process cannot have a hosts file of its own, because `unshare -rm` is not permitted"
+    );
     let [founder, joiner] = &mut cluster.nodes[..] else {
         unreachable!("two nodes")
     };

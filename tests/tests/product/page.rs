@@ -36,10 +36,10 @@ fn script(scene: &str, cluster: &Cluster) -> Command {
 }
 
 fn play(scene: &str, nodes: usize, ranges: usize) {
-    if !packages().join("playwright-core").exists() {
-        println!("NOT RUN: playwright-core is not installed: tests/run does that (npm, chromium)");
-        return;
-    }
+    assert!(
+        packages().join("playwright-core").exists(),
+        "playwright-core is not installed; run tests/run once"
+    );
     let mut cluster = Cluster::start(nodes, ranges, &OPTIONS);
     let errors = cluster.dir.path().join("page.log");
     let mut process = script(scene, &cluster)

@@ -126,10 +126,10 @@ const FOREIGN: &str = "--tls --cacert ca.crt --cert other/client.crt --key other
 
 #[test]
 fn clients_of_other_languages_work_over_tls() {
-    if !packages().exists() {
-        println!("NOT RUN: the clients are not installed: tests/run does that (npm, php-redis)");
-        return;
-    }
+    assert!(
+        packages().exists(),
+        "the clients are not installed; run tests/run once"
+    );
     let server = Server::start(&["--resp-tls-clients=required", "--resp-password=secret"]).init();
     assert!(
         server.ping(OWN).contains("NOAUTH"),

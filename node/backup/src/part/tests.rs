@@ -77,9 +77,7 @@ async fn damage_in_a_large_part_yields_no_wrong_record(fixture: &Fixture, identi
 async fn damage_yields_no_wrong_record() {
     let mut fixture = Fixture::new();
     damage_in_a_large_part_yields_no_wrong_record(&fixture, None).await;
-    let Some(identity) = fixture.encrypt("key").await else {
-        return;
-    };
+    let identity = fixture.encrypt("key").await;
     damage_in_a_large_part_yields_no_wrong_record(&fixture, Some(&identity)).await;
 }
 
@@ -127,9 +125,7 @@ async fn a_record_of_an_unknown_kind_is_never_skipped() {
 #[tokio::test]
 async fn wrong_keys_are_errors_of_configuration() {
     let mut fixture = Fixture::new();
-    let Some(other) = fixture.encrypt("other").await else {
-        return;
-    };
+    let other = fixture.encrypt("other").await;
     fixture.encrypt("own").await;
     let manifest = fixture.add(1, None).await;
     let errors = [
@@ -158,9 +154,7 @@ async fn wrong_keys_are_errors_of_configuration() {
 #[tokio::test]
 async fn the_age_and_zstd_programs_read_a_part() {
     let mut fixture = Fixture::new();
-    if fixture.encrypt("key").await.is_none() || !crate::testing::is_installed("zstd") {
-        return;
-    }
+    fixture.encrypt("key").await;
     let records = incompressible(7);
     let path = first_part(&fixture.add_with(1, None, &records).await);
     let mut pipeline = Command::new("sh");

@@ -53,9 +53,7 @@ async fn a_flipped_bit_in_any_file_is_named() {
 async fn a_flipped_bit_in_an_encrypted_file_is_named_with_or_without_the_key() {
     for has_key in [false, true] {
         let mut fixture = Fixture::new();
-        let Some(identity) = fixture.encrypt("key").await else {
-            return;
-        };
+        let identity = fixture.encrypt("key").await;
         flip_bits(&fixture, has_key.then_some(&identity), 997).await;
     }
 }

@@ -57,8 +57,7 @@ impl Nemesis {
             matches!(written, Some(Ok(())))
         });
         self.kill(harm, harm.nodes.len());
-        let preload = self.preload.as_ref().expect("else this fault does not come");
-        preload.set(
+        self.preload.set(
             &self.cluster.nodes[wrong],
             InjectedFault::Clock,
             self.rng.pick(&STEPS_AT_START),
@@ -115,12 +114,9 @@ impl Nemesis {
     pub(super) fn put_right(&mut self) {
         self.guests.clear();
         for node in &self.cluster.nodes {
-            let preload = self.preload.iter();
-            preload.for_each(|preload| {
-                InjectedFault::ALL
-                    .into_iter()
-                    .for_each(|wrong| preload.set(node, wrong, 0))
-            });
+            for wrong in Wrong::ALL {
+                self.preload.set(node, wrong, 0);
+            }
         }
         if let Some(full) = self.full.take() {
             // The process may have exited, which is reported elsewhere.
@@ -131,18 +127,16 @@ impl Nemesis {
     /// Returns the number of calls on all nodes that failed or returned a wrong time.
     pub(super) fn affected_calls(&self) -> u64 {
         let nodes = self.cluster.nodes.iter();
-        let met = nodes.flat_map(|node| {
-            InjectedFault::ALL.map(|wrong| self.preload.as_ref().map(|all| all.met(node, wrong)))
-        });
-        met.flatten().sum()
+        nodes
+            .flat_map(|node| Wrong::ALL.map(|wrong| self.preload.met(node, wrong)))
+            .sum()
     }
 
     /// Enables a fault on one node, or equally on all.
     fn make_wrong(&mut self, harm: &ActiveFault, wrong: InjectedFault, how: i64) {
         let count = if self.rng.chance(300) { harm.nodes.len() } else { 1 };
         for &at in &harm.nodes[..count] {
-            let preload = self.preload.as_ref().expect("else this fault does not come");
-            preload.set(&self.cluster.nodes[at], wrong, how);
+            self.preload.set(&self.cluster.nodes[at], wrong, how);
         }
     }
 }

@@ -152,7 +152,7 @@ impl Nemesis {
         let ports = [old.quic_port, old.http_port, old.resp_port];
         let told = ["--join", &others.join(","), "--advertise", &self.network.gate(at)];
         let mut node = Node::alone(id, ports, dir, &[&told[..], &ALWAYS].concat());
-        self.preload.iter().for_each(|preload| preload.equip(&mut node));
+        self.preload.equip(&mut node);
         self.cluster.nodes[at] = node;
         self.network.joins(at);
         self.starts[at] = 0;

@@ -2,7 +2,6 @@
 
 use flotilla_tests::cluster::{free_ports, wait_until};
 use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -31,15 +30,12 @@ pub(super) struct Seaweed {
 }
 
 impl Seaweed {
-    /// Starts a server with the certificate of node 1 in `certificates`. Returns `None` if it is not installed.
-    pub(super) fn start(certificates: &Path) -> Option<Seaweed> {
-        if Command::new("weed").arg("version").output().is_err() {
-            let _ = writeln!(
-                std::io::stderr(),
-                "NOT RUN: backups in S3: SeaweedFS (weed) is not installed"
-            );
-            return None;
-        }
+    /// Starts a server with the certificate of node 1 in `certificates`.
+    pub(super) fn start(certificates: &Path) -> Seaweed {
+        assert!(
+            Command::new("weed").arg("version").output().is_ok(),
+            "`weed`, the program of SeaweedFS, is not on the PATH; see CONTRIBUTING.md"
+        );
         let (dir, ports) = (
             tempfile::tempdir().expect("a temporary directory"),
             free_ports(3).into_flattened(),
@@ -63,7 +59,7 @@ impl Seaweed {
             server.request("", &["--request", "PUT"]).is_some()
         });
         wait_until("a volume accepts writes", || server.try_put("ready", b"ready"));
-        Some(server)
+        server
     }
 
     /// Starts the killed server again, and waits until it serves its data.

@@ -29,11 +29,10 @@ pub(super) fn may_mount(test: &str) -> bool {
             .arg(probe.path());
         tried.output().is_ok_and(|tried| tried.status.success())
     };
-    let Some(way) = WAYS.into_iter().find(is_open) else {
-        // Bypass the print macros, whose output is shown only when a test fails.
-        let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: no tmpfs can be mounted here");
-        return false;
-    };
+    let way = WAYS
+        .into_iter()
+        .find(is_open)
+        .expect("this machine permits a tmpfs in a mount namespace");
     let inside = Command::new("unshare")
         .args(way)
         .arg(std::env::current_exe().expect("a test has a path"))

@@ -29,10 +29,7 @@ fn boards_and_alerts_show_the_faults_of_a_real_cluster() {
     if !may_mount("dashboards::reality::boards_and_alerts_show_the_faults_of_a_real_cluster") {
         return;
     }
-    let (preload, disks) = (
-        Preload::new().expect("Rust links with cc"),
-        RefCell::new(Vec::new()),
-    );
+    let (preload, disks) = (Preload::compile(), RefCell::new(Vec::new()));
     let prepare = |node: &mut Node| {
         node.add_flags(&OPTIONS);
         preload.equip(node);

@@ -104,10 +104,7 @@ fn users_move_from_redis_to_a_cluster_and_on_to_another() {
 
 #[test]
 fn an_encrypted_backup_brings_the_users_to_a_new_cluster() {
-    let Ok(identity) = Command::new("age-keygen").output() else {
-        println!("NOT RUN: users in backups, because `age` is not installed");
-        return;
-    };
+    let identity = Command::new("age-keygen").output().expect("age is installed");
     let (old, new, identity) = (start(1), start(1), text(&identity.stdout));
     let (from, to) = (Cli::new(&old, 0), Cli::new(&new, 0));
     let recipient = identity
