@@ -1,7 +1,7 @@
 //! Tests which backups and leftovers a prune deletes.
 
 use super::*;
-use crate::create::Stop;
+use crate::Stop;
 use crate::lock::Lock;
 use crate::testing::{Fixture, first_part, string};
 use std::time::{Duration, SystemTime};
