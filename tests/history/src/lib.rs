@@ -26,7 +26,8 @@ mod durability;
 mod explain;
 mod model;
 mod operation;
-pub mod random;
+#[cfg(test)]
+mod random;
 pub mod rng;
 mod search;
 pub mod serializable;

@@ -1,4 +1,4 @@
-//! Generates histories that are linearizable by construction, to test and benchmark the checker.
+//! Generates histories that are linearizable by construction, to test the checker.
 //!
 //! Each operation takes effect at one instant between its call and its answer, on one value and one version
 //! counter. The generator does not use the checker's model.
@@ -8,28 +8,24 @@ use crate::rng::Rng;
 
 /// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub(super) struct Shape {
     /// The number of keys. Each has its own clients.
-    pub keys: u64,
+    pub(super) keys: u64,
     /// The number of clients per key. Each has one operation in flight, unless it pipelines.
-    pub clients: u32,
+    pub(super) clients: u32,
     /// The number of operations per client.
-    pub operations: u32,
+    pub(super) operations: u32,
     /// Whether to generate only gets and puts of unique values.
-    pub only_registers: bool,
+    pub(super) only_registers: bool,
     /// The share of operations, in permille, that are never answered.
-    pub unknown: u64,
+    pub(super) unknown: u64,
     /// The share of gets, in permille, whose answer includes a version.
-    pub versions: u64,
+    pub(super) versions: u64,
     /// The share of operations, in permille, that do not wait for the previous answer.
-    pub pipelined: u64,
+    pub(super) pipelined: u64,
 }
 
-/// Generates the history of this shape for `seed`.
-pub fn history(seed: u64, shape: &Shape) -> Vec<Operation> {
-    drawn(&mut Rng::new(seed), shape)
-}
-
+/// Generates a history of this shape.
 pub(super) fn drawn(rng: &mut Rng, shape: &Shape) -> Vec<Operation> {
     (0..shape.keys).flat_map(|key| of_key(rng, shape, key)).collect()
 }
