@@ -6,11 +6,13 @@
 //! - [`apply`] is the state machine to which the workers apply committed entries.
 //! - [`range_ops`] defines the log entries for splits, merges and audits.
 //! - [`range_clock`] is the clock by which the keys of a range expire.
+//! - [`call_kind`] lists the kinds of calls between nodes.
 //! - [`time`] reads the wall clock, and paces periodic tasks.
 //!
 //! This crate opens no port and reads no option. `flotilla-server` connects it to the gateways.
 
 pub mod apply;
+pub mod call_kind;
 pub mod range_clock;
 pub mod range_ops;
 pub mod requests;

@@ -45,6 +45,7 @@
 
 use super::fence::{Era, Fence, Tenure};
 use super::limits::{HEAD, RELAYS_MAX, SLICE_BYTES_MIN};
+use crate::call_kind::CallKind;
 use crate::view::MOVED_RANGES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flotilla_kv::txn::protocol::Attempt;
@@ -52,7 +53,7 @@ use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::Kind;
 use multiraft::{GroupId, NodeId, Outcome, Refusal, Term};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = CallKind::Forward.tag();
 /// The kind byte of a request for the next chunk of a long answer.
 const MORE: u8 = 2;
 /// The kind byte of a write with a fence.

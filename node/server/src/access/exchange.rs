@@ -6,16 +6,14 @@
 use super::LocalTable;
 use bytes::Bytes;
 use flotilla_access::Table;
+use flotilla_request::call_kind::CallKind;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use transport_quic::Transport;
 
-/// The first byte of the call and of its response. The rest is a [`Message`] in JSON.
-pub(crate) const EXCHANGE: u8 = 7;
-
-/// The contents of both the call and its response.
+/// The contents of both the call and its response. They are encoded as JSON, after the tag of the call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Message {
@@ -38,13 +36,13 @@ pub(super) enum ExchangeResult {
 
 impl Message {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut bytes = vec![EXCHANGE];
+        let mut bytes = vec![CallKind::UserTable.tag()];
         serde_json::to_writer(&mut bytes, self).expect("plain data always has a JSON form");
         bytes.into()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
-        serde_json::from_slice(bytes.strip_prefix(&[EXCHANGE])?).ok()
+        serde_json::from_slice(bytes.strip_prefix(&[CallKind::UserTable.tag()])?).ok()
     }
 }
 

@@ -8,6 +8,7 @@ use super::Overview;
 use crate::cluster::ANSWER_TIMEOUT;
 use bytes::Bytes;
 use flotilla_access::{Right, protocol};
+use flotilla_request::call_kind::CallKind;
 use flotilla_telemetry::log;
 use multiraft::{GroupId, NodeId};
 use serde::de::DeserializeOwned;
@@ -19,9 +20,6 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use transport_quic::CallError;
 
-/// The first byte of an admin query between nodes, and of its response. A node that does not know the query
-/// responds with no bytes.
-pub(crate) const INQUIRY: u8 = 5;
 /// The request rate per second below which a range counts as idle. A threshold is needed because rates decay
 /// but never reach 0.
 pub(super) const IDLE: f64 = 0.01;
@@ -240,14 +238,14 @@ impl Overview {
 }
 
 fn encode(said: &impl Serialize) -> Bytes {
-    let mut bytes = vec![INQUIRY];
+    let mut bytes = vec![CallKind::Inquiry.tag()];
     serde_json::to_writer(&mut bytes, said).expect("plain data always has a JSON form");
     bytes.into()
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Silence> {
     let said = bytes
-        .strip_prefix(&[INQUIRY])
+        .strip_prefix(&[CallKind::Inquiry.tag()])
         .and_then(|said| serde_json::from_slice(said).ok());
     said.ok_or(Silence::NotUnderstood)
 }

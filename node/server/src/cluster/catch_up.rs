@@ -13,6 +13,7 @@
 
 use super::ANSWER_TIMEOUT;
 use bytes::Bytes;
+use flotilla_request::call_kind::CallKind;
 use multiraft::host::{Metrics, Rafts};
 use multiraft::{GroupId, Index, NodeId};
 use std::time::Duration;
@@ -20,10 +21,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use transport_quic::{CallError, Transport};
 
-/// The first byte of the request and of its response.
-const TAG: u8 = 8;
-const APPLIED: [u8; 2] = [TAG, 1];
-const BEHIND: [u8; 2] = [TAG, 0];
+const APPLIED: [u8; 2] = [CallKind::CatchUp.tag(), 1];
+const BEHIND: [u8; 2] = [CallKind::CatchUp.tag(), 0];
 
 /// The time for which a node waits for its replica before it responds. A follower of a busy range is always a
 /// little behind its leader, so it counts as caught up if it applies the entry within this time.
@@ -39,12 +38,14 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) fn encode(self) -> Vec<u8> {
         let numbers = [self.group.0, self.index.0].map(u64::to_le_bytes);
-        [&[TAG], numbers.as_flattened()].concat()
+        [&[CallKind::CatchUp.tag()], numbers.as_flattened()].concat()
     }
 
     /// Returns `None` if `call` is not such a request.
     pub(crate) fn decode(call: &[u8]) -> Option<Request> {
-        let (group, index) = call.strip_prefix(&[TAG])?.split_first_chunk()?;
+        let (group, index) = call
+            .strip_prefix(&[CallKind::CatchUp.tag()])?
+            .split_first_chunk()?;
         Some(Request {
             group: GroupId(u64::from_le_bytes(*group)),
             index: Index(u64::from_le_bytes(index.try_into().ok()?)),

@@ -6,6 +6,7 @@
 use super::{ANSWER_TIMEOUT, live_peers};
 use bytes::Bytes;
 use flotilla_meta::NodeList;
+use flotilla_request::call_kind::CallKind;
 use multiraft::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,10 +14,6 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use transport_quic::Transport;
-
-/// The first byte of a gossip request. Forwarded requests begin with a different byte. A node that does not
-/// know this request responds with a refusal, which does not decode as `Gossip`.
-const QUESTION: u8 = 2;
 
 /// The response to a gossip request. Fields may only be appended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +35,7 @@ impl Gossip {
 /// `None` if no valid response arrives in time.
 pub(crate) async fn ask(transport: &Transport, node: NodeId, known_version: u64) -> Option<Gossip> {
     let (waiter, answer) = oneshot::channel();
-    let question = [&[QUESTION][..], &known_version.to_le_bytes()].concat();
+    let question = [&[CallKind::Gossip.tag()][..], &known_version.to_le_bytes()].concat();
     transport.call(node, question.into(), |answered| {
         // The caller may have timed out and dropped the receiver.
         let _ = waiter.send(answered);
@@ -71,10 +68,8 @@ pub(crate) struct GossipSource {
 impl GossipSource {
     /// Returns the encoded response, or `None` if `call` is not a gossip request.
     pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
-        let known_version = match call.split_first()? {
-            (&QUESTION, version) => u64::from_le_bytes(version.try_into().ok()?),
-            _ => return None,
-        };
+        let known_version =
+            u64::from_le_bytes(call.strip_prefix(&[CallKind::Gossip.tag()])?.try_into().ok()?);
         let links = self.transport.upgrade().map(|transport| live_peers(&transport));
         let newer = |node_list: &NodeList| (node_list.version > known_version).then(|| node_list.clone());
         let gossip = Gossip {
@@ -91,7 +86,7 @@ mod tests {
     use super::*;
 
     fn asked(source: &GossipSource, known_version: u64) -> Gossip {
-        let question = [&[QUESTION][..], &known_version.to_le_bytes()].concat();
+        let question = [&[CallKind::Gossip.tag()][..], &known_version.to_le_bytes()].concat();
         postcard::from_bytes(&source.answer(&question).expect("a question")).expect("an answer")
     }
 
@@ -107,7 +102,12 @@ mod tests {
         };
         assert_eq!(asked(&source, 6).node_list, Some(node_list));
         assert_eq!(asked(&source, 7), Gossip::default());
-        for other in [&b""[..], &[QUESTION], &[1; 9], &[QUESTION; 10]] {
+        for other in [
+            &b""[..],
+            &[CallKind::Gossip.tag()],
+            &[1; 9],
+            &[CallKind::Gossip.tag(); 10],
+        ] {
             assert_eq!(source.answer(other), None);
         }
     }

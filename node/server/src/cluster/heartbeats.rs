@@ -9,6 +9,7 @@ use crate::cluster::fitness::{Condition, Fitness};
 use bytes::Bytes;
 use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_request::apply::Expiries;
+use flotilla_request::call_kind::CallKind;
 use flotilla_request::time::wall_clock;
 use multiraft::NodeId;
 use multiraft::host::HostClock;
@@ -22,9 +23,6 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use transport_quic::{LinkState, Transport};
 
-/// The first byte of a heartbeat and of its response. A node that does not know heartbeats responds with no
-/// bytes, or with a refusal that has a different first byte.
-const PULSE: u8 = 3;
 /// The interval between two rounds of heartbeats.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a node that has not answered its first heartbeat is asked again.
@@ -54,15 +52,13 @@ pub(crate) struct Heartbeat {
 impl Heartbeat {
     /// Encodes the heartbeat. The sender's `condition` follows the fields that all versions know.
     fn encode(&self, condition: Condition) -> Bytes {
-        let said = postcard::to_extend(&(self, condition), vec![PULSE]);
+        let said = postcard::to_extend(&(self, condition), vec![CallKind::Heartbeat.tag()]);
         said.expect("plain data always has a byte form").into()
     }
 
     /// Decodes a heartbeat and the sender's condition. Returns `None` if the bytes are not a heartbeat.
     fn decode(bytes: &[u8]) -> Option<(Heartbeat, Condition)> {
-        let (&PULSE, said) = bytes.split_first()? else {
-            return None;
-        };
+        let said = bytes.strip_prefix(&[CallKind::Heartbeat.tag()])?;
         let (heartbeat, appended) = postcard::take_from_bytes(said).ok()?;
         let condition = postcard::take_from_bytes(appended);
         let (condition, _later_fields) = condition.unwrap_or_default();
@@ -295,7 +291,7 @@ mod tests {
             "of a version that says less"
         );
         let refusal = flotilla_request::requests::refusal(multiraft::Refusal::NotLeader(None));
-        for other in [&b""[..], &[PULSE], &[2; 9], &refusal] {
+        for other in [&b""[..], &[CallKind::Heartbeat.tag()], &[2; 9], &refusal] {
             assert_eq!(heartbeater.answer(NodeId(2), other), None, "{other:?}");
         }
     }

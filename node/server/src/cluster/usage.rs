@@ -5,16 +5,13 @@ use super::ANSWER_TIMEOUT;
 use bytes::Bytes;
 use flotilla_placement::usage::{BorderWaits, Usage, Used};
 use flotilla_request::apply::{Audits, Loads};
+use flotilla_request::call_kind::CallKind;
 use flotilla_request::view::View;
 use multiraft::{GroupId, Membership, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 use transport_quic::Transport;
-
-/// The first byte of a usage request and of its response. A node that does not know this request responds
-/// with a refusal that has a different first byte.
-const QUESTION: u8 = 4;
 
 /// Data that other tasks on this node collect for the next usage report.
 #[derive(Debug, Default)]
@@ -63,7 +60,11 @@ pub(crate) struct UsageSource {
 impl UsageSource {
     /// Returns the encoded usage report, or `None` if `call` is not a usage request.
     pub(crate) fn answer(&self, call: &[u8]) -> Option<Bytes> {
-        (call == [QUESTION]).then(|| [&[QUESTION], &self.here().encode()[..]].concat().into())
+        (call == [CallKind::Usage.tag()]).then(|| {
+            [&[CallKind::Usage.tag()], &self.here().encode()[..]]
+                .concat()
+                .into()
+        })
     }
 
     /// Returns this node's usage report.
@@ -99,12 +100,14 @@ impl UsageSource {
 /// Requests the usage report of a linked node. Returns `None` if no valid response arrives in time.
 pub(crate) async fn ask(transport: &Transport, node: NodeId) -> Option<Usage> {
     let (waiter, answer) = oneshot::channel();
-    transport.call(node, Bytes::from_static(&[QUESTION]), |answered| {
+    transport.call(node, Bytes::from_static(&[CallKind::Usage.tag()]), |answered| {
         // The caller may have timed out and dropped the receiver.
         let _ = waiter.send(answered);
     });
     let Ok(Ok(Ok(answered))) = tokio::time::timeout(ANSWER_TIMEOUT, answer).await else {
         return None;
     };
-    answered.strip_prefix(&[QUESTION]).and_then(Usage::decode)
+    answered
+        .strip_prefix(&[CallKind::Usage.tag()])
+        .and_then(Usage::decode)
 }

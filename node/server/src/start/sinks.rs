@@ -5,10 +5,7 @@
 //! and loads the QUIC secret.
 
 use crate::access::LocalTable;
-use crate::access::exchange::EXCHANGE;
 use crate::admin::Overview;
-use crate::admin::inquiry::INQUIRY;
-use crate::admin::spans::peers::SPAN_CALL;
 use crate::cluster::catch_up;
 use crate::cluster::gossip::GossipSource;
 use crate::cluster::heartbeats::Heartbeater;
@@ -18,6 +15,7 @@ use crate::start::write_durably;
 use bytes::Bytes;
 use flotilla_access::Guard;
 use flotilla_config::exit::{Code, Failure, directory};
+use flotilla_request::call_kind::CallKind;
 use flotilla_request::requests::{Requests, refusal};
 use flotilla_resp::{RespCounters, RespOptions};
 use multiraft::host::Rafts;
@@ -76,47 +74,52 @@ impl Calls {
     pub(crate) fn set_overview(&self, overview: &Arc<Overview>) {
         assert!(self.overview.set(Arc::downgrade(overview)).is_ok(), "set once");
     }
+
+    /// Responds to a call that no component answers: with a refusal while the node starts, and then with no bytes.
+    fn reject(&self, reply: Reply) {
+        reply.send(match self.answerers.get() {
+            None => refusal(Refusal::NotLeader(None)),
+            Some(_) => Bytes::new(),
+        });
+    }
 }
 
 impl CallSink for Calls {
     fn call(&self, from: NodeId, payload: Bytes, reply: Reply) {
-        if payload.first() == Some(&EXCHANGE) {
-            let users = self.users.clone();
-            tokio::spawn(async move { reply.send(users.respond(&payload).await) });
-            return;
-        }
-        if payload.first() == Some(&INQUIRY)
-            && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
-        {
-            return overview.respond(payload, move |answer| reply.send(answer));
-        }
-        if payload.first() == Some(&SPAN_CALL)
-            && let Some(overview) = self.overview.get().and_then(Weak::upgrade)
-        {
-            return overview.serve_peer(&payload, move |answer| reply.send(answer));
-        }
-        let Some(answerers) = self.answerers.get() else {
-            return reply.send(refusal(Refusal::NotLeader(None)));
-        };
-        let Answerers {
-            requests,
-            gossip,
-            heartbeater,
-            usage,
-            rafts,
-        } = answerers;
-        if let Some(request) = catch_up::Request::decode(&payload) {
-            let rafts = rafts.clone();
-            tokio::spawn(async move { reply.send(request.answer(&rafts).await) });
-            return;
-        }
-        let answer = gossip
-            .answer(&payload)
-            .or_else(|| heartbeater.answer(from, &payload))
-            .or_else(|| usage.answer(&payload));
-        match answer {
-            Some(answer) => reply.send(answer),
-            None => requests.serve(payload, Box::new(move |answer| reply.send(answer))),
+        let overview = || self.overview.get().and_then(Weak::upgrade);
+        match (CallKind::of(&payload), self.answerers.get()) {
+            (Some(CallKind::UserTable), _) => {
+                let users = self.users.clone();
+                tokio::spawn(async move { reply.send(users.respond(&payload).await) });
+            }
+            (Some(CallKind::Inquiry), _) => match overview() {
+                Some(overview) => overview.respond(payload, move |answer| reply.send(answer)),
+                None => self.reject(reply),
+            },
+            (Some(CallKind::Span), _) => match overview() {
+                Some(overview) => overview.serve_peer(&payload, move |answer| reply.send(answer)),
+                None => self.reject(reply),
+            },
+            (None, _) | (_, None) => self.reject(reply),
+            (Some(CallKind::Forward), Some(Answerers { requests, .. })) => {
+                requests.serve(payload, Box::new(move |answer| reply.send(answer)));
+            }
+            (Some(CallKind::Gossip), Some(Answerers { gossip, .. })) => {
+                reply.send(gossip.answer(&payload).unwrap_or_default());
+            }
+            (Some(CallKind::Heartbeat), Some(Answerers { heartbeater, .. })) => {
+                reply.send(heartbeater.answer(from, &payload).unwrap_or_default());
+            }
+            (Some(CallKind::Usage), Some(Answerers { usage, .. })) => {
+                reply.send(usage.answer(&payload).unwrap_or_default());
+            }
+            (Some(CallKind::CatchUp), Some(Answerers { rafts, .. })) => {
+                let Some(request) = catch_up::Request::decode(&payload) else {
+                    return self.reject(reply);
+                };
+                let rafts = rafts.clone();
+                tokio::spawn(async move { reply.send(request.answer(&rafts).await) });
+            }
         }
     }
 }

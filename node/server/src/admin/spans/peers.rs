@@ -8,6 +8,7 @@ use crate::gateway::native::spans::owned;
 use bytes::Bytes;
 use flotilla_client::protocol::spans::{CutId, Position, SpanRefusal, SpanResponse};
 use flotilla_kv::spans::KeySpan;
+use flotilla_request::call_kind::CallKind;
 use flotilla_request::range_ops::encoding::{decode, encode};
 use flotilla_request::time::every;
 use flotilla_request::view::{PinLost, View};
@@ -17,9 +18,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
-
-/// The first byte of these calls.
-pub(crate) const SPAN_CALL: u8 = 6;
 
 /// The interval at which a reader polls a range whose leader it cannot wait at.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,11 +59,11 @@ pub(crate) enum PeerCall {
 
 impl PeerCall {
     pub(crate) fn encode(&self) -> Bytes {
-        encode(SPAN_CALL, self)
+        encode(CallKind::Span.tag(), self)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<PeerCall> {
-        decode(SPAN_CALL, bytes)
+        decode(CallKind::Span.tag(), bytes)
     }
 }
 
