@@ -3,7 +3,7 @@
 use super::LocalFuture;
 use super::load::progress_bar;
 use super::plan::{Plan, Requests};
-use super::report::LoadReport;
+use super::report::{LoadReport, Timeline};
 use super::target::{RequestError, Target};
 use flotilla_placement::words::size;
 use indicatif::ProgressBar;
@@ -37,6 +37,7 @@ struct Fill {
     next: Cell<u64>,
     written: Cell<u64>,
     retries: Cell<u64>,
+    timeline: RefCell<Timeline>,
     failed: RefCell<Option<RequestError>>,
     bar: ProgressBar,
     remark: fn(&str),
@@ -71,6 +72,7 @@ async fn write_all(target: Rc<Target>, plan: &Plan, remark: fn(&str)) -> Result<
         next: Cell::new(0),
         written: Cell::new(0),
         retries: Cell::new(0),
+        timeline: RefCell::default(),
         failed: RefCell::new(None),
         bar: progress_bar(plan.keys),
         remark,
@@ -90,7 +92,7 @@ async fn write_all(target: Rc<Target>, plan: &Plan, remark: fn(&str)) -> Result<
     let written = fill.written.get();
     match fill.failed.take() {
         _ if is_interrupted => Err(Incomplete { written, error: None }),
-        None => Ok(fill.report()),
+        None => Ok(fill.take_report()),
         error => Err(Incomplete { written, error }),
     }
 }
@@ -100,10 +102,13 @@ impl Fill {
         let mut requests = Requests::for_fill(&self.plan, writer);
         while self.failed.borrow().is_none() && self.next.get() < self.plan.keys {
             let (key, value) = requests.first(self.next.replace(self.next.get() + 1));
+            let sent = Instant::now();
             if let Err(error) = self.put(writer, key, value).await {
                 self.failed.borrow_mut().get_or_insert(error);
                 return;
             }
+            let now = Instant::now();
+            self.timeline.borrow_mut().record(now - self.start, now - sent);
             self.written.set(self.written.get() + 1);
             self.show_progress();
         }
@@ -117,7 +122,9 @@ impl Fill {
                 _ if self.target.is_lost(writer) => {
                     return Err(RequestError::connection_lost());
                 }
-                RequestError::Denied(_) | RequestError::Failed(_) => SHORT_RETRY_TIMEOUT,
+                RequestError::Denied(_) | RequestError::WrongValue(_) | RequestError::Failed(_) => {
+                    SHORT_RETRY_TIMEOUT
+                }
                 RequestError::Refused(_) | RequestError::Unknown | RequestError::TimedOut => RETRY_TIMEOUT,
             };
             let since = *first_error.get_or_insert_with(Instant::now);
@@ -138,7 +145,10 @@ impl Fill {
             return;
         }
         let text = || {
-            let (bytes, rate) = (size(plan.data_bytes(written)), self.report().per_second());
+            let (bytes, rate) = (
+                size(plan.data_bytes(written)),
+                written as f64 / self.start.elapsed().as_secs_f64(),
+            );
             format!(
                 "loaded {written} of {} keys ({bytes}), {rate:.0} keys/s",
                 plan.keys
@@ -153,12 +163,13 @@ impl Fill {
         }
     }
 
-    fn report(&self) -> LoadReport {
+    fn take_report(&self) -> LoadReport {
         LoadReport {
             keys: self.written.get(),
             bytes: self.plan.data_bytes(self.written.get()),
             elapsed: self.start.elapsed(),
             retries: self.retries.get(),
+            timeline: self.timeline.take(),
         }
     }
 }

@@ -21,6 +21,7 @@ pub mod report;
 pub mod resp;
 pub mod target;
 pub mod temporary;
+pub mod value;
 pub mod workload;
 
 /// A future that runs on the thread of its caller.

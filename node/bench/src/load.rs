@@ -39,8 +39,8 @@ struct Run {
     due: Arc<Semaphore>,
     /// In an open loop, the sequence number of the next request.
     next: Cell<u64>,
-    /// The message of a denied request. It ends the run, because the results would measure only denials.
-    denial: RefCell<Option<String>>,
+    /// A denied request or a wrong value. It ends the run, because the results would be meaningless.
+    fatal_error: RefCell<Option<RequestError>>,
 }
 
 /// Runs the benchmark. Returns the report, and `true` if Ctrl-C interrupted the run.
@@ -60,7 +60,7 @@ async fn measure(target: Rc<Target>, plan: Plan) -> (Report, bool) {
         end: Cell::new(measure_from + plan.duration),
         due: Arc::new(Semaphore::new(0)),
         next: Cell::new(0),
-        denial: RefCell::new(None),
+        fatal_error: RefCell::new(None),
         plan,
     });
     let tasks = LocalSet::new();
@@ -76,7 +76,7 @@ async fn measure(target: Rc<Target>, plan: Plan) -> (Report, bool) {
     let recorder = run.recorder.replace(Recorder::new(&run.plan));
     let mut report = recorder.into_report(&run.plan, run.target.connections());
     (report.measured, report.cpu, report.unsent) = (watched.measured, watched.cpu, unsent);
-    report.denial = run.denial.take();
+    report.fatal_error = run.fatal_error.take();
     report.inserted = run.records.borrow().existing() - run.plan.keys;
     (report, watched.interrupted)
 }
@@ -98,8 +98,8 @@ impl Run {
                     .borrow_mut()
                     .end_insert(request.number, outcome.is_ok());
             }
-            if let Err(RequestError::Denied(why)) = outcome {
-                self.denial.replace(Some(why));
+            if let Err(error @ (RequestError::Denied(_) | RequestError::WrongValue(_))) = outcome {
+                self.fatal_error.replace(Some(error));
                 self.end.set(Instant::now());
                 return;
             }
@@ -227,7 +227,7 @@ fn start_pacer(rate: u64, start: Instant, end: Instant, due: Arc<Semaphore>) {
 mod tests {
     use super::*;
     use crate::plan::samples::plan;
-    use crate::resp::RespClient;
+    use crate::resp::{Options, RespClient};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
@@ -259,7 +259,9 @@ mod tests {
             stream.set_nodelay(true).expect("a socket");
             answer_all(stream, stall).await;
         });
-        let client = RespClient::connect(&at, None).await.expect("connected");
+        let client = RespClient::connect(&at, None, Options::default())
+            .await
+            .expect("connected");
         run(Rc::new(Target::Resp(vec![client], Duration::from_secs(5))), plan)
             .await
             .0

@@ -51,6 +51,11 @@ impl Mix {
             .collect())
     }
 
+    /// Returns the mix with `percent` reads of a workload, and updates for the rest. `percent` is at most 100.
+    pub fn of_reads(percent: u64) -> Mix {
+        Mix::of(&[(Operation::Read, percent), (Operation::Update, 100 - percent)])
+    }
+
     /// Parses a mix such as `put=20,get=80`.
     pub fn parse(text: &str) -> Result<Mix, String> {
         const WEIGHT_MAX: u64 = 1_000_000;

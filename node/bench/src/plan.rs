@@ -4,6 +4,7 @@ use super::distribution::{Distribution, Random, scramble};
 use super::operation::{Mix, Operation};
 use super::records::Records;
 use super::temporary::TemporaryKeys;
+use super::value;
 use super::workload::{KEY_DIGITS, SCAN_RECORDS_MAX, Workload, put_record_key, scan_end};
 use clap::ValueEnum;
 use std::rc::Rc;
@@ -37,6 +38,8 @@ pub struct Plan {
     pub duration: Duration,
     pub warmup: Duration,
     pub seed: u64,
+    /// Whether every value that is read is checked. It needs a workload.
+    pub verifies: bool,
 }
 
 impl Plan {
@@ -73,6 +76,8 @@ pub(crate) struct Request<'a> {
     pub limit: u64,
     /// The key at which a scan stops.
     pub(crate) end: &'a [u8],
+    /// The size that the values must have, if they are to be checked.
+    pub(crate) verified_size: Option<usize>,
 }
 
 /// Generates the sequence of requests for one benchmark client.
@@ -137,6 +142,7 @@ impl<'a> Requests<'a> {
             value: &self.value,
             limit,
             end: &self.end,
+            verified_size: plan.verifies.then_some(plan.value_size),
         }
     }
 
@@ -158,10 +164,10 @@ impl<'a> Requests<'a> {
     /// Randomizes the value. A workload changes all bytes, so that the stored data does not compress. Other
     /// loads change the first eight, at a cost that is independent of the size.
     fn refresh_value(&mut self) {
-        let length = match self.plan.workload {
-            Some(_) => self.value.len(),
-            None => self.value.len().min(8),
-        };
+        if self.plan.workload.is_some() {
+            return value::generate(&self.key, self.random.next(), &mut self.value);
+        }
+        let length = self.value.len().min(8);
         self.random.fill(&mut self.value[..length]);
     }
 }
@@ -204,6 +210,7 @@ pub mod samples {
             duration: Duration::from_secs(1),
             warmup: Duration::ZERO,
             seed: 1,
+            verifies: false,
         }
     }
 

@@ -13,12 +13,14 @@ pub struct Latencies(pub Histogram<u64>);
 /// The highest latency that the histogram can hold. Longer latencies are recorded as this value.
 const LATENCY_MAX: Duration = Duration::from_secs(120);
 
-impl Latencies {
-    fn new() -> Latencies {
+impl Default for Latencies {
+    fn default() -> Latencies {
         let highest = LATENCY_MAX.as_micros() as u64;
         Latencies(Histogram::new_with_bounds(1, highest, 3).expect("the bounds are sound"))
     }
+}
 
+impl Latencies {
     fn record(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.0.saturating_record(micros.max(1));
@@ -70,10 +72,7 @@ impl Recorder {
             self.scanned += records;
         }
         if records > 0 || self.accepts_misses {
-            self.latencies
-                .entry(operation)
-                .or_insert_with(Latencies::new)
-                .record(latency);
+            self.latencies.entry(operation).or_default().record(latency);
         }
     }
 
@@ -82,7 +81,9 @@ impl Recorder {
             RequestError::Refused(text) => (&mut self.refused, text),
             RequestError::Unknown => (&mut self.unknown, "outcome unknown".to_string()),
             RequestError::TimedOut => (&mut self.timed_out, "timed out".to_string()),
-            RequestError::Denied(text) | RequestError::Failed(text) => (&mut self.failed, text),
+            RequestError::Denied(text) | RequestError::WrongValue(text) | RequestError::Failed(text) => {
+                (&mut self.failed, text)
+            }
         };
         *counter += 1;
         self.first_error.get_or_insert(text);
@@ -110,6 +111,34 @@ pub struct LoadReport {
     pub elapsed: Duration,
     /// The number of writes that were repeated after an error.
     pub retries: u64,
+    pub timeline: Timeline,
+}
+
+/// The latencies of the writes of the load phase, and its progress over time.
+#[derive(Default)]
+pub struct Timeline {
+    pub latencies: Latencies,
+    /// One entry for each second since the start, up to the last write.
+    pub seconds: Vec<Second>,
+}
+
+/// The writes that completed within one second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Second {
+    pub keys: u64,
+    pub slowest: Duration,
+}
+
+impl Timeline {
+    /// Records a write that took `latency`, including its retries, and completed `elapsed` after the start.
+    pub fn record(&mut self, elapsed: Duration, latency: Duration) {
+        self.latencies.record(latency);
+        let index = elapsed.as_secs() as usize;
+        self.seconds
+            .resize(self.seconds.len().max(index + 1), Second::default());
+        let second = &mut self.seconds[index];
+        (second.keys, second.slowest) = (second.keys + 1, second.slowest.max(latency));
+    }
 }
 
 impl LoadReport {
@@ -134,8 +163,8 @@ pub struct Report {
     pub unsent: u64,
     pub recorder: Recorder,
     pub first_error: Option<String>,
-    /// The message of the denied request that ended the run, if there was one.
-    pub denial: Option<String>,
+    /// The denied request or the wrong value that ended the run, if there was one.
+    pub fatal_error: Option<RequestError>,
     /// The number of records that the run has inserted, including its warm-up.
     pub inserted: u64,
     /// The load phase that preceded a workload, unless it was skipped.
@@ -181,7 +210,7 @@ impl Recorder {
             cpu: Duration::ZERO,
             unsent: 0,
             first_error: self.first_error.take(),
-            denial: None,
+            fatal_error: None,
             inserted: 0,
             load: None,
             recorder: self,

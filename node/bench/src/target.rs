@@ -3,6 +3,8 @@
 use super::operation::Operation;
 use super::plan::Request;
 use super::resp::{Page, Reply, RespClient};
+use super::value;
+use bytes::Bytes;
 use flotilla_client::{Error, Pool};
 use std::time::Duration;
 
@@ -30,6 +32,9 @@ pub enum RequestError {
     /// The user lacks a right that the request needs.
     #[error("{0}")]
     Denied(String),
+    /// A read returned a value that the workload has not written.
+    #[error("{0}")]
+    WrongValue(String),
     /// The request failed with any other error.
     #[error("{0}")]
     Failed(String),
@@ -61,17 +66,29 @@ impl Target {
     /// Performs one operation. Returns the number of records that it read or wrote, or 0 if the record that it
     /// reads first is missing.
     pub(crate) async fn ask(&self, client: usize, request: &Request<'_>) -> Result<u64, RequestError> {
-        let Request { key, value, .. } = *request;
+        let Request {
+            key,
+            value,
+            verified_size,
+            ..
+        } = *request;
+        let exists = async || match self.read(client, key).await? {
+            Some((_, found)) => verify(key, &found, verified_size).map(|()| true),
+            None => Ok(false),
+        };
         match request.operation {
             Operation::Put | Operation::Update | Operation::Insert => {
                 self.put(client, key, value).await.map(|()| 1)
             }
-            Operation::Get | Operation::Read => Ok(self.get(client, key).await?.is_some().into()),
-            Operation::ReadModifyWrite => match self.get(client, key).await? {
-                Some(_) => self.put(client, key, value).await.map(|()| 1),
-                None => Ok(0),
+            Operation::Get | Operation::Read => Ok(exists().await?.into()),
+            Operation::ReadModifyWrite => match exists().await? {
+                true => self.put(client, key, value).await.map(|()| 1),
+                false => Ok(0),
             },
-            Operation::Scan => self.scan(client, key, request.end, request.limit).await,
+            Operation::Scan => {
+                self.scan(client, key, request.end, request.limit, verified_size)
+                    .await
+            }
         }
     }
 
@@ -112,12 +129,21 @@ impl Target {
 
     /// Returns the length of the value of `key`, or `None` if the key is missing.
     pub async fn get(&self, client: usize, key: &[u8]) -> Result<Option<usize>, RequestError> {
+        Ok(self.read(client, key).await?.map(|(length, _)| length))
+    }
+
+    /// Returns the length and the bytes of a value. The bytes are empty if the Redis client discards values.
+    async fn read(&self, client: usize, key: &[u8]) -> Result<Option<(usize, Bytes)>, RequestError> {
         match self {
-            Target::Native(pool) => Ok(pool.for_key(key).get(key).await?.map(|found| found.value.len())),
+            Target::Native(pool) => Ok(pool
+                .for_key(key)
+                .get(key)
+                .await?
+                .map(|found| (found.value.len(), found.value))),
             Target::Resp(clients, timeout) => {
                 let connection = &clients[client % clients.len()];
                 match call(connection, *timeout, Operation::Get, &[b"GET", key]).await? {
-                    Reply::Value(length) => Ok(Some(length)),
+                    Reply::Value(length, value) => Ok(Some((length, value))),
                     Reply::Nil => Ok(None),
                     _ => Err(RequestError::unexpected_reply()),
                 }
@@ -126,20 +152,26 @@ impl Target {
     }
 
     /// Reads up to `limit` records from `start` to `end`, in as many pages as the server needs. Returns their
-    /// number, or 0 if `start` is missing.
+    /// number, or 0 if `start` is missing. Checks their values if `verified_size` is given.
     pub async fn scan(
         &self,
         client: usize,
         start: &[u8],
         end: &[u8],
         limit: u64,
+        verified_size: Option<usize>,
     ) -> Result<u64, RequestError> {
-        let mut page = self.page(client, start, end, limit).await?;
+        let verify_all = |page: Page| {
+            let mut rows = page.rows.iter();
+            rows.try_for_each(|(key, value)| verify(key, value, verified_size))?;
+            Ok::<Page, RequestError>(page)
+        };
+        let mut page = verify_all(self.page(client, start, end, limit).await?)?;
         let (mut first, mut records) = (page.first, page.records);
         while records < limit
             && let Some(next) = page.next
         {
-            page = self.page(client, &next, end, limit - records).await?;
+            page = verify_all(self.page(client, &next, end, limit - records).await?)?;
             if page.next.as_ref().is_some_and(|after| *after <= next) {
                 return Err(RequestError::unexpected_reply());
             }
@@ -163,6 +195,11 @@ impl Target {
                     first: page.rows.first().map(|(key, _)| key.clone()),
                     records: page.rows.len() as u64,
                     next: page.next,
+                    rows: page
+                        .rows
+                        .into_iter()
+                        .map(|(key, value)| (key, value.unwrap_or_default()))
+                        .collect(),
                 })
             }
             Target::Resp(clients, timeout) => {
@@ -184,6 +221,12 @@ impl Target {
     }
 }
 
+/// Checks `found` if the `size` of the values is given.
+fn verify(key: &[u8], found: &[u8], size: Option<usize>) -> Result<(), RequestError> {
+    size.map_or(Ok(()), |size| value::verify(key, found, size))
+        .map_err(RequestError::WrongValue)
+}
+
 /// Sends one Redis command. `operation` is `Put` if it writes. Returns a reply that is not an error.
 async fn call(
     connection: &RespClient,
@@ -192,7 +235,7 @@ async fn call(
     command: &[&[u8]],
 ) -> Result<Reply, RequestError> {
     match tokio::time::timeout(timeout, connection.call(command)).await {
-        Ok(reply) => understand(reply, operation),
+        Ok(reply) => classify(reply, operation),
         Err(_elapsed) if operation == Operation::Put => Err(RequestError::Unknown),
         Err(_elapsed) => Err(RequestError::TimedOut),
     }
@@ -210,7 +253,7 @@ impl From<Error> for RequestError {
     }
 }
 
-fn understand(reply: Option<Reply>, operation: Operation) -> Result<Reply, RequestError> {
+fn classify(reply: Option<Reply>, operation: Operation) -> Result<Reply, RequestError> {
     match reply {
         Some(Reply::Error(text)) => {
             let word = text.split(' ').next().unwrap_or_default();
@@ -233,18 +276,18 @@ mod tests {
 
     #[test]
     fn redis_errors_are_classified_by_their_code() {
-        let error = |text: &str| understand(Some(Reply::Error(text.to_string())), Operation::Put);
+        let error = |text: &str| classify(Some(Reply::Error(text.to_string())), Operation::Put);
         assert_eq!(error("UNKNOWN the outcome"), Err(RequestError::Unknown));
         assert_eq!(
             error("TRYAGAIN overloaded"),
             Err(RequestError::Refused("TRYAGAIN overloaded".to_string()))
         );
         assert_eq!(error("ERR no"), Err(RequestError::Failed("ERR no".to_string())));
-        assert_eq!(understand(None, Operation::Put), Err(RequestError::Unknown));
+        assert_eq!(classify(None, Operation::Put), Err(RequestError::Unknown));
         assert!(matches!(
-            understand(None, Operation::Get),
+            classify(None, Operation::Get),
             Err(RequestError::Failed(_))
         ));
-        assert_eq!(understand(Some(Reply::Nil), Operation::Get), Ok(Reply::Nil));
+        assert_eq!(classify(Some(Reply::Nil), Operation::Get), Ok(Reply::Nil));
     }
 }

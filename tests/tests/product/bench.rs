@@ -114,7 +114,7 @@ fn workloads_load_their_records_run_and_stay_within_their_prefix() {
 
     let mut existing = KEYS;
     for workload in ["a", "b", "c", "d", "e", "f"] {
-        let line = run(&format!("{workload} --skip-load"));
+        let line = run(&format!("{workload} --skip-load --verify"));
         for report in [native(&cluster, &line), resp(port, &line)].iter().map(report) {
             assert!(
                 report["firstError"].is_null() && report["misses"] == 0,
@@ -145,6 +145,67 @@ fn workloads_load_their_records_run_and_stay_within_their_prefix() {
     ));
     assert_exit(&output, 3, "records are missing");
     assert!(number(&items(&output)[0]["misses"]) > 0);
+}
+
+#[test]
+fn a_wrong_value_is_reported_by_reads_and_scans_of_both_protocols() {
+    // The keys of the first two records.
+    let (first, second) = ("ycsb:e220a8397b1dcdaf", "ycsb:910a2dec89025cc1");
+    let cluster = Cluster::start(1, 1, &[]);
+    let port = cluster.nodes[0].resp_port;
+    let line = |flags: &str| format!("bench --keys 2 -o json --workload {flags}");
+    let run = |flags: &str| {
+        let flags =
+            format!("{flags} --skip-load --distribution uniform --clients 32 --warmup 0s --timeout 60s");
+        [native(&cluster, &line(&flags)), resp(port, &line(&flags))]
+    };
+    let load = report(&resp(port, &line("c --load-only --mset --connections 1")));
+    assert_eq!(load["latencyMicros"]["count"], 2);
+    for output in run("c --read-percent 0 --duration 300ms") {
+        assert_eq!(report(&output)["mix"], "update");
+    }
+    for output in run("c --verify --duration 300ms") {
+        assert!(number(&report(&output)["operations"]) > 0);
+    }
+
+    let redis = redis::Client::open(format!("redis://127.0.0.1:{port}/")).unwrap();
+    let mut connection = redis.get_connection().unwrap();
+    let mut get = |key| {
+        redis::cmd("GET")
+            .arg(key)
+            .query::<Vec<u8>>(&mut connection)
+            .unwrap()
+    };
+    let (mut damaged, misplaced) = (get(first), get(second));
+    damaged[999] ^= 1;
+    for (value, problem) in [
+        (damaged, "has a value that no workload has written"),
+        (misplaced, "has a value that no workload has written"),
+        (b"short".to_vec(), "has a value of 5 bytes instead of 1000"),
+    ] {
+        redis::cmd("SET")
+            .arg(first)
+            .arg(value)
+            .exec(&mut connection)
+            .unwrap();
+        // A wrong value ends the run, so the long duration costs nothing.
+        for output in ["c", "e"]
+            .map(|name| run(&format!("{name} --verify --duration 20s")))
+            .as_flattened()
+        {
+            assert_exit(output, 71, &format!("key {first} {problem}"));
+        }
+    }
+    for output in run("c --duration 300ms") {
+        assert_exit(&output, 0, "");
+    }
+    for (flags, problem) in [
+        ("c --verify --value-size 15", "needs at least 16"),
+        ("c --mset", "needs --api resp"),
+        ("c --read-percent 101", "101"),
+    ] {
+        assert_exit(&native(&cluster, &line(flags)), 2, problem);
+    }
 }
 
 /// Checks that scans of a prefix with one record read none of the hundreds of keys that follow it.

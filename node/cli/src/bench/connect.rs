@@ -4,7 +4,7 @@ use super::BenchArguments;
 use crate::connect::connect_pool;
 use crate::profile::{DEV_DIRECTORY, Profile};
 use flotilla_bench::plan::Api;
-use flotilla_bench::resp::RespClient;
+use flotilla_bench::resp::{Options, RespClient};
 use flotilla_bench::target::Target;
 use flotilla_client::Pool;
 use flotilla_config::exit::{Code, Failure};
@@ -33,7 +33,11 @@ async fn resp(arguments: &BenchArguments) -> Result<Vec<RespClient>, Failure> {
         let at = &endpoints[i % endpoints.len()];
         let login = arguments.password.as_deref();
         let login = login.map(|password| (arguments.user.as_deref(), password));
-        let client = RespClient::connect(at, login).await;
+        let options = Options {
+            keeps_values: arguments.verify,
+            merges_sets: arguments.mset,
+        };
+        let client = RespClient::connect(at, login, options).await;
         clients.push(client.map_err(|error| cannot_connect(at, &error))?);
     }
     Ok(clients)

@@ -17,6 +17,7 @@ use flotilla_bench::plan::{Api, Plan};
 use flotilla_bench::report::{LoadReport, Report};
 use flotilla_bench::target::{RequestError, Target};
 use flotilla_bench::temporary::TemporaryKeys;
+use flotilla_bench::value::VERIFIABLE_BYTES_MIN;
 use flotilla_bench::workload::Workload;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
@@ -54,6 +55,15 @@ pub(super) struct BenchArguments {
     /// The start of every key that --workload reads or writes.
     #[arg(long, default_value = "ycsb:", value_name = "PREFIX", requires = "workload", conflicts_with_all = PLAIN_FLAGS)]
     prefix: String,
+    /// Replace the operations of --workload with this percentage of reads, and updates for the rest.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=100))]
+    #[arg(requires = "workload", conflicts_with_all = PLAIN_FLAGS, conflicts_with = "load_only")]
+    read_percent: Option<u64>,
+    /// Check every value that --workload reads, and exit with code 71 at the first wrong one.
+    ///
+    /// The check detects damaged values and those of other keys, but not outdated ones.
+    #[arg(long, requires = "workload", conflicts_with_all = PLAIN_FLAGS, conflicts_with = "load_only")]
+    verify: bool,
     /// The popularity of the keys [default: that of --workload, else uniform].
     #[arg(long, value_enum)]
     distribution: Option<Distribution>,
@@ -92,6 +102,11 @@ pub(super) struct BenchArguments {
     /// The seed for the random choice of operations and keys.
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
+    /// With --api resp, send up to 64 writes that wait on one connection as one MSET.
+    ///
+    /// Use this with few --connections for a server that syncs each command separately, such as Kvrocks.
+    #[arg(long)]
+    mset: bool,
     /// The user for --api resp [default: default].
     #[arg(long, value_name = "NAME", requires = "password")]
     user: Option<String>,
@@ -188,8 +203,15 @@ async fn fill(target: Rc<Target>, plan: &Plan) -> Result<LoadReport, Failure> {
 
 /// Prints `report`, and fails if its figures are incomplete or misleading.
 fn finish(report: Report, interrupted: bool, output: Format) -> Result<(), Failure> {
-    if let Some(denial) = report.denial {
-        return Err(denied(denial));
+    match report.fatal_error {
+        Some(RequestError::WrongValue(why)) => {
+            let hint = "if another program or an older version has written the records, load them again";
+            return Err(
+                Failure::new(Code::Corruption, format!("a read returned a wrong value: {why}")).hint(hint),
+            );
+        }
+        Some(denial) => return Err(denied(denial.to_string())),
+        None => {}
     }
     output::print(&render::report(&report, output));
     if interrupted {
@@ -221,7 +243,20 @@ fn plan(arguments: &BenchArguments) -> Result<Plan, Failure> {
         );
         return Err(Failure::new(Code::Usage, message));
     }
-    let mix = workload.map(Workload::mix).or_else(|| arguments.mix.clone());
+    if arguments.verify && arguments.value_size < VERIFIABLE_BYTES_MIN {
+        let size = arguments.value_size;
+        let message =
+            format!("--value-size is {size} bytes, but --verify needs at least {VERIFIABLE_BYTES_MIN}");
+        return Err(Failure::new(Code::Usage, message));
+    }
+    if arguments.mset && arguments.api != Api::Resp {
+        return Err(Failure::new(Code::Usage, "--mset needs --api resp"));
+    }
+    let mix = arguments
+        .read_percent
+        .map(Mix::of_reads)
+        .or_else(|| workload.map(Workload::mix));
+    let mix = mix.or_else(|| arguments.mix.clone());
     let distribution = arguments.distribution.or(workload.map(Workload::distribution));
     Ok(Plan {
         api: arguments.api,
@@ -237,5 +272,6 @@ fn plan(arguments: &BenchArguments) -> Result<Plan, Failure> {
         duration: arguments.duration,
         warmup: arguments.warmup,
         seed: arguments.seed,
+        verifies: arguments.verify,
     })
 }

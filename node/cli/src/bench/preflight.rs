@@ -9,7 +9,7 @@ use flotilla_config::exit::{Code, Failure};
 /// Fails if the server cannot scan keys in order. Other errors are left to the benchmark, which counts them.
 pub(super) async fn require_scans(target: &Target, plan: &Plan) -> Result<(), Failure> {
     match target
-        .scan(0, plan.prefix.as_bytes(), &scan_end(&plan.prefix), 1)
+        .scan(0, plan.prefix.as_bytes(), &scan_end(&plan.prefix), 1, None)
         .await
     {
         Err(RequestError::Denied(why)) => Err(denied(why)),

@@ -4,7 +4,7 @@ use crate::output::{Align, Format, json_list, table};
 use flotilla_bench::distribution::Distribution;
 use flotilla_bench::operation::Operation;
 use flotilla_bench::plan::Api;
-use flotilla_bench::report::{Latencies, LoadReport, Report};
+use flotilla_bench::report::{Latencies, LoadReport, Report, Second};
 use flotilla_placement::words::{counted, size};
 use serde_json::{Value, json};
 
@@ -28,12 +28,16 @@ fn load_text(load: &LoadReport) -> String {
 }
 
 fn load_json(load: &LoadReport) -> Value {
+    let second =
+        |second: &Second| json!({ "keys": second.keys, "slowestMicros": second.slowest.as_micros() as u64 });
     json!({
         "keys": load.keys,
         "dataBytes": load.bytes,
         "seconds": rounded(load.seconds()),
         "keysPerSecond": rounded(load.per_second()),
         "retries": load.retries,
+        "latencyMicros": latencies_json(&load.timeline.latencies),
+        "eachSecond": load.timeline.seconds.iter().map(second).collect::<Vec<_>>(),
     })
 }
 
@@ -122,15 +126,8 @@ fn latency_table(report: &Report) -> String {
 
 fn json(report: &Report) -> Value {
     let (plan, recorder) = (&report.plan, &report.recorder);
-    let latency = |(name, latencies): (&'static str, &Latencies)| {
-        let [p50, p90, p99, p999, max] = latencies.quantiles();
-        let count = latencies.0.len();
-        let mean = rounded(latencies.0.mean());
-        let value = json!({
-            "count": count, "mean": mean, "p50": p50, "p90": p90, "p99": p99, "p999": p999, "max": max
-        });
-        (name.to_string(), value)
-    };
+    let latency =
+        |(name, latencies): (&'static str, &Latencies)| (name.to_string(), latencies_json(latencies));
     json!({
         "api": api(plan.api),
         "workload": plan.workload.map(|workload| workload.name()),
@@ -164,6 +161,12 @@ fn json(report: &Report) -> Value {
     })
 }
 
+fn latencies_json(latencies: &Latencies) -> Value {
+    let [p50, p90, p99, p999, max] = latencies.quantiles();
+    let (count, mean) = (latencies.0.len(), rounded(latencies.0.mean()));
+    json!({ "count": count, "mean": mean, "p50": p50, "p90": p90, "p99": p99, "p999": p999, "max": max })
+}
+
 /// Rounds `number` to three decimal places, because further digits are noise.
 fn rounded(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
@@ -181,7 +184,7 @@ mod tests {
     use super::*;
     use crate::tests::golden;
     use flotilla_bench::plan::samples::{plan, workload};
-    use flotilla_bench::report::Recorder;
+    use flotilla_bench::report::{Recorder, Timeline};
     use flotilla_bench::target::RequestError;
     use flotilla_bench::workload::Workload;
     use std::time::Duration;
@@ -219,11 +222,16 @@ mod tests {
             recorder.record(Operation::Scan, Duration::from_micros(10 * records), Ok(records));
         }
         recorder.record(Operation::Insert, Duration::from_micros(900), Ok(1));
+        let mut timeline = Timeline::default();
+        for (completed_ms, micros) in [(100, 900), (200, 300), (2100, 500)] {
+            timeline.record(Duration::from_millis(completed_ms), Duration::from_micros(micros));
+        }
         let load = LoadReport {
             keys: plan.keys,
             bytes: plan.data_bytes(plan.keys),
             elapsed: Duration::from_millis(250),
             retries: 2,
+            timeline,
         };
         let load_alone = super::load(&load, Format::Json);
         let mut report = recorder.into_report(&plan, 3);
