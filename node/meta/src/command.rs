@@ -2,9 +2,7 @@
 
 use crate::condition::Condition;
 use crate::encoding::{self, Described, Undecodable, group_id, node_id};
-use crate::record::{
-    Ending, JournalKind, LastBackup, Member, NodeState, OperationKind, Planned, Settings, StoredAccess,
-};
+use crate::record::{Ending, JournalKind, LastBackup, Member, NodeState, Planned, Settings, StoredAccess};
 use bytes::Bytes;
 use flotilla_kv::feature_level::BASE_LEVEL;
 use multiraft::{GroupId, NodeId};

@@ -11,7 +11,7 @@ pub use ids::Ids;
 
 use bytes::Bytes;
 use flotilla_meta::Failed;
-use flotilla_meta::answer::{Answer, KnownRange, NodeList, Overview, Placement, Refused};
+use flotilla_meta::answer::{Answer, KnownRange, NodeList, Overview, Placement};
 use flotilla_meta::command::{Command, Reported};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::limits::PAGE_ROWS_MAX;

@@ -10,7 +10,7 @@
 use super::gather::Gather;
 use super::part::{NextAction, Part};
 use super::reading::TOO_LONG;
-use crate::limits::{EXEC_BYTES_MAX, GATHERED_BYTES_MAX};
+use crate::limits::GATHERED_BYTES_MAX;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::shape::{Shape, failure_text, refusal_text, unreadable_text, write_answer};
 use crate::protocol::spec::Spec;

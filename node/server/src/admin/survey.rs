@@ -7,7 +7,7 @@ use crate::cluster::route_repair;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, NodeList, NodeRecord, NodeState, Settings};
 use flotilla_placement::health::{
-    Facts, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
+    Facts, LedRanges, NodeFacts, NodeReport, RangeHomes, Response, Verdict, judge, zone_of,
 };
 use flotilla_placement::pace::survey_pause;
 use flotilla_request::time::wall_clock;

@@ -58,7 +58,7 @@ pub(super) struct Cluster {
 
 fn start_node(id: u64, wires: &Arc<Mutex<Wires>>, start: Instant) -> Requests {
     let (inbox, links, clock) = (wires.clone(), wires.clone(), wires.clone());
-    let requests = Requests::unattended(Wiring {
+    Requests::unattended(Wiring {
         node: NodeId(id),
         incarnation: 1,
         view: View::default(),
@@ -78,8 +78,7 @@ fn start_node(id: u64, wires: &Arc<Mutex<Wires>>, start: Instant) -> Requests {
         traces: vec![Arc::default()],
         worker_of: Arc::new(|_| 0),
         now: Arc::new(move || start + clock.lock().unwrap().elapsed),
-    });
-    requests
+    })
 }
 
 impl Cluster {
