@@ -100,7 +100,7 @@ impl UsageSource {
 /// Requests the usage report of a linked node. Returns `None` if no valid response arrives in time.
 pub(crate) async fn ask(transport: &Transport, node: NodeId) -> Option<Usage> {
     let (waiter, answer) = oneshot::channel();
-    transport.call(node, Bytes::from_static(&[CallKind::Usage.tag()]), |answered| {
+    transport.call(node, Bytes::from(vec![CallKind::Usage.tag()]), |answered| {
         // The caller may have timed out and dropped the receiver.
         let _ = waiter.send(answered);
     });
