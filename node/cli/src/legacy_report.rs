@@ -5,7 +5,7 @@
 //! lags in one of its ranges counts as lagging in all of them.
 
 use flotilla_placement::health::{LedRanges, NodeReport, ReplicaState, Replicas, impairment};
-use flotilla_server::admin::inquiry::{Responses, Used};
+use flotilla_server::admin::inquiry::{RangeLoad, Responses};
 use flotilla_server::admin::stats::Stats;
 use std::collections::{BTreeMap, BTreeSet};
 
