@@ -1,6 +1,6 @@
 //! `flotilla export`, which writes the keys of a cluster or of a backup as JSON lines.
 
-use super::backup::{IdentityArguments, S3Arguments, with_progress};
+use super::backup::{IdentityArguments, S3Arguments, backup_failure, with_progress};
 use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible};
 use super::connect::ConnectArguments;
 use super::output::{self, Format, json_list};
@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
         .file
         .as_deref()
         .filter(|path| !["-", "/dev/stdout"].map(Path::new).contains(path));
-    let (sink, progress) = (Sink::open(path)?, Progress::default());
+    let (sink, progress) = (Sink::open(path).map_err(backup_failure)?, Progress::default());
     let time_ms = block_on(async {
         match &arguments.from {
             Some(location) => {
@@ -54,7 +54,7 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
         }
     })?;
     let is_file = sink.is_file();
-    sink.finish()?;
+    sink.finish().map_err(backup_failure)?;
     if is_file {
         output::print(&render(&progress, time_ms, format));
     }
@@ -71,8 +71,15 @@ async fn of_cluster(
     let mut pinned = None;
     let work = async {
         let cluster = connect_cluster(connection).await?;
-        let cut = pinned.insert(PinnedCut::take(&cluster, scope).await.map_err(Error::from)?);
-        export::from_cut(cut, scope, sink, progress).await?;
+        let cut = pinned.insert(
+            PinnedCut::take(&cluster, scope)
+                .await
+                .map_err(Error::from)
+                .map_err(backup_failure)?,
+        );
+        export::from_cut(cut, scope, sink, progress)
+            .await
+            .map_err(backup_failure)?;
         Ok(cut.cut().time_ms)
     };
     let outcome = supervise(sink, progress, work).await;
@@ -91,10 +98,13 @@ async fn of_backup(
     progress: &Progress,
 ) -> Result<u64, Failure> {
     let (repository, identity) = (arguments.s3.open(location)?, arguments.identity.load().await?);
-    let selection =
-        Selection::choose(repository, identity, &arguments.choice.choice(), &scope.into()).await?;
+    let selection = Selection::choose(repository, identity, &arguments.choice.choice(), &scope.into())
+        .await
+        .map_err(backup_failure)?;
     let time_ms = selection.backup.time_ms();
-    export::from_backup(selection, sink, progress).await?;
+    export::from_backup(selection, sink, progress)
+        .await
+        .map_err(backup_failure)?;
     Ok(time_ms)
 }
 

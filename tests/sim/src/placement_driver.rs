@@ -239,7 +239,7 @@ impl PlacementDriver {
                     }
                     let (client, now) = (replicator.client.clone(), replicator.local.now());
                     let _ = Planner { client }
-                        .poll_tasks(cluster_state, &mut begun, (now, wall))
+                        .run_round(cluster_state, &mut begun, (now, wall))
                         .await;
                 }
                 TaskResult::Planned(begun)
