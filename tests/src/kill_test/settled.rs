@@ -78,7 +78,7 @@ pub(super) fn settle(cluster: &Cluster, moves: &Moves) -> Result<Duration, Strin
 
 fn check_settled(cluster: &Cluster, moves: &Moves, since: Duration) -> Result<(), String> {
     let (dir, node) = (cluster.dir.path(), &cluster.nodes[0]);
-    let running = moves.check_settled(dir, node).map_err(|refusal| refusal.why)?;
+    let running = moves.list_operations(dir, node).map_err(|refusal| refusal.why)?;
     if let Some(operation) = running.first() {
         return Err(format!("{operation} is still under way"));
     }

@@ -32,6 +32,7 @@ const WORKLOAD_VALUE_BYTES_MAX: u64 = 16 << 20;
 
 /// Flags of `bench`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(super) struct BenchArguments {
     /// The protocol to use.
     #[arg(long, value_enum, default_value_t)]
