@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 const CRATES_WITHOUT_CYCLES: &[&str] = &[
     "multiraft",
     "store-redb",
+    "node/backup",
     "node/bench",
     "node/cli",
     "node/config",
