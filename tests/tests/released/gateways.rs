@@ -245,6 +245,6 @@ fn a_running_cluster_serves_the_surface_of_e9c6b76() {
 }
 
 #[test]
-fn a_running_cluster_serves_what_66aea52_served() {
-    serves_what_it_served(R66AEA52);
+fn a_running_cluster_serves_the_surface_of_66aea52() {
+    serves_released_surface(R66AEA52);
 }
