@@ -166,7 +166,7 @@ impl Node {
         child.kill().expect("SIGKILL is delivered");
     }
 
-    /// Waits for a process to exit after `strike`, and returns its exit status.
+    /// Waits for a process to exit after `send_kill`, and returns its exit status.
     pub fn wait_for_exit(&mut self) -> ExitStatus {
         let status = self.end_within(WAIT_TIMEOUT);
         status.expect("the kernel ends a process that was killed")

@@ -33,7 +33,7 @@ fn order(cluster: &Cluster, node: usize, line: &str) -> Result<Vec<Value>, Strin
     {
         // pace: Pause before the retry, because nodes exchange heartbeats only once a second.
         std::thread::sleep(Duration::from_millis(200));
-        said = self::items_of(cluster, node, line);
+        said = items_of(cluster, node, line);
     }
     said
 }
