@@ -49,14 +49,14 @@ fn the_backups_of_format_1_are_sound_and_hold_the_same_keys() {
 
 /// Loads the keys of the sample clusters of 0.1.2 into an empty cluster with the command `line`, and reads them.
 fn loads_whole(line: &str) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir().expect("a temporary directory");
     unpack(R66AEA52, folder.path());
     let export = concat!(env!("CARGO_MANIFEST_DIR"), "/released/66aea52/export.jsonl.xz");
     let export = Command::new("xz")
         .args(["-dc", export])
         .output()
         .expect("xz runs");
-    std::fs::write(folder.path().join("export.jsonl"), export.stdout).unwrap();
+    std::fs::write(folder.path().join("export.jsonl"), export.stdout).expect("the directory is writable");
     let dev = Dev::start(folder.path(), &["--nodes", "1"]);
     let output = dev::run(folder.path(), line);
     assert!(output.status.success(), "{output:?}");

@@ -79,15 +79,18 @@ impl OldNode {
     /// Starts in the place of `node`, with its certificate in `dir`. `origin` identifies the cluster.
     fn start(node: &Node, dir: &Path, origin: u32) -> OldNode {
         let (id, unwanted) = (node.id as u64, AtomicUsize::new(0));
-        let (sink, runtime) = (Arc::new(OldSink { id, unwanted }), Runtime::new().unwrap());
+        let (sink, runtime) = (
+            Arc::new(OldSink { id, unwanted }),
+            Runtime::new().expect("a runtime"),
+        );
         let (file, starts) = (7_u128, Vec::<u8>::new());
         let config = Config {
-            credentials: Credentials::load(dir, NodeId(id)).unwrap(),
+            credentials: Credentials::load(dir, NodeId(id)).expect("the test has made them"),
             incarnation: 1000,
             listen: ([127, 0, 0, 1], node.quic_port).into(),
             peers: BTreeMap::new(),
             secret: [7; 32],
-            introduction: postcard::to_stdvec(&(origin, file, OLD_LEVEL, starts)).unwrap(),
+            introduction: postcard::to_stdvec(&(origin, file, OLD_LEVEL, starts)).expect("plain data"),
             options: transport_quic::Options::default(),
         };
         let sinks = Sinks {
@@ -98,7 +101,7 @@ impl OldNode {
             gate: Arc::new(transport_quic::OpenGate),
         };
         OldNode {
-            transport: Transport::start(config, runtime.handle(), sinks).unwrap(),
+            transport: Transport::start(config, runtime.handle(), sinks).expect("the port is free"),
             sink,
             runtime,
         }
@@ -120,8 +123,10 @@ fn redis(node: &Node) -> redis::Client {
 }
 
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
-    let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let read = |path: &Path| (path.display().to_string(), std::fs::read(path).unwrap());
+    let entries = std::fs::read_dir(dir)
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path());
+    let read = |path: &Path| (path.display().to_string(), std::fs::read(path).expect("a file"));
     entries.map(|path| read(&path)).collect()
 }
 
@@ -133,12 +138,13 @@ fn members_of_0_1_1(folder: &Path) -> Vec<Node> {
     let members = members.map(|(id, ports)| format!("{id}=127.0.0.1:{}", ports[0]));
     let members = members.collect::<Vec<_>>().join(",");
     let member = |(id, ports): (usize, [u16; 3])| {
-        std::fs::rename(dir.join(format!("node-{id}")), dir.join(format!("data-{id}"))).unwrap();
+        std::fs::rename(dir.join(format!("node-{id}")), dir.join(format!("data-{id}")))
+            .expect("it was unpacked");
         // The sample's certificates expire, so the nodes get new ones from its CA.
         for kind in ["crt", "key"] {
-            std::fs::remove_file(dir.join(format!("node-{id}.{kind}"))).unwrap();
+            std::fs::remove_file(dir.join(format!("node-{id}.{kind}"))).expect("it was unpacked");
         }
-        let (at, number) = (dir.to_str().unwrap(), id.to_string());
+        let (at, number) = (dir.to_str().expect("temporary paths are text"), id.to_string());
         run(&[
             "cert",
             "node",
@@ -197,7 +203,8 @@ fn a_member_keeps_its_data_unconverted_until_the_old_nodes_have_stopped() {
 fn the_link_of_an_old_node_is_rejected_with_advice_for_both_sides() {
     let mut cluster = Cluster::start(3, 1, &[]);
     let dir = cluster.dir.path().to_owned();
-    let tls = Tls::from_files(dir.join("ca.crt"), dir.join("client.crt"), dir.join("client.key"));
+    let [ca, cert, key] = ["ca.crt", "client.crt", "client.key"].map(|name| dir.join(name));
+    let tls = Tls::from_files(&ca, &cert, &key);
     let address = format!("127.0.0.1:{}", cluster.nodes[1].quic_port);
     let client = flotilla_client::blocking::Client::connect(ClientOptions::new([&address], tls.unwrap()));
     let origin = client.unwrap().status().unwrap().origin;

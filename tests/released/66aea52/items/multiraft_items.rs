@@ -1074,7 +1074,6 @@ fn traits_testing_simulation<M>() {
     fn has<M, It: Debug>() {}
     has::<M, multiraft::testing::Simulation<M>>();
 }
-fn dyn_testing_snapshot_harness(_: &dyn multiraft::testing::SnapshotHarness) {}
 fn testing_storage_harness_supports_splits<It: multiraft::testing::StorageHarness>(it: &It) -> bool {
     <It as multiraft::testing::StorageHarness>::supports_splits(it)
 }
