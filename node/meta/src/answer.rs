@@ -157,7 +157,7 @@ pub enum Refused {
     /// it must not change.
     #[error(
         "node {node} is known with another node file: a disk that was lost, emptied or copied comes back as a new node \
-             (make a certificate for an unused id, `flotilla cert node --node-id N`, and join with it)"
+             (make a certificate for an unused id, `flotilla cert node --id N`, and join with it)"
     )]
     UsedNode {
         /// The ID with which the node tried to join.
@@ -222,7 +222,7 @@ pub enum Refused {
     /// The node has been decommissioned. The journal stores this error's message, so it must not change.
     #[error(
         "node {node} has left the cluster for good: to bring the machine back, make a certificate for an unused id \
-             (`flotilla cert node --node-id N`) and start it with an empty data directory and --join"
+             (`flotilla cert node --id N`) and start it with an empty data directory and --join"
     )]
     Left {
         /// The node's ID.
@@ -271,5 +271,25 @@ impl Answer {
     /// Decodes a received answer.
     pub fn decode(bytes: &[u8]) -> Result<Answer, Undecodable> {
         encoding::decode(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Refused;
+
+    /// Replicas of two releases would store different rows in the journal if one of these texts changed.
+    #[test]
+    fn rejected_joins_keep_the_texts_that_the_journal_stores() {
+        assert_eq!(
+            Refused::UsedNode { node: 3 }.to_string(),
+            "node 3 is known with another node file: a disk that was lost, emptied or copied comes back as a new \
+             node (make a certificate for an unused id, `flotilla cert node --id N`, and join with it)"
+        );
+        assert_eq!(
+            Refused::Left { node: 3 }.to_string(),
+            "node 3 has left the cluster for good: to bring the machine back, make a certificate for an unused id \
+             (`flotilla cert node --id N`) and start it with an empty data directory and --join"
+        );
     }
 }
