@@ -5,7 +5,7 @@
 //! - [`exit`] defines the exit codes, and the failures that lead to them.
 //! - [`build`] identifies the build of this program.
 //!
-//! No request passes through this crate, so it is built with little optimization.
+//! No request passes through this crate, so it is built without optimization.
 
 pub mod build;
 pub mod exit;
