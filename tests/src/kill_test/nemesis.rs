@@ -234,7 +234,7 @@ pub(super) struct Nemesis {
     pub(super) cluster: Cluster,
     network: Network,
     preload: Preload,
-    full: Option<machine::Full>,
+    full: Option<machine::DescriptorShortage>,
     guests: Vec<TcpStream>,
     rng: Rng,
     plan: Plan,
@@ -306,10 +306,9 @@ impl Nemesis {
         }
     }
 
-    /// Returns the kinds of fault in the plan that this machine supports. Each is injected at least once.
+    /// Returns the kinds of fault in the plan. Each is injected at least once.
     pub(super) fn kinds(&self) -> Vec<Kind> {
-        let mut kinds = self.plan.kinds();
-        kinds
+        self.plan.kinds()
     }
 
     /// Draws the next kind of fault. Every kind occurs once, in random order, before any is repeated.

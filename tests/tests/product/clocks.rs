@@ -32,9 +32,9 @@ fn ask<T: redis::FromRedisValue>(connection: &mut redis::Connection, line: &str)
 }
 
 #[test]
-fn keys_live_as_long_as_they_were_told_while_the_clock_is_set_forward_and_back() {
+fn keys_keep_their_time_to_live_while_the_clock_is_set_forward_and_back() {
     let (cluster, clocks) = start(1, 1, HOUR);
-    let set = |ahead| clocks.set(&cluster.nodes[0], Wrong::Clock, ahead);
+    let set = |ahead| clocks.set(&cluster.nodes[0], InjectedFault::Clock, ahead);
     let mut redis = connect(&cluster.nodes[0]);
     let () = ask(&mut redis, "SET before first EX 100");
     set(0);
@@ -59,7 +59,7 @@ fn keys_live_as_long_as_they_were_told_while_the_clock_is_set_forward_and_back()
 #[test]
 fn no_range_stays_ahead_when_all_clocks_were_so_for_a_moment() {
     let (cluster, clocks) = start(3, 1, 0);
-    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, Wrong::Clock, ahead));
+    let set = |ahead| (cluster.nodes.iter()).for_each(|node| clocks.set(node, InjectedFault::Clock, ahead));
     let mut redis = connect(&cluster.nodes[0]);
     for ahead in [0, HOUR] {
         set(ahead);

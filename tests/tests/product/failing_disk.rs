@@ -61,7 +61,7 @@ impl Writer {
 }
 
 #[test]
-fn a_node_whose_checkpoints_hang_lets_others_lead_and_says_why() {
+fn a_node_whose_checkpoints_hang_transfers_its_leadership_and_logs_why() {
     let (cluster, disks) = start(3);
     let node = &cluster.nodes[0];
     let leads = || node.metric("flotilla_raft_groups{role=\"leader\"}");

@@ -114,7 +114,7 @@ impl Nemesis {
     pub(super) fn put_right(&mut self) {
         self.guests.clear();
         for node in &self.cluster.nodes {
-            for wrong in Wrong::ALL {
+            for wrong in InjectedFault::ALL {
                 self.preload.set(node, wrong, 0);
             }
         }
@@ -128,7 +128,7 @@ impl Nemesis {
     pub(super) fn affected_calls(&self) -> u64 {
         let nodes = self.cluster.nodes.iter();
         nodes
-            .flat_map(|node| Wrong::ALL.map(|wrong| self.preload.met(node, wrong)))
+            .flat_map(|node| InjectedFault::ALL.map(|wrong| self.preload.met(node, wrong)))
             .sum()
     }
 
