@@ -70,7 +70,8 @@ fn old_spellings_work_on_a_cluster() {
     });
     assert_eq!(items(&succeed("range ls -o json")).len(), 2);
     succeed("range hot --by writes");
-    assert!(succeed("balance rules --ranges 977").contains("977"));
+    succeed("balance rules --ranges 977");
+    assert_eq!(items(&succeed("balance rules -o json"))[0]["ranges"], 977);
     let paced = items(&succeed(
         "bench --op get --rate 50 --warmup 0s --duration 200ms --timeout 60s -o json",
     ));
