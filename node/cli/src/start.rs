@@ -5,7 +5,7 @@ use super::profile::{DEV_DIRECTORY, Profile};
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{
-    DEV_LOG_LEVEL, DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared,
+    DEV, DEV_LOG_LEVEL, DevOptions, Layers, NodeOptions, OptionSpec, Scope, TABLE, resolve, resolve_shared,
 };
 use flotilla_server::start;
 use std::ffi::OsString;
@@ -145,9 +145,10 @@ fn leave_profile(directory: &Path, nodes: &[NodeOptions]) -> Result<(), Failure>
 }
 
 fn dev_options(arguments: &DevArguments) -> Result<DevOptions, Failure> {
-    let shared = with_layers(&arguments.config, &arguments.flags.given, |layers| {
+    let mut shared = with_layers(&arguments.config, &arguments.flags.given, |layers| {
         Ok(resolve_shared(layers)?)
     })?;
+    mute_slow_requests(&mut shared);
     let options = DevOptions {
         data_dir: arguments.data_dir.clone(),
         nodes: arguments.nodes as usize,
@@ -158,6 +159,18 @@ fn dev_options(arguments: &DevArguments) -> Result<DevOptions, Failure> {
     };
     check_ports(&options)?;
     Ok(options)
+}
+
+/// Keeps slow requests out of the log of `dev`, unless the user has set `log.level` or `log.slow`. They are normal
+/// on a busy development machine, and `flotilla slow` still lists them.
+fn mute_slow_requests(options: &mut NodeOptions) {
+    let mut set = options
+        .settings
+        .iter()
+        .filter(|it| it.is_set() && it.origin != DEV);
+    if !set.any(|it| it.key == "log.level" || it.key == "log.slow") {
+        options.log.level.push_str(",flotilla::slow=error");
+    }
 }
 
 /// Returns an error if an HTTP port collides with a RESP port. This can happen because HTTP ports increase by
