@@ -10,6 +10,7 @@ use flotilla_client::Cursor;
 use flotilla_tests::cluster::run;
 use serde_json::Value;
 use std::process::Command;
+use std::time::Instant;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released/backup-1");
 
@@ -58,9 +59,15 @@ fn loads_whole(line: &str) {
         .expect("xz runs");
     std::fs::write(folder.path().join("export.jsonl"), export.stdout).expect("the directory is writable");
     let dev = Dev::start(folder.path(), &["--nodes", "1"]);
+    let (begun, mut rows) = (Instant::now(), promised(folder.path()));
     let output = dev::run(folder.path(), line);
     assert!(output.status.success(), "{output:?}");
-    require_all(dev.resp_port, &promised(folder.path()));
+    if line.starts_with("import") {
+        // An import sends the time to live of a string, so its deadline moves by the duration of that write.
+        let took_ms = begun.elapsed().as_millis() as i64;
+        rows.iter_mut().for_each(|row| row.delay_ms_max = took_ms);
+    }
+    require_all(dev.resp_port, &rows);
     // Neither the backup nor the export has users.
     require_replies(dev.resp_port, folder.path(), Some("AUTH"));
 }

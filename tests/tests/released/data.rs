@@ -48,6 +48,8 @@ pub(super) struct Row {
     value_hash: Vec<u8>,
     /// The answer of `PEXPIRETIME`, if the list records one.
     deadline: Option<i64>,
+    /// The number of milliseconds by which the key's deadline may be later.
+    pub(super) delay_ms_max: i64,
 }
 
 pub(super) fn promised(folder: &Path) -> Vec<Row> {
@@ -59,6 +61,7 @@ pub(super) fn promised(folder: &Path) -> Vec<Row> {
             key: of("key"),
             value_hash: of("sha256"),
             deadline: row["pexpiretime"].as_i64(),
+            delay_ms_max: 0,
         }
     };
     text.lines().map(row).collect()
@@ -70,7 +73,10 @@ pub(super) fn require_all(port: u16, rows: &[Row]) {
     let mut connection = client.get_connection().expect("a ready node takes connections");
     let is_kept = |row: &&Row| {
         let value: Option<Vec<u8>> = connection.get(&row.key).expect("an answer");
-        let has_deadline = |deadline| connection.pexpire_time(&row.key) == Ok(deadline);
+        let has_deadline = |deadline: i64| {
+            let now: i64 = connection.pexpire_time(&row.key).expect("an answer");
+            (0..=row.delay_ms_max).contains(&(now - deadline))
+        };
         value.is_some_and(|value| digest(&SHA256, &value).as_ref() == row.value_hash)
             && row.deadline.is_none_or(has_deadline)
     };
