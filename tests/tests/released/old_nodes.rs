@@ -133,7 +133,8 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 /// Prepares the three members of the stopped sample cluster of 0.1.1 for `flotilla start`, on free ports.
 fn members_of_0_1_1(folder: &Path) -> Vec<Node> {
     unpack(E9C6B76, folder);
-    let (dir, ports) = (folder.join("stopped"), free_ports(3));
+    // The cluster was founded with four nodes, of which the last has left.
+    let (dir, ports) = (folder.join("stopped"), free_ports(4));
     let members = (1..).zip(&ports);
     let members = members.map(|(id, ports)| format!("{id}=127.0.0.1:{}", ports[0]));
     let members = members.collect::<Vec<_>>().join(",");
@@ -163,7 +164,7 @@ fn members_of_0_1_1(folder: &Path) -> Vec<Node> {
         ];
         Node::new(id, ports, &dir, &members, 16, &more)
     };
-    (1..).zip(ports).map(member).collect()
+    (1..=3).zip(ports).map(member).collect()
 }
 
 #[test]
