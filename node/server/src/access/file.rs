@@ -74,7 +74,7 @@ impl LocalTable {
             Some(password) => DefaultUser::Password(PasswordHash::of(password.as_bytes())),
             None => DefaultUser::Open,
         };
-        LocalTable {
+        let local = LocalTable {
             guard: Arc::new(Guard::new(table.unwrap_or_default(), default)),
             path,
             state_file,
@@ -84,7 +84,12 @@ impl LocalTable {
                 version,
                 has_failed: false,
             }),
+        };
+        if predates_users {
+            // This start raises the feature level, so only the file can show the next start that the table is known.
+            local.store_now();
         }
+        local
     }
 
     /// Returns `true` if the table is one that the cluster has had, though perhaps not the newest. The empty table of
@@ -228,6 +233,16 @@ mod tests {
             std::fs::write(&path, damaged).unwrap();
             assert!(!open().is_known(), "{damaged}");
         }
+    }
+
+    #[test]
+    fn the_empty_table_of_data_that_predates_users_is_still_known_at_the_second_start() {
+        let directory = tempfile::tempdir().unwrap();
+        let open =
+            |predates_users| LocalTable::open(directory.path(), &RespOptions::default(), 1, predates_users);
+        assert!(!open(false).is_known());
+        assert!(open(true).is_known());
+        assert!(open(false).is_known());
     }
 
     #[tokio::test]

@@ -7,7 +7,7 @@
 //! that the cluster has had (`LocalTable::is_known`) also starts to serve
 //!
 //! * once it has compared that table with all its peers;
-//! * after [`PATIENCE`], if it has compared it with any peer, or has a link to one that may be too old for that;
+//! * after [`PATIENCE`], if it has compared it with any peer;
 //! * after [`PATIENCE`], if it knows no users and holds the only replica of a range, which needs no link.
 
 use super::LocalTable;
