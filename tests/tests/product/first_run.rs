@@ -12,7 +12,7 @@ use std::process::Command;
 const STOPPING: &str = "stopping; the data stays in ./flotilla-dev";
 
 fn connect(port: u16) -> Connection {
-    let client = redis::Client::open(("127.0.0.1", port)).unwrap();
+    let client = redis::Client::open(("127.0.0.1", port)).expect("a valid address");
     client.get_connection().expect("a ready node accepts connections")
 }
 
@@ -25,7 +25,7 @@ fn disk_bytes(path: &Path) -> u64 {
 
 /// Starts, idles and stops a cluster twice, and requires that it prints only its banner and its last line.
 fn prints_only_the_banner(nodes: u16) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir().expect("a temporary directory");
     for start in ["first", "second"] {
         let dev = Dev::start(folder.path(), &["--nodes", &nodes.to_string()]);
         let banner = &dev.first_lines;

@@ -9,7 +9,7 @@ use serde_json::Value;
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released/backup-1");
 
 fn items(json: &str) -> Vec<Value> {
-    let list: Value = serde_json::from_str(json).unwrap();
+    let list: Value = serde_json::from_str(json).expect("the output is JSON");
     list["items"].as_array().expect("a list").clone()
 }
 

@@ -218,7 +218,7 @@ fn conclude(sum: &Sum, arguments: &Arguments) -> ExitCode {
 }
 
 fn command(seed: u64, arguments: &Arguments) -> String {
-    let mut text = format!("cargo run -p flotilla-tests --bin sim -- --seed {seed} --transcript");
+    let mut text = format!("cargo run -p flotilla-sim --bin sim -- --seed {seed} --transcript");
     if arguments.calm {
         text += " --calm";
     }

@@ -2,7 +2,7 @@
 
 use super::run;
 use flotilla_tests::cluster::{Node, flotilla, wait_until};
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::PathBuf;
 use std::process::Command;
 
