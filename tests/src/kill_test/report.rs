@@ -7,7 +7,7 @@ use super::nemesis::Kind;
 use super::probe::{RecoveryTimes, SLOW};
 use super::store_work::StoreWork;
 use super::transactions::Findings;
-use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, backups, nanos, throttle};
+use super::{Plan, SERVICE_BACK_MAX, STORED_MIN, UP_MAX, backups, nanos};
 use flotilla_history::{Ask, Judgement, Operation, Outcome, Verdict};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -83,8 +83,8 @@ impl Report {
         all.extend(self.backups.failures());
         all.extend(self.faults.iter().filter_map(late));
         if all.is_empty() {
-            let shortfall = throttle::shortfall(self.slowdown)
-                .or_else(|| self.shortfall())
+            let shortfall = self
+                .shortfall()
                 .or_else(|| self.transactions.shortfall(&self.plan))
                 .or_else(|| self.backups.shortfall(&self.plan));
             all.extend(shortfall.map(|why| format!("INVALID: {why}")));

@@ -2,9 +2,8 @@
 //!
 //! Five nodes, their proxies and the clients share one machine. If the nodes cannot keep up, their queues grow,
 //! heartbeats arrive late, and every recovery misses its time limit. Such a run measures the machine instead of the
-//! cluster. The clients therefore lengthen their pauses until some processor time is left over. The minimums of a valid
-//! run still apply, and so do all time limits. A run whose clients were slowed down too much is INVALID, because it
-//! is unlikely to find a bug.
+//! cluster. The clients therefore lengthen their pauses until some processor time is left over, but every run keeps at
+//! least a quarter of its load. The minimums of a valid run still apply, and so do all time limits.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,23 +12,10 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The share of processor time that should be left over.
 const SPARE_MIN: f64 = 0.2;
-/// The largest factor by which a pause is lengthened.
-const FACTOR_MAX: f64 = 16.0;
+/// The largest factor by which a pause is lengthened. A run with much less load is unlikely to find a bug.
+const FACTOR_MAX: f64 = 4.0;
 /// The largest factor for workloads that send few requests anyway, and must still reach their minimums.
 const SLIGHT_FACTOR_MAX: f64 = 3.0;
-
-/// The largest mean factor of a valid run.
-const MEAN_FACTOR_MAX: f64 = 4.0;
-
-/// Returns the reason why a run with this `mean` factor is invalid, or `None` if it is valid.
-pub(super) fn shortfall(mean: f64) -> Option<String> {
-    (mean > MEAN_FACTOR_MAX).then(|| {
-        format!(
-            "the machine was so busy that the clients paused {mean:.1} times as long, but the limit is \
-             {MEAN_FACTOR_MAX}: stop other work, or test an optimized binary"
-        )
-    })
-}
 
 /// The factor by which the clients lengthen their pauses.
 #[derive(Debug)]
@@ -125,20 +111,10 @@ mod tests {
     fn pauses_grow_under_saturation_and_return_when_it_ends() {
         let (throttle, pause) = (Throttle::new(), Duration::from_secs(1));
         (0..50).for_each(|_| throttle.adjust(0.0));
-        assert_eq!(throttle.stretch(pause), pause * 16);
+        assert_eq!(throttle.stretch(pause), pause * 4);
         assert_eq!(throttle.stretch_slightly(pause), pause * 3);
         (0..50).for_each(|_| throttle.adjust(0.5));
         assert_eq!(throttle.stretch(pause), pause);
-    }
-
-    #[test]
-    fn a_run_is_invalid_after_long_saturation_but_not_after_a_short_one() {
-        let throttle = Throttle::new();
-        (0..300).for_each(|_| throttle.adjust(0.5));
-        (0..30).for_each(|_| throttle.adjust(0.0));
-        assert_eq!(shortfall(throttle.mean()), None);
-        (0..100).for_each(|_| throttle.adjust(0.0));
-        assert!(shortfall(throttle.mean()).is_some());
     }
 
     #[test]
