@@ -258,7 +258,7 @@ def late_rate(load: Result) -> float:
     left, seconds = load["keys"] / 2, 0.0
     for duration, puts, _ in reversed(intervals(load)):
         if puts >= left:
-            return load["keys"] / 2 / (seconds + duration * left / puts)
+            return float(load["keys"] / 2 / (seconds + duration * left / puts))
         left, seconds = left - puts, seconds + duration
     raise CaseError("the seconds of the load do not add up to its keys")
 
@@ -359,7 +359,7 @@ class Benchmark:
             raise CaseError(f"flotilla bench did not finish within {seconds:g} s; --help lists the limits") from None
         if client.returncode != 0:
             raise CaseError(f"flotilla bench exited with {client.returncode}: {output}\n{servers.log_tails()}")
-        return json.loads(output)["items"][0]
+        return dict(json.loads(output)["items"][0])
 
     def figures(self, servers: Servers, client: subprocess.Popen[str]) -> Figures:
         return summary(self.result(servers, client, self.options.seconds + 3 * REQUEST_TIMEOUT))
