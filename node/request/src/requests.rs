@@ -151,7 +151,7 @@ struct Shared {
     /// The check for feature levels. Until it is set, only commands of `BASE_LEVEL` are allowed.
     level: OnceLock<LevelCheck>,
     /// Set by [`Requests::disable_fences`].
-    #[cfg(feature = "testing")]
+    #[cfg(any(test, feature = "testing"))]
     without_fences: OnceLock<()>,
 }
 
@@ -195,7 +195,7 @@ impl Requests {
             hold: cut::Hold::default(),
             peers: peers::Peers::default(),
             level: OnceLock::new(),
-            #[cfg(feature = "testing")]
+            #[cfg(any(test, feature = "testing"))]
             without_fences: OnceLock::new(),
         });
         shared.deliver_notifications();
@@ -242,8 +242,9 @@ impl Requests {
         Arc::new(ServiceHandle { shared, api })
     }
 
-    /// Forwards writes without fences from now on. This is a seeded bug, which the simulator must find.
-    #[cfg(feature = "testing")]
+    /// Forwards writes without fences from now on. The simulator must find this as a seeded bug, and tests
+    /// with scripted leaders use it because those check no fences.
+    #[cfg(any(test, feature = "testing"))]
     pub fn disable_fences(&self) {
         self.shared.without_fences.get_or_init(|| ());
     }
@@ -555,7 +556,7 @@ impl Shared {
         }
         let (group, kind) = (open.group, open.request.kind);
         let is_fenced = kind == Kind::Write;
-        #[cfg(feature = "testing")]
+        #[cfg(any(test, feature = "testing"))]
         let is_fenced = is_fenced && self.without_fences.get().is_none();
         let fence = is_fenced.then(|| self.fence(path, group));
         let is_inquiry = fence.is_some_and(|fence| fence.tenure == Tenure::UNKNOWN);

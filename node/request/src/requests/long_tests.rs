@@ -76,6 +76,7 @@ fn forwarded(kind: Kind, length: usize, lost: Option<usize>) -> (Outcome, Reques
         there.serve(request, reply);
     });
     let asked = requests(1, Arc::new(|_, _| panic!("it leads nothing")), call);
+    asked.disable_fences(); // `cluster_tests.rs` covers them.
     let (to_answers, answers): (_, Receiver<Outcome>) = channel();
     let request = Request {
         target: Target::Key(Bytes::from_static(b"k")),

@@ -129,7 +129,7 @@ impl Cluster {
             node: HERE.0,
         };
         let cluster = self.clone();
-        Requests::start(Wiring {
+        let requests = Requests::start(Wiring {
             node: HERE,
             incarnation: 1,
             view,
@@ -140,7 +140,9 @@ impl Cluster {
             traces: vec![Arc::default()],
             worker_of: Arc::new(|_| 0),
             now: Arc::new(Instant::now),
-        })
+        });
+        requests.disable_fences(); // `cluster_tests.rs` covers them.
+        requests
     }
 }
 
@@ -478,6 +480,8 @@ fn redis(cluster: &Arc<Cluster>) -> (Redis, RespGateway, Requests) {
     (Redis(BufReader::new(stream)), gateway, node)
 }
 
+/// A command with keys in several ranges can become a transaction, which this model lacks. `txn/tests.rs` covers
+/// splits between such keys.
 #[test]
 fn a_redis_client_does_not_notice_splits() {
     let cluster = Cluster::new(true);
@@ -489,16 +493,21 @@ fn a_redis_client_does_not_notice_splits() {
     assert_eq!(redis.ask("SET x 4"), "+OK");
     assert_eq!(redis.ask("MSET {k}a 5 {k}b 6"), "+OK");
     cluster.split_before_each_request(&[b"b", b"d", b"f", b"g"]);
-    assert_eq!(redis.ask("MGET x k none q a"), "[4 2 nil 3 1]");
+    assert_eq!(redis.ask("MGET {k}b {k}none {k}a"), "[6 nil 5]");
+    let values = ["x", "k", "none", "q", "a"].map(|key| redis.ask(&format!("GET {key}")));
+    assert_eq!(values, ["4", "2", "nil", "3", "1"]);
     cluster.split_before_each_request(&[b"h", b"i", b"n", b"o", b"r", b"s"]);
     assert_eq!(redis.ask("KEYS *"), "[a k q x {k}a {k}b]");
     cluster.split_before_each_request(&[b"t", b"v", b"w", b"y"]);
     assert_eq!(redis.ask("DBSIZE"), ":6");
     cluster.split_before_each_request(&[b"aa", b"ka", b"qa"]);
-    assert_eq!(redis.ask("DEL x k none"), ":2");
+    let deleted = ["x", "k", "none"].map(|key| redis.ask(&format!("DEL {key}")));
+    assert_eq!(deleted, [":1", ":1", ":0"]);
     cluster.split_before_each_request(&[b"ab", b"kb", b"qb"]);
     assert_eq!(redis.ask("FLUSHALL"), "+OK");
-    assert_eq!(redis.ask("EXISTS a q {k}a {k}b"), ":0");
+    for keys in ["a", "q", "{k}a {k}b"] {
+        assert_eq!(redis.ask(&format!("EXISTS {keys}")), ":0");
+    }
 }
 
 #[test]

@@ -74,8 +74,10 @@ fn node() -> Node {
         now: Arc::new(Instant::now),
     };
     let (to_answers, answers) = channel();
+    let requests = Requests::start(wiring);
+    requests.disable_fences(); // `cluster_tests.rs` covers them.
     Node {
-        requests: Requests::start(wiring),
+        requests,
         worker,
         calls,
         gateway: Arc::new(Gateway(Mutex::new(to_answers))),
