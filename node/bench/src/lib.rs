@@ -11,6 +11,7 @@
 //! the command line. The body of an async function is compiled in the crate that awaits it, so [`load::run`]
 //! and [`fill::fill`] return boxed futures.
 
+pub mod delete;
 pub mod distribution;
 pub mod fill;
 pub mod load;

@@ -205,18 +205,20 @@ fn a_temporary_bench_deletes_only_its_own_keys() {
         assert!(rows() == before, "{flags}");
     }
 
-    let mut endless = Command::new(flotilla());
-    endless.args(["bench", "--temporary", "--duration", "60s", "--timeout", "60s"]);
-    let mut endless = endless.current_dir(folder.path()).spawn().unwrap();
-    let count = || {
-        redis::cmd("DBSIZE")
-            .query::<u64>(&mut connect(dev.resp_port))
-            .unwrap()
-    };
-    wait_until("the run has written keys", || count() > 1200);
-    kill_process(Pid::from_child(&endless), Signal::INT).unwrap();
-    assert_eq!(endless.wait().unwrap().code(), Some(130));
-    assert!(rows() == before, "after Ctrl-C");
+    for signal in [Signal::INT, Signal::TERM] {
+        let mut endless = Command::new(flotilla());
+        endless.args(["bench", "--temporary", "--duration", "60s", "--timeout", "60s"]);
+        let mut endless = endless.current_dir(folder.path()).spawn().unwrap();
+        let count = || {
+            redis::cmd("DBSIZE")
+                .query::<u64>(&mut connect(dev.resp_port))
+                .unwrap()
+        };
+        wait_until("the run has written keys", || count() > 1200);
+        kill_process(Pid::from_child(&endless), signal).unwrap();
+        assert_eq!(endless.wait().unwrap().code(), Some(130));
+        assert!(rows() == before, "after {signal:?}");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::connect::{ConnectArguments, denied, runtime};
 use super::output::{self, Format};
 use clap::Args;
 use clap::builder::ArgPredicate;
+use flotilla_bench::delete::delete_keys;
 use flotilla_bench::distribution::Distribution;
 use flotilla_bench::fill::{self, Incomplete};
 use flotilla_bench::load;
@@ -21,8 +22,10 @@ use flotilla_bench::value::VERIFIABLE_BYTES_MIN;
 use flotilla_bench::workload::Workload;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
+use rustix::process::{Signal, getpid, kill_process};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The flags that contradict `--workload`. Each flag that requires a workload lists them too, because clap
 /// waives a requirement that conflicts with a given flag.
@@ -127,6 +130,9 @@ pub(super) fn run(arguments: &BenchArguments, output: Format) -> Result<(), Fail
     let plan = plan(arguments)?;
     runtime()?.block_on(async {
         let target = Rc::new(connect::connect(arguments).await?);
+        if arguments.temporary {
+            treat_sigterm_as_sigint();
+        }
         let measured = measure(arguments, target.clone(), &plan, output).await;
         let Some(keys) = &plan.temporary else {
             return measured;
@@ -141,10 +147,23 @@ pub(super) fn run(arguments: &BenchArguments, output: Format) -> Result<(), Fail
     })
 }
 
+/// Makes SIGTERM end the current phase as Ctrl-C does, so that the run can still delete its keys.
+fn treat_sigterm_as_sigint() {
+    // Without a handler, the signal keeps its default effect.
+    let Ok(mut signals) = signal(SignalKind::terminate()) else {
+        return;
+    };
+    tokio::spawn(async move {
+        while signals.recv().await.is_some() {
+            kill_process(getpid(), Signal::INT).expect("a process may signal itself");
+        }
+    });
+}
+
 /// Deletes the keys of a run with `--temporary`.
 async fn delete(keys: &TemporaryKeys, target: &Target, plan: &Plan) -> Result<(), Failure> {
     let (code, why) = tokio::select! {
-        deleted = keys.delete(target, plan) => match deleted {
+        deleted = delete_keys(keys, target, plan) => match deleted {
             Ok(()) => return Ok(()),
             Err(error) => (Code::Failed, error.to_string()),
         },
