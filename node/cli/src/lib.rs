@@ -92,6 +92,9 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a whole cluster in one process, for development.
+    ///
+    /// The nodes share one machine, so this command limits the sizes of their logs, memtables and caches, whatever
+    /// the options say. Each log is a sparse file of at most 256 MiB.
     Dev(start::DevArguments),
     /// Run one node of a cluster.
     Start(start::StartArguments),

@@ -128,8 +128,8 @@ fn compare(options: &NodeOptions, known: &Founding) -> Result<(), Failure> {
             format!("the cluster was founded with nodes {known_nodes}, but --initial-cluster lists {given}"),
         )
         .hint(
-            "omit --initial-cluster after the first start (for `dev`, pass the same --nodes). To add a \
-             node, start it with --join and an empty data directory",
+            format!("omit --initial-cluster after the first start (for `dev`, pass the same --nodes, which is {}). To add a \
+             node, start it with --join and an empty data directory", known.nodes.len()),
         ));
     }
     let (given, ranges) = (options.boundaries().len() + 1, known.placement.ranges.len());
