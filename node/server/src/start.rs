@@ -166,7 +166,7 @@ fn check_releases(options: &NodeOptions, joins: &Joins) -> Result<(), Failure> {
     let runtime = Runtime::start(&format!("checking-{}", options.node_id.0))?;
     let checked = runtime.handle().block_on(old_releases::check_peers(
         addresses.into_values().collect(),
-        joins,
+        joins.tls(),
     ));
     runtime.stop(Duration::ZERO);
     checked

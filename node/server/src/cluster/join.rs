@@ -126,7 +126,7 @@ impl Joins {
         self.others.is_empty()
     }
 
-    pub(super) fn tls(&self) -> &Tls {
+    pub(crate) fn tls(&self) -> &Tls {
         &self.tls
     }
 

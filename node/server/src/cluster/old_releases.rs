@@ -5,7 +5,6 @@
 //! Both look only at nodes that are running, so a cluster that was stopped completely starts with this version.
 
 use crate::cluster::addresses::resolve;
-use crate::cluster::join::Joins;
 use flotilla_client::Tls;
 use flotilla_client::protocol::{NodeRow, Status};
 use flotilla_config::exit::{Code, Failure};
@@ -51,13 +50,10 @@ pub(super) fn check_members(members: &[NodeRow]) -> Result<(), String> {
 /// # Errors
 ///
 /// Fails if one of them responds in time, and runs an old release.
-pub(crate) async fn check_peers(addresses: Vec<String>, joins: &Joins) -> Result<(), Failure> {
+pub(crate) async fn check_peers(addresses: Vec<String>, tls: &Tls) -> Result<(), Failure> {
     let mut asked = JoinSet::new();
     for address in addresses {
-        asked.spawn(tokio::time::timeout(
-            STATUS_TIMEOUT,
-            status(address, joins.tls().clone()),
-        ));
+        asked.spawn(tokio::time::timeout(STATUS_TIMEOUT, status(address, tls.clone())));
     }
     while let Some(response) = asked.join_next().await {
         if let Ok(Ok(Some(status))) = response
