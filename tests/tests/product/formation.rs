@@ -286,7 +286,7 @@ fn a_node_with_a_wrong_identity_or_disk_is_rejected_with_the_reason() {
         &[
             "the cluster rejected this node",
             "known with another node file",
-            "cert node --id N",
+            "cert node --node-id N",
         ],
     );
 

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 const SMALL_LOG: &str = "--storage-ring-bytes=256MiB";
 
@@ -218,26 +217,20 @@ fn strict_access_refuses_unnamed_certificates_and_a_node_is_the_way_back() {
 }
 
 #[test]
-fn init_strict_waits_for_a_node_whose_version_is_not_known_yet() {
+fn init_strict_reaches_a_founder_that_starts_later() {
     let mut cluster = Cluster::unstarted(3, 1);
     cluster
         .nodes
         .iter_mut()
         .for_each(|node| node.add_flags(&[SMALL_LOG]));
     cluster.nodes[..2].iter_mut().for_each(Node::spawn);
-    let (cli, unknown) = (Cli::new(&cluster, 0), "not all nodes are known to run");
-    wait_until("the edit is rejected", || {
-        text(&cli.output("access strict").stderr).contains(unknown)
-    });
-    wait_until("the command fails only after its timeout", || {
-        let start = Instant::now();
-        let output = cli.output("init --if-new --strict --timeout 3s");
-        text(&output.stderr).contains(unknown) && start.elapsed() >= Duration::from_secs(3)
-    });
+    Cli::new(&cluster, 0).ok("init --if-new --strict --timeout 60s");
     cluster.nodes[2].spawn();
-    let cli = Cli::new(&cluster, 0);
-    cli.ok("init --if-new --strict --timeout 60s");
-    wait_until("access is strict", || cli.item("user whoami")["strict"] == true);
+    let cli = Cli::new(&cluster, 2);
+    wait_until("access is strict on the late node", || {
+        let list = serde_json::from_slice::<Value>(&cli.output("user whoami -o json").stdout);
+        list.is_ok_and(|list| list["items"][0]["strict"] == true)
+    });
 }
 
 #[test]
