@@ -71,7 +71,7 @@ impl<const ALL: bool> TableFlags<ALL> {
 
 impl<const ALL: bool> Args for TableFlags<ALL> {
     fn augment_args(command: clap::Command) -> clap::Command {
-        Self::specs().fold(command.next_help_heading("Options"), |command, spec| {
+        Self::specs().fold(command.next_help_heading("Node options"), |command, spec| {
             command.arg(flag(spec, !ALL))
         })
     }
