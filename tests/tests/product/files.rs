@@ -1,7 +1,8 @@
-//! Tests a real node's two files: their location, their state after a stop, and the error when one is
-//! missing.
+//! Tests a real node's files: their location, their state after a stop, and the errors when one is missing or
+//! comes from a newer version.
 
 use flotilla_tests::cluster::{Cluster, flotilla};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -76,5 +77,56 @@ fn a_stop_copies_nothing_and_the_log_is_found_in_its_configured_directory() {
     assert!(
         code == Some(0) && said.contains("copied while it was running"),
         "{said}"
+    );
+}
+
+#[test]
+fn a_node_exits_with_73_on_the_files_of_a_newer_version_and_leaves_them_usable() {
+    /// The offsets of the format's number in the two copies of the log's header.
+    const FORMAT_AT: [u64; 2] = [8, 4096 + 8];
+    let mut cluster = Cluster::start(1, 1, &[]);
+    let (data, node) = (cluster.dir.path().join("data-1"), &mut cluster.nodes[0]);
+    let set = redis::cmd("SET")
+        .arg("k")
+        .arg(1)
+        .exec(&mut connect(node.resp_port));
+    assert!(set.is_ok() && node.stop().success());
+    let mut is_rejected = |advice: &str| {
+        node.spawn();
+        let code = node.wait_for_exit().code();
+        let said = std::fs::read_to_string(&node.log).expect("a log");
+        assert!(code == Some(73) && said.contains(advice), "{code:?}: {said}");
+    };
+
+    let log = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open(data.join("log"));
+    let log = log.expect("a log file");
+    let swap_formats = |formats: &mut [[u8; 4]; 2]| {
+        for (at, format) in FORMAT_AT.into_iter().zip(formats) {
+            let new = *format;
+            log.read_exact_at(format, at).expect("a header");
+            log.write_all_at(&new, at).expect("a header");
+        }
+    };
+    let mut formats = [99_u32.to_le_bytes(); 2];
+    swap_formats(&mut formats);
+    is_rejected("upgrade this node");
+    swap_formats(&mut formats);
+
+    let path = data.join("cluster.json");
+    let original = std::fs::read(&path).expect("a cluster file");
+    let mut newer: serde_json::Value = serde_json::from_slice(&original).expect("JSON");
+    newer["rules"] = 999.into();
+    std::fs::write(&path, newer.to_string()).expect("a plain file");
+    is_rejected("start the newer version");
+    std::fs::write(&path, original).expect("a plain file");
+
+    node.spawn();
+    node.wait_ready();
+    assert_eq!(
+        redis::cmd("GET").arg("k").query(&mut connect(node.resp_port)),
+        Ok(1)
     );
 }

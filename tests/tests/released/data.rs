@@ -145,6 +145,9 @@ fn opens_whole(release: Release, name: &str) {
             }
         }
         assert_eq!(dev.stop().code(), Some(0), "{start} start");
+        // The first start converts the single file of format 1 into the two files of today.
+        let has = |file: &str| folder.path().join(name).join("node-1").join(file).exists();
+        assert!(has("state.redb") && has("log"), "{start} start");
     }
 }
 
