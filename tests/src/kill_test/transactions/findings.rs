@@ -101,3 +101,35 @@ impl fmt::Display for Findings {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_of_three_minutes_is_invalid_without_a_split_and_a_merge_between_the_keys() {
+        let plan = Plan {
+            seed: 1,
+            seconds: 180,
+            only: None,
+        };
+        let shortfall = |added, removed| {
+            let mut counts = Counts {
+                by_form: Form::NAMED.into_iter().map(|(form, _)| (form, 1000)).collect(),
+                across_ranges: 1000,
+                ..Counts::default()
+            };
+            (counts.borders.added, counts.borders.removed) = (added, removed);
+            let findings = Findings {
+                lists: Ok(Summary::default()),
+                torn: None,
+                queues: Err(String::new()),
+                counts,
+            };
+            findings.shortfall(&plan)
+        };
+        assert!(shortfall(0, 1).is_some_and(|why| why.contains("0 borders were added")));
+        assert!(shortfall(1, 0).is_some_and(|why| why.contains("0 removed")));
+        assert_eq!(shortfall(1, 1), None);
+    }
+}
