@@ -2,6 +2,7 @@
 //! cluster. The differential test checks the meaning of each command, and `redis_clients.rs` checks what each
 //! client needs.
 
+use crate::redis_differential::layouts::ranges;
 use flotilla_tests::cluster::{Cluster, Node, wait_until};
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -151,12 +152,13 @@ fn common_redis_tools_work_on_a_cluster() {
     an_import_loses_no_row(&ports);
 }
 
-/// Returns the number of elections that followed a timeout, and not a leadership transfer.
+/// Returns the number of elections that followed a timeout. That excludes leadership transfers, and the first
+/// election of each range, because the load also splits ranges.
 fn elections(cluster: &Cluster) -> f64 {
     let of_node = |node: &Node| {
         node.metric("flotilla_raft_elections_won_total") - node.metric("flotilla_raft_handovers_total")
     };
-    cluster.nodes.iter().map(of_node).sum()
+    cluster.nodes.iter().map(of_node).sum::<f64>() - ranges(cluster).len() as f64
 }
 
 /// The long run tests an optimized binary. With it, ordinary load must not delay heartbeats for as long as the
