@@ -35,6 +35,15 @@ pub trait Host {
     /// An error stops the script, and `pcall` cannot catch it.
     fn call(&mut self, arguments: &[&[u8]], is_resp3: bool) -> Result<Value, Interrupted>;
 
+    /// Checks whether the script should continue. The engine calls this about every 10 ms while a script
+    /// computes, even if the script runs no command.
+    ///
+    /// # Errors
+    /// An error stops the script, as an error of [`Host::call`] does.
+    fn poll(&mut self) -> Result<(), Interrupted> {
+        Ok(())
+    }
+
     /// Returns whether the user may run a command, for `redis.acl_check_cmd`.
     ///
     /// # Errors
