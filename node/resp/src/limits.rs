@@ -175,7 +175,7 @@ pub(crate) const LATER_PROGRAM_TIME_MAX: Duration = Duration::from_millis(100);
 pub(crate) const FETCHED_KEYS_MAX: usize = 512;
 /// The maximum memory for the rows that one batch fetches, in bytes.
 pub(crate) const PROGRAM_FETCHED_BYTES_MAX: usize = 512 << 20;
-/// The maximum memory for the fetched rows and the unread replies of all programs of a node, in bytes.
+/// The maximum memory for the fetched rows, the scripts and the unread replies of all programs of a node, in bytes.
 pub(crate) const PROGRAMS_BYTES_MAX: usize = 1 << 30;
 /// The size up to which a reply, or the rows of one batch, do not count against `PROGRAMS_BYTES_MAX`.
 pub(crate) const PROGRAM_BYTES_FREE: usize = 64 << 10;

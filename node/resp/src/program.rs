@@ -92,6 +92,11 @@ impl Runner {
         self.pool().queue.is_idle()
     }
 
+    /// Returns a budget that charges the memory of a script to the programs of this node.
+    pub(crate) fn script_budget(&self) -> std::rc::Rc<dyn flotilla_script::Budget> {
+        self.memory.budget()
+    }
+
     fn pool(&self) -> MutexGuard<'_, Pool> {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -10,10 +10,11 @@ pub(crate) mod wire;
 
 use crate::limits::{PEER_TIMEOUT, SCRIPT_KILL_AGE_MIN, SCRIPT_LOG_RATE_MAX};
 use crate::program::{Job, Runner};
+use crate::protocol::shape::OVERLOADED;
 use bytes::Bytes;
 use cache::Cache;
 use files::Files;
-use flotilla_script::{Engine, KillSwitch, Script};
+use flotilla_script::{CompileError, Engine, KillSwitch, Script};
 use flotilla_service::{Respond, Service};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -96,8 +97,12 @@ impl Scripts {
     pub(crate) fn compile(&self, source: &[u8]) -> Result<Arc<Script>, Vec<u8>> {
         let script = Arc::new(Script::new(source)?);
         if !locked(&self.cache).contains(script.sha()) {
-            ENGINE.with_borrow_mut(|engine| engine.compile(&script))?;
-            self.keep(&script, false);
+            let budget = Some(self.runner.script_budget());
+            match ENGINE.with_borrow_mut(|engine| engine.compile(&script, budget)) {
+                Ok(()) => self.keep(&script, false),
+                Err(CompileError::Invalid(text)) => return Err(text),
+                Err(CompileError::Overloaded) => return Err(OVERLOADED.into()),
+            }
         }
         Ok(script)
     }

@@ -1,5 +1,7 @@
 //! Serves the functions of the table `redis` that need the host.
 
+use std::cell::RefCell;
+
 use mlua::{Lua, Result, Value as LuaValue, Variadic};
 
 use crate::context::{Context, Stop};
@@ -12,19 +14,24 @@ use crate::number::{format_general, number_of};
 const CALL: u8 = 1;
 const MAY_CALL: u8 = 2;
 
-/// A request from `sandbox.lua`: its kind, the number of arguments, and the arguments.
+/// A request from `sandbox.lua`: its kind, the number of arguments, and the arguments. A call without
+/// any of them is a poll of `Context`.
 ///
 /// Many arguments come in one table, because `mlua` can refer to fewer than 8,000 Lua values at a time.
-pub(crate) type Request = (u8, usize, Variadic<LuaValue>);
+pub(crate) type Request = (Option<u8>, Option<usize>, Variadic<LuaValue>);
 
 /// Serves `request`. Returns the result, and whether it is an error table.
 pub(crate) fn serve(
     lua: &Lua,
     context: &Context,
-    host: &mut dyn Host,
+    host: &RefCell<&mut dyn Host>,
     request: Request,
 ) -> Result<(LuaValue, bool)> {
-    let (kind, count, values) = request;
+    let interrupted = |_| context.stop(Stop::Interrupted);
+    let (Some(kind), Some(count), values) = request else {
+        host.borrow_mut().poll().map_err(interrupted)?;
+        return Ok((LuaValue::Nil, false));
+    };
     let failure = |text: &[u8]| Ok((LuaValue::Table(error_table(lua, text)?), true));
     context.check()?;
     if count == 0 {
@@ -53,16 +60,20 @@ pub(crate) fn serve(
         (CALL, _) => {
             let is_resp3 = context.is_resp3.get();
             let reply = host
+                .borrow_mut()
                 .call(&arguments, is_resp3)
-                .map_err(|_| context.stop(Stop::Interrupted))?;
-            Ok((to_lua(lua, &reply, is_resp3)?, matches!(reply, Value::Error(_))))
+                .map_err(interrupted)?;
+            Ok((
+                to_lua(lua, context, &reply, is_resp3)?,
+                matches!(reply, Value::Error(_)),
+            ))
         }
-        (MAY_CALL, _) => match host.may_call(&arguments) {
+        (MAY_CALL, _) => match host.borrow_mut().may_call(&arguments) {
             Ok(is_allowed) => Ok((LuaValue::Boolean(is_allowed), false)),
             Err(text) => failure(&[b"ERR ", text.strip_prefix(b"ERR ").unwrap_or(&text)].concat()),
         },
         (_, [[level @ b'0'..=b'3'], message]) => {
-            host.log(level - b'0', message);
+            host.borrow_mut().log(level - b'0', message);
             Ok((LuaValue::Nil, false))
         }
         _ => failure(b"ERR Invalid debug level."),

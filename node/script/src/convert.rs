@@ -11,8 +11,9 @@ use crate::number::{format_general, number_of, truncate};
 const DEPTH_MAX: usize = 200;
 
 /// Converts a command's reply. Unless `is_resp3` is set, the types of RESP3 get the forms that RESP2 gives them.
-pub(crate) fn to_lua(lua: &Lua, reply: &Value, is_resp3: bool) -> Result<LuaValue> {
-    let string = |bytes: &[u8]| lua.create_string(bytes).map(LuaValue::String);
+pub(crate) fn to_lua(lua: &Lua, context: &Context, reply: &Value, is_resp3: bool) -> Result<LuaValue> {
+    context.step_value(0)?;
+    let string = |bytes: &[u8]| context.string(lua, bytes);
     let tagged = |tag: &str, value: LuaValue| lua.create_table_from([(tag, value)]).map(LuaValue::Table);
     match (reply, is_resp3) {
         (Value::Null | Value::NullArray, false) => Ok(LuaValue::Boolean(false)),
@@ -36,31 +37,44 @@ pub(crate) fn to_lua(lua: &Lua, reply: &Value, is_resp3: bool) -> Result<LuaValu
             let fields = lua.create_table_from([("string", string(text)?), ("format", string(format)?)])?;
             tagged("verbatim_string", LuaValue::Table(fields))
         }
-        (Value::Array(items), _) | (Value::Set(items), false) => sequence(lua, items.iter(), is_resp3),
-        (Value::Map(pairs), false) => {
-            sequence(lua, pairs.iter().flat_map(|(key, value)| [key, value]), false)
+        (Value::Array(items), _) | (Value::Set(items), false) => {
+            sequence(lua, context, items.iter(), is_resp3)
         }
+        (Value::Map(pairs), false) => sequence(
+            lua,
+            context,
+            pairs.iter().flat_map(|(key, value)| [key, value]),
+            false,
+        ),
         (Value::Set(members), true) => {
             let table = lua.create_table()?;
             for member in members {
-                table.raw_set(to_lua(lua, member, true)?, true)?;
+                table.raw_set(to_lua(lua, context, member, true)?, true)?;
             }
             tagged("set", LuaValue::Table(table))
         }
         (Value::Map(pairs), true) => {
             let table = lua.create_table()?;
             for (key, value) in pairs {
-                table.raw_set(to_lua(lua, key, true)?, to_lua(lua, value, true)?)?;
+                table.raw_set(
+                    to_lua(lua, context, key, true)?,
+                    to_lua(lua, context, value, true)?,
+                )?;
             }
             tagged("map", LuaValue::Table(table))
         }
     }
 }
 
-fn sequence<'a>(lua: &Lua, items: impl Iterator<Item = &'a Value>, is_resp3: bool) -> Result<LuaValue> {
+fn sequence<'a>(
+    lua: &Lua,
+    context: &Context,
+    items: impl Iterator<Item = &'a Value>,
+    is_resp3: bool,
+) -> Result<LuaValue> {
     let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
     for (index, item) in items.enumerate() {
-        table.raw_seti(index + 1, to_lua(lua, item, is_resp3)?)?;
+        table.raw_seti(index + 1, to_lua(lua, context, item, is_resp3)?)?;
     }
     Ok(LuaValue::Table(table))
 }
@@ -95,6 +109,7 @@ impl ReplyBuilder<'_> {
 
     fn value(&mut self, value: &LuaValue, depth: usize) -> Result<Value> {
         self.count(size_of::<Value>())?;
+        self.context.step_value(0)?;
         Ok(match value {
             LuaValue::String(text) => Value::Bulk(self.copy(&text.as_bytes())?),
             LuaValue::Boolean(flag) if self.context.is_resp3.get() => Value::Boolean(*flag),
@@ -112,6 +127,7 @@ impl ReplyBuilder<'_> {
 
     /// Converts a table that represents a single value, such as `{ok = "OK"}`.
     fn scalar(&mut self, table: &Table) -> Result<Option<Value>> {
+        self.context.check_table()?;
         if let LuaValue::String(text) = table.raw_get("err")? {
             return Ok(Some(Value::Error(
                 self.line(trim_line_ends(until_nul(&text.as_bytes())))?,

@@ -1,26 +1,40 @@
 //! The Lua state of one thread, and its cache of compiled scripts.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value as LuaValue, VmState};
 
-use crate::context::{Context, KillSwitch, Limits, Stop};
+use crate::context::{Budget, Context, KillSwitch, Limits, Stop};
 use crate::errors::{self, SANDBOX_CHUNK, SCRIPT_CHUNK};
 use crate::host::{Host, Value};
 use crate::script::Script;
 use crate::{bridge, compile, convert, library};
 
-/// How many Lua instructions pass between two checks of the deadline. One instruction may copy megabytes.
-const HOOK_INSTRUCTIONS: u32 = 100;
+/// How many steps of Lua pass between two checks of the limits. `build/embedded.c` defines a step.
+const HOOK_STEPS: u32 = 1000;
 /// The limits of the cache of compiled scripts. The bytes are those of the sources.
 const CACHE_SCRIPTS_MAX: usize = 256;
 const CACHE_BYTES_MAX: usize = 4 << 20;
 /// How much the heap may grow while a script is compiled.
 const COMPILE_BYTES_MAX: usize = 64 << 20;
-/// How much the heap may grow before an idle engine collects all garbage.
-const GARBAGE_BYTES_MAX: usize = 4 << 20;
+/// The buffer that is reserved for each byte of a script before it is compiled.
+const COMPILE_BYTES_PER_BYTE: usize = 16;
+/// The largest heap that an idle engine keeps. No budget covers it.
+const IDLE_BYTES_MAX: usize = 4 << 20;
+/// The largest heap that an engine keeps after a full collection. The rest of `IDLE_BYTES_MAX` is room for garbage.
+const LIVE_BYTES_MAX: usize = 3 << 20;
+
+/// The reason why a script was not compiled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CompileError {
+    /// The script is invalid. This is Redis's error text, with its code.
+    Invalid(Vec<u8>),
+    /// The [`Budget`] has rejected the compiler's memory.
+    Overloaded,
+}
 
 /// Runs scripts, one at a time. A thread keeps its engine, and needs a stack of 8 MiB for it.
 pub struct Engine {
@@ -31,8 +45,6 @@ pub struct Engine {
     /// The function of `sandbox.lua` that runs a compiled script.
     runner: Function,
     cache: HashMap<String, CompiledScript>,
-    /// The size of the heap after the last full collection.
-    live_bytes: usize,
     /// Lua's parser does not protect the chunk name from the garbage collector (CVE-2025-49844). Strings are
     /// interned, so this reference does.
     _chunk_name: LuaString,
@@ -61,20 +73,16 @@ impl Engine {
 
     fn create() -> mlua::Result<Engine> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
-        let context = Rc::new(Context::new(Limits {
-            deadline: Instant::now(),
-            memory_bytes: 0,
-        }));
+        let context = Rc::new(Context::new(lua.weak()));
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX_CHUNK);
         let (environment, runner) = sandbox.call(library::create(&lua, &context)?)?;
         let hook_context = Rc::clone(&context);
         lua.set_global_hook(
-            HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS),
+            HookTriggers::new().every_nth_instruction(HOOK_STEPS),
             move |_, _| hook_context.check().map(|()| VmState::Continue),
         )?;
         Ok(Engine {
             _chunk_name: lua.create_string(SCRIPT_CHUNK)?,
-            live_bytes: lua.used_memory(),
             cache: HashMap::new(),
             lua,
             context,
@@ -91,14 +99,18 @@ impl Engine {
     /// Compiles `script` and caches the result.
     ///
     /// # Errors
-    /// Returns Redis's error text, with its code, if the script does not compile.
-    pub fn compile(&mut self, script: &Script) -> Result<(), Vec<u8>> {
+    /// Fails if the script is invalid, or if `budget` does not cover the compiler's memory.
+    pub fn compile(&mut self, script: &Script, budget: Option<Rc<dyn Budget>>) -> Result<(), CompileError> {
         let deadline = Instant::now() + Duration::from_secs(1);
         self.context.begin(Limits {
             deadline,
             memory_bytes: COMPILE_BYTES_MAX,
+            budget,
         });
-        let result = self.function(script).map(drop);
+        let result = match (self.function(script), self.context.stopped()) {
+            (_, Some(Stop::Overloaded)) => Err(CompileError::Overloaded),
+            (result, _) => result.map(drop).map_err(CompileError::Invalid),
+        };
         self.clean_up();
         result
     }
@@ -115,10 +127,11 @@ impl Engine {
         host: &mut dyn Host,
         limits: Limits,
     ) -> Result<Value, Stop> {
+        let memory_bytes = limits.memory_bytes;
         self.context.begin(limits);
         let reply = match self.function(script) {
             Ok(function) => self
-                .allow_growth(limits.memory_bytes)
+                .allow_growth(memory_bytes)
                 .and_then(|()| self.execute(script, function, [keys, arguments], host))
                 .unwrap_or_else(|error| {
                     let (sha, cause) = (script.sha(), errors::describe(&self.context, &error));
@@ -149,14 +162,16 @@ impl Engine {
             cached.last_run = last_run;
             return Ok(cached.function.clone());
         }
+        let source_bytes = script.code().len();
         let function = self
-            .allow_growth(COMPILE_BYTES_MAX)
+            .context
+            .reserve_buffer(source_bytes.min(compile::CODE_BYTES_MAX) * COMPILE_BYTES_PER_BYTE)
+            .and_then(|()| self.allow_growth(COMPILE_BYTES_MAX))
             .and_then(|()| compile::compile(&self.lua, script.code(), &self.environment))
             .map_err(|error| {
                 let cause = errors::describe(&self.context, &error);
                 errors::one_line(format!("ERR Error compiling script (new function): {cause}").as_bytes())
             })?;
-        let source_bytes = script.code().len();
         self.evict_for(source_bytes);
         self.cache.insert(
             script.sha().to_owned(),
@@ -194,10 +209,13 @@ impl Engine {
     ) -> mlua::Result<Value> {
         let (lua, context) = (&self.lua, &*self.context);
         let (keys, arguments) = (self.strings(keys)?, self.strings(arguments)?);
+        let host = RefCell::new(host);
         let (is_ok, result, line): (bool, LuaValue, Option<usize>) = lua.scope(|scope| {
-            let host =
-                scope.create_function_mut(|lua, request| bridge::serve(lua, context, host, request))?;
-            self.runner.call((function, keys, arguments, host))
+            let host = scope.create_function(|lua, request| bridge::serve(lua, context, &host, request))?;
+            context.poll.replace(Some(host.clone()));
+            let result = self.runner.call((function, keys, arguments, host));
+            context.poll.replace(None);
+            result
         })?;
         // The conversion has its own limit, and `mlua` is faster if no allocation can fail.
         lua.set_memory_limit(0)?;
@@ -205,7 +223,10 @@ impl Engine {
             return convert::to_reply(context, &result);
         }
         let mut text = match errors::caught(lua, context, result)? {
-            LuaValue::String(text) => text.as_bytes().to_vec(),
+            LuaValue::String(text) => {
+                context.reserve_buffer(text.as_bytes().len())?;
+                text.as_bytes().to_vec()
+            }
             _ => b"ERR unknown error".to_vec(),
         };
         if let Some(line) = line {
@@ -217,21 +238,33 @@ impl Engine {
     fn strings(&self, items: &[&[u8]]) -> mlua::Result<Table> {
         let table = self.lua.create_table_with_capacity(items.len(), 0)?;
         for (index, item) in items.iter().enumerate() {
-            table.raw_seti(index + 1, self.lua.create_string(item)?)?;
+            table.raw_seti(index + 1, self.context.string(&self.lua, item)?)?;
         }
         Ok(table)
     }
 
     /// Releases the memory of a large run, which an idle thread would otherwise keep.
     fn clean_up(&mut self) {
+        // The reservation must last until the memory is free.
+        let _budget = self.context.take_budget();
         // A failed allocation may have interrupted any operation, so that state is not used again.
-        if self.context.stopped() == Some(Stop::OutOfMemory) {
+        if self.context.stopped() == Some(Stop::OutOfMemory) || !self.shrink() {
             *self = Engine::new();
-        } else if self.lua.used_memory() > self.live_bytes + GARBAGE_BYTES_MAX {
-            match self.lua.set_memory_limit(0).and_then(|_| self.lua.gc_collect()) {
-                Ok(()) => self.live_bytes = self.lua.used_memory(),
-                Err(_) => *self = Engine::new(),
-            }
         }
+    }
+
+    /// Collects all garbage if the heap is too large for an idle engine. Returns `false` if it is still too large.
+    /// A collection does not release compiled scripts, and only halves Lua's stack and buffers.
+    fn shrink(&self) -> bool {
+        let lua = &self.lua;
+        lua.used_memory() <= IDLE_BYTES_MAX
+            || lua.set_memory_limit(0).and_then(|_| lua.gc_collect()).is_ok()
+                && lua.used_memory() <= LIVE_BYTES_MAX
+    }
+
+    /// Returns the size of the heap, and how often this Lua state has checked its limits.
+    #[cfg(test)]
+    pub(crate) fn heap_and_checks(&self) -> (usize, usize) {
+        (self.lua.used_memory(), self.context.checks.get())
     }
 }

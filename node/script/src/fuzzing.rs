@@ -53,6 +53,7 @@ pub fn script_decoders(bytes: &[u8]) -> bool {
         let limits = Limits {
             deadline: Instant::now() + Duration::from_secs(2),
             memory_bytes: 16 << 20,
+            budget: None,
         };
         engine.run(&script, &parts, &[input], &mut NoHost, limits)
     });

@@ -7,6 +7,7 @@
 //! * `sandbox.lua` builds the environment that scripts see, and `library/` has the functions written in Rust.
 //! * `bridge.rs` passes calls to the host, and `convert.rs` converts replies in both directions.
 //! * `context.rs` enforces the limits of a run, and `errors.rs` produces Redis's error texts.
+//! * `../build/` compiles Lua itself, with changes that make it count its work.
 
 mod bridge;
 mod compile;
@@ -24,7 +25,7 @@ mod script;
 #[cfg(test)]
 mod tests;
 
-pub use context::{KillSwitch, Limits, Stop};
-pub use engine::Engine;
+pub use context::{Budget, KillSwitch, Limits, Stop};
+pub use engine::{CompileError, Engine};
 pub use host::{Host, Interrupted, Value};
 pub use script::Script;

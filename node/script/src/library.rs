@@ -16,12 +16,13 @@ use mlua::{Lua, Result, Table};
 use self::call::Library;
 use crate::context::Context;
 use crate::errors;
-use crate::script::sha1_hex;
 
 /// Returns a table with the libraries, and with the functions that only `sandbox.lua` uses.
 pub(crate) fn create(lua: &Lua, context: &Rc<Context>) -> Result<Table> {
     let native = Library::new(lua, context)?;
     native.add("caught", |call| {
+        // To name a variable in an error, Lua inspects the whole function and counts no steps.
+        call.context.check()?;
         errors::caught(call.lua, call.context, call.value(1).clone())
     })?;
     native.add("uncaught", |call| {
@@ -29,9 +30,12 @@ pub(crate) fn create(lua: &Lua, context: &Rc<Context>) -> Result<Table> {
         Ok((call.lua.create_string(text)?, line))
     })?;
     native.add("sha1hex", |call| {
-        let text = call.string(1)?.as_bytes();
-        call.context.step(text.len())?;
-        Ok(sha1_hex(&text))
+        let mut hasher = sha1_smol::Sha1::new();
+        for part in call.string(1)?.as_bytes().chunks(1 << 16) {
+            call.context.step(part.len())?;
+            hasher.update(part);
+        }
+        Ok(hasher.digest().to_string())
     })?;
     native.add("set_resp3", |call| {
         call.context.is_resp3.set(call.integer(1)? == 3);

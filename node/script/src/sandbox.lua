@@ -104,9 +104,8 @@ function globals.xpcall(body, handler)
   end))
 end
 
----- Tables. The hook cannot interrupt C, so long loops run in Lua. A sparse table can have a length of 2^29.
+---- Tables.
 
-local SHIFT_MAX = 1000
 local TOO_MANY = "too many results to unpack"
 
 function globals.unpack(t, first, last)
@@ -123,31 +122,20 @@ function tables.insert(t, ...)
   if contents[t] then error(READ_ONLY, 0) end
   if select("#", ...) ~= 2 or type(t) ~= "table" then return insert(t, ...) end
   local position, value = ...
-  position = integer(position, 2, "insert")
-  if #t - position <= SHIFT_MAX then return insert(t, position, value) end
-  for index = #t, position, -1 do rawset(t, index + 1, rawget(t, index)) end
-  rawset(t, position, value)
+  return insert(t, integer(position, 2, "insert"), value)
 end
 
 function tables.remove(t, position)
   if position == nil or type(t) ~= "table" then return remove(t) end
-  position = integer(position, 2, "remove")
-  local length = #t
-  if position < 1 or length - position <= SHIFT_MAX then return remove(t, position) end
-  local value = rawget(t, position)
-  for index = position, length - 1 do rawset(t, index, rawget(t, index + 1)) end
-  rawset(t, length, nil)
-  return value
+  return remove(t, integer(position, 2, "remove"))
 end
 
+-- The comparison is a Lua function, so that its errors name the line of the script.
 local function is_less(left, right)
   return left < right
 end
 
 function tables.sort(t, order)
-  if type(order) == "function" then
-    return sort(t, function(left, right) return order(left, right) end)
-  end
   return sort(t, order == nil and is_less or order)
 end
 

@@ -34,7 +34,7 @@ impl Script {
         }
         Ok(Script {
             source: source.into(),
-            sha: sha1_hex(source),
+            sha: sha1_smol::Sha1::from(source).digest().to_string(),
             shebang_bytes,
             has_no_writes,
         })
@@ -64,10 +64,6 @@ impl Script {
     pub(crate) fn code(&self) -> &[u8] {
         &self.source[self.shebang_bytes..]
     }
-}
-
-pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
-    sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
 /// Checks a shebang line, and returns whether it has the flag `no-writes`.

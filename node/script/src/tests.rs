@@ -1,16 +1,22 @@
 //! A small host for the tests, and the comparison with replies that were recorded from Redis.
 
+mod costs;
 mod sandbox;
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::{Engine, Host, Interrupted, Limits, Script, Stop, Value, fuzzing};
+use crate::{Budget, Engine, Host, Interrupted, KillSwitch, Limits, Script, Stop, Value, fuzzing};
 
 /// Answers a few commands as a Redis would whose only key is `text`.
 #[derive(Default)]
 struct TestHost {
     calls: usize,
     messages: Vec<(u8, Vec<u8>)>,
+    /// If set, `redis.log` kills the script. The time is that of the last kill.
+    killer: Option<(KillSwitch, Instant)>,
+    /// If set, the number of polls that succeed.
+    polls_left: Option<usize>,
 }
 
 impl Host for TestHost {
@@ -19,6 +25,7 @@ impl Host for TestHost {
         Ok(match arguments {
             [b"ping"] => Value::Status(b"PONG".to_vec()),
             [b"echo", text] => Value::Bulk(text.to_vec()),
+            [b"lrange"] => Value::Array(vec![Value::Integer(1); 100_000]),
             [b"get", _] => Value::Null,
             [b"incr", _] => Value::Error(b"ERR value is not an integer or out of range".to_vec()),
             [b"exists", keys @ ..] => {
@@ -38,6 +45,13 @@ impl Host for TestHost {
         })
     }
 
+    fn poll(&mut self) -> Result<(), Interrupted> {
+        if let Some(left) = &mut self.polls_left {
+            *left = left.checked_sub(1).ok_or(Interrupted)?;
+        }
+        Ok(())
+    }
+
     fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>> {
         match arguments {
             [b"ping"] => Ok(true),
@@ -47,6 +61,10 @@ impl Host for TestHost {
 
     fn log(&mut self, level: u8, message: &[u8]) {
         self.messages.push((level, message.to_vec()));
+        if let Some((switch, time)) = &mut self.killer {
+            switch.kill();
+            *time = Instant::now();
+        }
     }
 }
 
@@ -54,6 +72,7 @@ impl Host for TestHost {
 struct Fixture {
     engine: Engine,
     host: TestHost,
+    budget: Option<Rc<dyn Budget>>,
 }
 
 impl Fixture {
@@ -62,6 +81,7 @@ impl Fixture {
         let limits = Limits {
             deadline: Instant::now() + time,
             memory_bytes,
+            budget: self.budget.clone(),
         };
         let reply = self
             .engine

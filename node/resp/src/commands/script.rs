@@ -16,9 +16,10 @@ use crate::protocol::value::write_value;
 use crate::routine::{Publications, Routine};
 use crate::task::{Class, Task};
 use bytes::{Bytes, BytesMut};
-use flotilla_script::{Limits, Script, Stop, Value};
+use flotilla_script::{Budget, Limits, Script, Stop, Value};
 pub(crate) use host::Lookup;
 use host::ScriptHost;
+use std::rc::Rc;
 use std::sync::Arc;
 
 const NOSCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
@@ -89,7 +90,9 @@ impl Invocation {
     ) -> Result<Bytes, Limit> {
         // The script changes these settings only for itself.
         let (protocol, database) = (self.session.protocol, self.session.database);
-        let value = self.run(environment, publications);
+        // The budget also covers the reply, so it is kept until that is encoded.
+        let budget = self.session.login.node().runner.script_budget();
+        let value = self.run(environment, publications, &budget);
         (self.session.protocol, self.session.database) = (protocol, database);
         let mut out = BytesMut::new();
         write_value(
@@ -106,6 +109,7 @@ impl Invocation {
         &mut self,
         environment: &mut Environment<'_, '_>,
         publications: &mut Publications,
+        budget: &Rc<dyn Budget>,
     ) -> Result<Value, Limit> {
         let node = self.session.login.node().clone();
         let script = match self.script(&node) {
@@ -118,6 +122,7 @@ impl Invocation {
         let limits = Limits {
             deadline: environment.deadline,
             memory_bytes: SCRIPT_BYTES_MAX,
+            budget: Some(budget.clone()),
         };
         let mut host = ScriptHost {
             node: &node,
@@ -135,6 +140,7 @@ impl Invocation {
             Stop::Interrupted => host.limit.unwrap_or(Limit::Interrupted),
             Stop::TimedOut => Limit::Time,
             Stop::OutOfMemory => Limit::Memory,
+            Stop::Overloaded => Limit::Overloaded,
             Stop::Killed => Limit::Killed,
         })
     }

@@ -1,7 +1,10 @@
-//! Limits the memory that all programs of a node hold in fetched rows and in unread replies.
+//! Limits the memory that all programs of a node hold in fetched rows, in Lua and in unread replies.
 
 use crate::limits::{PROGRAM_BYTES_FREE, PROGRAMS_BYTES_MAX};
 use bytes::Bytes;
+use flotilla_script::Budget;
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -19,6 +22,28 @@ impl Memory {
         let used = self.0.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let charge = Charge(Some((self.clone(), bytes)));
         (used <= PROGRAMS_BYTES_MAX).then_some(charge)
+    }
+
+    /// Returns the budget for one run of a script. Its reservations are charged until it is dropped.
+    pub(super) fn budget(&self) -> Rc<dyn Budget> {
+        Rc::new(ScriptBudget {
+            memory: self.clone(),
+            charges: RefCell::default(),
+        })
+    }
+}
+
+struct ScriptBudget {
+    memory: Memory,
+    charges: RefCell<Vec<Charge>>,
+}
+
+impl Budget for ScriptBudget {
+    fn reserve(&self, bytes: usize) -> bool {
+        let charge = self.memory.charge(bytes);
+        charge
+            .map(|charge| self.charges.borrow_mut().push(charge))
+            .is_some()
     }
 }
 

@@ -11,6 +11,9 @@ use flotilla_kv::{Answer, Failure, Tree};
 use multiraft::{Outcome, Refusal};
 use std::borrow::Cow;
 
+/// The error for a command that the node has no room for.
+pub(crate) const OVERLOADED: &str = "TRYAGAIN overloaded: nothing was changed, try again later";
+
 /// The rule for converting one answer of the state machine into a reply.
 #[derive(Clone, Debug)]
 pub(crate) enum Shape {
@@ -182,7 +185,7 @@ pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
             "UNKNOWN the outcome is not known: the command may have taken effect or may still do so; retry \
              it only if that is safe"
         }
-        Outcome::Refused(Refusal::Overloaded) => "TRYAGAIN overloaded: nothing was changed, try again later",
+        Outcome::Refused(Refusal::Overloaded) => OVERLOADED,
         Outcome::Refused(Refusal::NoSpace) => {
             "OOM disk space is short: nothing was changed; delete keys, or give the nodes more disk space"
         }

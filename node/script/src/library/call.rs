@@ -42,7 +42,7 @@ impl<'a> Library<'a> {
                 arguments,
             };
             let result = match call.count() {
-                ..=VALUES_MAX => body(&call),
+                ..=VALUES_MAX => context.step_value(call.string_bytes()).and_then(|()| body(&call)),
                 _ => Err(call.bad_argument(VALUES_MAX + 1, "too many arguments")),
             };
             drop(call);
@@ -72,6 +72,13 @@ impl Call<'_> {
         self.arguments.len()
     }
 
+    /// Returns the total length of the arguments that are strings. A function may scan each of them once without
+    /// counting steps.
+    fn string_bytes(&self) -> usize {
+        let strings = self.arguments.iter().filter_map(Value::as_string);
+        strings.map(|text| text.as_bytes().len()).sum()
+    }
+
     /// Returns an argument, or nil if it is missing.
     pub(super) fn value(&self, index: usize) -> &Value {
         self.arguments.get(index - 1).unwrap_or(&Value::Nil)
@@ -89,7 +96,10 @@ impl Call<'_> {
 
     pub(super) fn number(&self, index: usize) -> Result<f64> {
         let number = match self.value(index) {
-            text @ Value::String(_) => self.lua.coerce_number(text.clone())?,
+            value @ Value::String(text) => {
+                self.context.step(text.as_bytes().len())?;
+                self.lua.coerce_number(value.clone())?
+            }
             other => number_of(other),
         };
         number.ok_or_else(|| self.bad_type(index, "number"))

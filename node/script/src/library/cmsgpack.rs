@@ -50,6 +50,7 @@ impl Encoder<'_> {
     }
 
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+        self.context.step_value(0)?;
         match (value, number_of(value)) {
             (_, Some(number)) => self.number(number),
             (Value::Boolean(flag), _) => self.tagged(0xc2 + u8::from(*flag), 0, 0),
@@ -94,6 +95,7 @@ impl Encoder<'_> {
 
     /// Writes an array if the keys of `table` are exactly 1 to n, and otherwise a map.
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+        self.context.check_table()?;
         let (mut count, mut greatest, mut has_only_indexes) = (0u64, 0.0f64, true);
         table.for_each(|key: Value, _: Value| {
             count += 1;
@@ -101,7 +103,7 @@ impl Encoder<'_> {
                 Some(index) if index >= 1.0 && index.fract() == 0.0 => greatest = greatest.max(index),
                 _ => has_only_indexes = false,
             }
-            self.context.step(8)
+            self.context.step_value(0)
         })?;
         let is_array = has_only_indexes && greatest == count as f64;
         let (short_tag, long_tag) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
@@ -182,7 +184,7 @@ impl<'a> Decoder<'a> {
         if depth > DECODE_DEPTH_MAX {
             return Err(Error::runtime("stack overflow (too many nested tables in input)"));
         }
-        self.call.context.step(8)?;
+        self.call.context.step_value(0)?;
         let tag = self.unsigned(1)? as u8;
         let length = match tag {
             0x80..=0x9f => u64::from(tag & 0x0f),
@@ -195,7 +197,7 @@ impl<'a> Decoder<'a> {
             0x00..=0x7f | 0xe0..=0xff => Value::Number(f64::from(tag as i8)),
             0x80..=0x8f | 0xde | 0xdf => self.map(length, depth + 1)?,
             0x90..=0x9f | 0xdc | 0xdd => self.array(length, depth + 1)?,
-            0xa0..=0xbf | 0xd9..=0xdb => Value::String(self.call.lua.create_string(self.take(length)?)?),
+            0xa0..=0xbf | 0xd9..=0xdb => self.call.context.string(self.call.lua, self.take(length)?)?,
             NIL => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
             0xca => Value::Number(f32::from_bits(self.unsigned(4)? as u32).into()),
@@ -224,6 +226,11 @@ impl<'a> Decoder<'a> {
             match (self.value(depth)?, self.value(depth)?) {
                 (Value::Nil, _) => return Err(Error::runtime("table index is nil")),
                 (Value::Number(key), _) if key.is_nan() => return Err(Error::runtime("table index is NaN")),
+                // Each nil can make Lua rebuild a full table without enlarging it.
+                (key, Value::Nil) => {
+                    self.call.context.check_table()?;
+                    table.raw_set(key, Value::Nil)?;
+                }
                 (key, value) => table.raw_set(key, value)?,
             }
         }

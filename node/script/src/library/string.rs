@@ -57,7 +57,7 @@ fn with_captures(
 ) -> Result<MultiValue> {
     for index in 0..matcher.capture_count().max(usize::from(needs_one)) {
         values.push_back(match matcher.capture(index, whole)? {
-            CaptureValue::Text(text) => Value::String(call.lua.create_string(text)?),
+            CaptureValue::Text(text) => call.context.string(call.lua, text)?,
             CaptureValue::Position(position) => Value::Number(position as f64),
         });
     }
@@ -72,7 +72,6 @@ fn find(call: &Call<'_>) -> Result<MultiValue> {
             .iter()
             .any(|byte| b"^$*+?.([%-".contains(byte))
     {
-        call.context.step((subject.len() + pattern.len()) / 16)?;
         let found = memchr::memmem::find(&subject[from..], &pattern);
         return Ok(found.map_or_else(no_match, |at| numbers(from + at + 1, from + at + pattern.len())));
     }

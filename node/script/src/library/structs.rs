@@ -205,9 +205,7 @@ fn unpack(call: &Call<'_>) -> Result<MultiValue> {
         offset += size;
         match kind {
             Kind::Padding => {}
-            Kind::Characters | Kind::Terminated => {
-                values.push_back(Value::String(call.lua.create_string(bytes)?))
-            }
+            Kind::Characters | Kind::Terminated => values.push_back(call.context.string(call.lua, bytes)?),
             _ => values.push_back(Value::Number(decode_number(&format, kind, bytes))),
         }
     }

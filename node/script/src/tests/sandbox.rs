@@ -151,7 +151,12 @@ fn a_script_cannot_reach_the_compiler_or_the_collector() {
             .into_function()
             .unwrap()
             .dump(false);
-        assert!(fixture.engine.compile(&Script::new(&bytecode).unwrap()).is_err());
+        assert!(
+            fixture
+                .engine
+                .compile(&Script::new(&bytecode).unwrap(), None)
+                .is_err()
+        );
         assert_fails(
             fixture,
             &format!("return [{}[", "=".repeat(1 << 20)),

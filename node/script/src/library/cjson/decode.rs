@@ -126,7 +126,7 @@ impl Decoder<'_> {
     }
 
     fn token(&mut self) -> Result<Token> {
-        self.call.context.step(8)?;
+        self.call.context.step_value(0)?;
         while matches!(self.text.get(self.offset), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.offset += 1;
         }
@@ -214,7 +214,7 @@ impl Decoder<'_> {
                         unescaped.extend_from_slice(plain);
                         &unescaped
                     };
-                    return Ok(Token::Scalar(Value::String(self.call.lua.create_string(text)?)));
+                    return Ok(Token::Scalar(self.call.context.string(self.call.lua, text)?));
                 }
                 [_, b'u', ..] => unicode_escape(rest).ok_or("invalid unicode escape code"),
                 [_, byte @ (b'"' | b'\\' | b'/'), ..] => Ok((char::from(*byte), 2)),

@@ -33,6 +33,7 @@ impl Encoder<'_> {
     }
 
     fn value(&mut self, value: &Value, depth: u32) -> Result<()> {
+        self.context.step_value(0)?;
         match (value, number_of(value)) {
             (_, Some(number)) => self.number(number),
             (Value::String(text), _) => self.string(&text.as_bytes()),
@@ -80,6 +81,7 @@ impl Encoder<'_> {
                 "Cannot serialise, excessive nesting ({depth})"
             )));
         }
+        self.context.check_table()?;
         let length = self.array_length(table)?;
         if length == 0 {
             return self.object(table, depth);
@@ -100,7 +102,7 @@ impl Encoder<'_> {
                 _ => return Ok(0),
             }
             items += 1;
-            self.context.step(8)?;
+            self.context.step_value(0)?;
         }
         let ratio = u64::from(self.settings.sparse_ratio);
         if ratio == 0 || length <= items * ratio || length <= u64::from(self.settings.sparse_safe_length) {
