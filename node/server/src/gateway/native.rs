@@ -10,6 +10,7 @@
 //! never receives one.
 
 mod answers;
+mod checked_reply;
 mod checks;
 mod commands;
 mod connection;
@@ -25,6 +26,7 @@ pub use session::{Principal, Session};
 
 use crate::attribution::attribute;
 use bytes::Bytes;
+use checked_reply::CheckedReply;
 use checks::{Checks, Scope};
 use commands::RequestKind;
 use databases::{ScanWindow, with_stored_keys};
@@ -118,7 +120,7 @@ struct Inner<R> {
 
 /// A request whose outcome is not known yet.
 struct PendingRequest<R> {
-    reply: R,
+    reply: CheckedReply<R>,
     asked: RequestKind,
     version: Version,
 }
@@ -190,7 +192,7 @@ impl<R: Reply> Native<R> {
 
     /// Handles a request that has already used up `waited` of its timeout.
     fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
-        let version = Version::of(payload);
+        let (version, reply) = (Version::of(payload), CheckedReply::new(reply, session, payload));
         match self.0.prepare(session, payload, waited) {
             Ok((request, asked)) => {
                 if let (Target::Key(key) | Target::Keys(key), Some(_)) = (&request.target, self.0.top.draw())
@@ -228,10 +230,16 @@ impl<R: Reply> Native<R> {
         }
     }
 
-    fn answer_aside(&self, session: &Arc<Session>, payload: &Bytes, aside: SideAction, reply: R) {
+    fn answer_aside(
+        &self,
+        session: &Arc<Session>,
+        payload: &Bytes,
+        aside: SideAction,
+        reply: CheckedReply<R>,
+    ) {
         let (admin, version, principal) = (&self.0.admin, Version::of(payload), session.principal());
         let client = Some(principal.actor.address);
-        let done = |reply: R| -> ResponseCallback {
+        let done = |reply: CheckedReply<R>| -> ResponseCallback {
             Box::new(move |response| reply.send(response.encode_in(version)))
         };
         match aside {
@@ -260,7 +268,7 @@ impl<R: Reply> Native<R> {
             SideAction::Hold(timeout) => {
                 tokio::spawn(
                     self.clone()
-                        .hold(session.clone(), payload.clone(), timeout, reply),
+                        .hold(session.clone(), payload.clone(), timeout, reply.inner),
                 );
             }
         }

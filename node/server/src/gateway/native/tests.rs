@@ -88,11 +88,20 @@ impl Service for TwoRanges {
     }
 }
 
-struct StubAdmin;
+type SpanCallback = Box<dyn FnOnce(Bytes) + Send>;
+
+#[derive(Default)]
+struct StubAdmin {
+    /// If set, the requests for spans are left unanswered, and their callbacks are added to this list.
+    kept: Mutex<Option<Vec<SpanCallback>>>,
+}
 
 impl Admin for StubAdmin {
-    fn span(self: Arc<Self>, _: SpanRequest, _: Duration, done: Box<dyn FnOnce(Bytes) + Send>) {
-        done(Response::Done.encode_in(Version::Two));
+    fn span(self: Arc<Self>, _: SpanRequest, _: Duration, done: SpanCallback) {
+        match &mut *self.kept.lock().expect("sound") {
+            Some(kept) => kept.push(done),
+            None => done(Response::Done.encode_in(Version::Two)),
+        }
     }
 
     fn clock(&self) -> u64 {
@@ -187,6 +196,7 @@ impl Reply for ReplySender {
 struct Gateway {
     native: Native<ReplySender>,
     service: Arc<TwoRanges>,
+    admin: Arc<StubAdmin>,
     guard: Arc<Guard>,
     /// The session of a client with the certificate `app`.
     session: Arc<Session>,
@@ -203,12 +213,13 @@ impl Gateway {
             value_bytes_max: 16,
             ..RequestLimits::default()
         };
-        let service = Arc::new(service);
+        let (service, admin) = (Arc::new(service), Arc::new(StubAdmin::default()));
         let guard = Arc::new(Guard::standalone(DefaultUser::Open));
         Gateway {
             session: session(&guard, "app"),
             guard,
-            native: Native::new(service.clone(), Arc::new(StubAdmin), limits, 300, Arc::default()),
+            native: Native::new(service.clone(), admin.clone(), limits, 300, Arc::default()),
+            admin,
             service,
         }
     }

@@ -35,14 +35,35 @@ impl Gateway {
         });
     }
 
-    /// Sends an action, and waits for a response that a task may produce.
-    async fn respond(&self, database: u32, action: Action<'_>) -> Bytes {
+    /// Sends an action, and returns the channel that receives its response.
+    fn start(&self, database: u32, action: Action<'_>) -> mpsc::Receiver<Bytes> {
         let (mut envelope, mut frame) = (Envelope::new(1000, action), bytes::BytesMut::new());
         envelope.database = database;
         envelope.encode_frame_in(Version::Two, 1, &mut frame);
         let (sender, receiver) = mpsc::channel();
         let payload = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
         self.native.call(&self.session, &payload, ReplySender(sender));
+        receiver
+    }
+
+    /// Changes the user's rules while `action` waits, and returns the `Debug` representation of the response.
+    fn finish_with_rules(&self, action: Action<'_>, rules: &str) -> String {
+        *self.admin.kept.lock().unwrap() = Some(Vec::new());
+        let receiver = self.start(0, action);
+        assert!(receiver.try_recv().is_err(), "the request waits");
+        self.set_user(None, rules);
+        for done in self.admin.kept.lock().unwrap().take().unwrap() {
+            done(Response::Done.encode_in(Version::Two));
+        }
+        for ticket in self.service.kept.lock().unwrap().drain(..) {
+            ticket.answer(Outcome::Unknown);
+        }
+        shown(&Response::read(&receiver.try_recv().unwrap()).unwrap())
+    }
+
+    /// Sends an action, and waits for a response that a task may produce.
+    async fn respond(&self, database: u32, action: Action<'_>) -> Bytes {
+        let receiver = self.start(database, action);
         tokio::task::spawn_blocking(move || receiver.recv().unwrap())
             .await
             .unwrap()
@@ -341,4 +362,43 @@ async fn keys_wait_until_the_table_is_synchronized() {
     let (is_permitted, ()) =
         tokio::join!(biased; gateway.permits(0, Action::Request(get(b"k"))), synchronize);
     assert!(!is_permitted);
+}
+
+#[test]
+fn a_read_is_denied_if_its_user_loses_the_right_while_it_waits() {
+    let gateway = Gateway::over(TwoRanges {
+        keep: true,
+        ..TwoRanges::default()
+    });
+    let transaction = Transaction::new().get("k");
+    let mut actions = vec![
+        Action::Transaction(transaction.steps()),
+        Action::Request(get(b"k")),
+        Action::Request(Request::Put { key: KEY, value: KEY }),
+    ];
+    let spans = span_requests()
+        .into_iter()
+        .filter(|(_, request)| !request.is_write());
+    actions.extend(spans.map(|(_, request)| Action::Span(request)));
+    for action in actions {
+        gateway.set_user(Some(Role::Admin), "");
+        let response = gateway.finish_with_rules(action.clone(), "~other +@all");
+        assert_eq!(
+            response.contains(DENIED),
+            !action.is_write(),
+            "{action:?}: {response}"
+        );
+    }
+    gateway.set_user(None, "~* +@all");
+    let watch = Action::Span(SpanRequest::List(prefix(0, "k")));
+    assert_eq!(gateway.finish_with_rules(watch, "~k* +get"), "Done");
+    for (rules, is_refused) in [("~* +@all", false), ("~k* +@all", true)] {
+        gateway.set_user(None, "~* +@all");
+        let response = gateway.finish_with_rules(Action::Request(scan("", None, 1)), rules);
+        assert_eq!(
+            response == "Rejected(Refused(Overloaded))",
+            is_refused,
+            "{response}"
+        );
+    }
 }
