@@ -9,11 +9,12 @@
 //!
 //! Each of these modules uses only the ones before it:
 //!
-//! 1. `protocol` parses commands and writes replies.
+//! 1. `protocol` parses commands and writes replies, and `long_work` frees a thread's other connections.
 //! 2. `database` maps the keys of the selected database to stored keys, and `visibility` limits listings to the
 //!    keys that a user may read.
 //! 3. `fanout` spreads one command over several ranges or steps, and combines the answers.
 //!    `dispatch` sends a request to its range, marks it for retries (`once`), or runs it as a `program`.
+//!    `costly` also runs it as a program if it would hold its range for too long.
 //!    `scripts` is the cache of Lua scripts.
 //! 4. `login` determines the user of a connection.
 //! 5. `bus` carries published messages between nodes, and `pubsub` holds the subscriptions of a connection.
@@ -27,6 +28,7 @@ mod blocking;
 mod bus;
 mod commands;
 mod connection;
+mod costly;
 mod database;
 mod denials;
 mod dispatch;
@@ -36,6 +38,7 @@ pub mod fuzzing;
 mod limits;
 mod lobby;
 mod login;
+mod long_work;
 mod node;
 mod once;
 mod port;
@@ -48,6 +51,7 @@ mod scripts;
 mod task;
 mod visibility;
 mod waiters;
+mod workload;
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -87,6 +91,7 @@ pub async fn serve(
     tokio::select! {
         () = serve_clients(node.clone(), ports, shutdown) => {}
         () = node.bus.maintain() => {}
+        () = node.runner.maintain() => {}
         () = blocking::poll(&node) => {}
     }
 }

@@ -9,6 +9,7 @@ use crate::program::{ProgramCounters, Runner};
 use crate::room::Room;
 use crate::scripts::{self, Scripts};
 use crate::waiters::{Waiter, Waiters};
+use crate::workload::Workload;
 use bytes::Bytes;
 use flotilla_access::{DefaultUser, Guard};
 use flotilla_service::interests::changed_key;
@@ -152,6 +153,7 @@ pub(crate) struct Node {
     pub(crate) options: RespOptions,
     pub(crate) cursors: Arc<Cursors>,
     pub(crate) room: Arc<Room>,
+    pub(crate) workload: Arc<Workload>,
     pub(crate) runner: Arc<Runner>,
     pub(crate) scripts: Arc<Scripts>,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
@@ -211,6 +213,7 @@ impl Node {
             options,
             cursors: Arc::default(),
             room: Arc::default(),
+            workload: Arc::default(),
             clients: Mutex::default(),
             lobby: Arc::default(),
             denials: Denials::default(),

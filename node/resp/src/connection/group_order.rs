@@ -6,14 +6,18 @@
 //! `flotilla_kv::Command::Exec`. The steps are executed in order, and each gets its own answer. If some node
 //! of the cluster does not support that command, the requests are sent individually.
 //!
+//! A joined request that is too much work for one log entry has no effect. Its members are then joined in halves
+//! (see `JoinLimit`).
+//!
 //! A read of several ranges may be repeated as a transaction after this group has answered its part. That
 //! part therefore stays outstanding until its whole command is complete. Later writes wait for it. Later
 //! reads are sent, but their answers are *parked*, and are discarded if the command is repeated.
 
 use crate::fanout::part::{Keys, Part};
 use crate::limits::{JOINED_ANSWER_BYTES_MAX, JOINED_BYTES_MAX, JOINED_MAX};
+use bytes::Bytes;
 use flotilla_kv::answer::{is_failed, is_locked, parts};
-use flotilla_kv::{Command, Slice, Step};
+use flotilla_kv::{Answer, Command, Failure, Slice, Step};
 use flotilla_service::{Kind, Request, Target};
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::VecDeque;
@@ -51,8 +55,8 @@ pub(crate) struct QueuedRequest {
     pub(crate) number: u64,
     pub(crate) claim: Claim,
     pub(crate) request: Request,
-    /// The size of the payload or the number of bytes that the request can add to the state, whichever is
-    /// larger.
+    /// The size of the payload, the number of bytes that the request can add to the state, or `costly::weight`,
+    /// whichever is largest.
     pub(crate) weight: usize,
     /// Whether the request may be combined with others into one `Command::Exec`. For that, it must be the
     /// only request of its Redis command.
@@ -294,21 +298,21 @@ impl GroupOrder {
         None
     }
 
-    /// Puts the requests of a combined command that was not executed back at the front of the queue, to be
-    /// sent individually.
+    /// Puts the requests of a combined command that was not executed back at the front of the queue.
     pub(crate) fn put_back(&mut self, members: Vec<QueuedRequest>) {
         for member in members.into_iter().rev() {
-            self.waiting.push_front(QueuedRequest {
-                joins: false,
-                ..member
-            });
+            self.waiting.push_front(member);
         }
     }
 
     /// Returns the waiting requests that can be sent after an answer has arrived. `usual` is the expected
     /// size of one answer in bytes.
-    pub(crate) fn next(&mut self, usual: usize) -> ReadyRequests {
-        let joined = self.joinable(JOINED_ANSWER_BYTES_MAX / (usual + ANSWER_FRAME_BYTES));
+    pub(crate) fn next(&mut self, usual: usize, limit: &JoinLimit) -> ReadyRequests {
+        let joined = self.joinable(
+            limit
+                .count
+                .min(JOINED_ANSWER_BYTES_MAX / (usual + ANSWER_FRAME_BYTES)),
+        );
         if joined > 1 {
             return match self.is_idle() {
                 true => {
@@ -331,7 +335,7 @@ impl GroupOrder {
     /// they are all reads, because reads can be sent concurrently and need no log entry.
     fn joinable(&self, count_max: usize) -> usize {
         let (mut count, mut bytes, mut writes) = (0, 0, false);
-        for next in self.waiting.iter().take(JOINED_MAX.min(count_max)) {
+        for next in self.waiting.iter().take(count_max) {
             bytes = usize::saturating_add(bytes, next.weight);
             if !next.joins || bytes > JOINED_BYTES_MAX {
                 break;
@@ -345,6 +349,62 @@ impl GroupOrder {
 
 /// The overhead of each answer within the answer to a joined request, in bytes.
 const ANSWER_FRAME_BYTES: usize = 8;
+
+/// The number of full requests that must fit into a log entry before a halved `JoinLimit` grows again.
+const FITTING_JOINS_MIN: u8 = 4;
+
+/// The maximum number of requests that a connection joins, which it learns from the joined requests that were too large.
+pub(crate) struct JoinLimit {
+    count: usize,
+    /// The number of requests with `count` members that must still fit before `count` is doubled.
+    pending: u8,
+}
+
+impl Default for JoinLimit {
+    fn default() -> JoinLimit {
+        JoinLimit {
+            count: JOINED_MAX,
+            pending: 0,
+        }
+    }
+}
+
+impl JoinLimit {
+    /// Records that a request with `members` members has been executed.
+    fn on_fit(&mut self, members: usize) {
+        if members >= self.count {
+            self.pending = self.pending.saturating_sub(1);
+            if self.pending == 0 {
+                self.count = JOINED_MAX.min(2 * self.count);
+            }
+        }
+    }
+
+    /// Halves the limit, because `members` were too much for one request. Returns them for the next attempt.
+    fn on_excess(&mut self, members: Vec<QueuedRequest>) -> Vec<QueuedRequest> {
+        (self.count, self.pending) = ((members.len() / 2).max(2), FITTING_JOINS_MIN);
+        match members.len() {
+            ..=2 => separated(members),
+            _ => members,
+        }
+    }
+}
+
+/// Marks `members` to be sent individually.
+fn separated(mut members: Vec<QueuedRequest>) -> Vec<QueuedRequest> {
+    members.iter_mut().for_each(|member| member.joins = false);
+    members
+}
+
+/// Returns `true` if `answer` rejects a request because of its amount of work, so that a part of it may succeed.
+fn is_excess(answer: &Bytes) -> bool {
+    use Failure::{AnswerTooLong, NeedsProgram, TooMuch};
+    is_failed(answer)
+        && matches!(
+            Answer::decode(answer.clone()),
+            Some(Answer::Failed(AnswerTooLong | NeedsProgram | TooMuch))
+        )
+}
 
 /// Several requests that are sent as one command.
 pub(crate) struct JoinedRequests {
@@ -385,8 +445,12 @@ impl JoinedRequests {
     }
 
     /// Splits the `outcome` of the joined request. Returns the members that have an outcome, and the members
-    /// that had no effect and must be resent individually.
-    pub(crate) fn part(self, outcome: Outcome) -> (Vec<(QueuedRequest, Outcome)>, Vec<QueuedRequest>) {
+    /// that had no effect and must be resent. Adapts `limit` to the outcome.
+    pub(crate) fn part(
+        self,
+        outcome: Outcome,
+        limit: &mut JoinLimit,
+    ) -> (Vec<(QueuedRequest, Outcome)>, Vec<QueuedRequest>) {
         let count = self.members.len();
         let outcomes = match outcome {
             // The members have used up their timeout. If they were resent individually, each one on the locked
@@ -394,15 +458,22 @@ impl JoinedRequests {
             Outcome::Answered(answer) if is_locked(&answer) => {
                 vec![Outcome::Answered(answer); count]
             }
-            Outcome::Answered(answer) if is_failed(&answer) => return (Vec::new(), self.members),
+            Outcome::Answered(answer) if is_excess(&answer) => {
+                return (Vec::new(), limit.on_excess(self.members));
+            }
+            Outcome::Refused(Refusal::TooLarge) => return (Vec::new(), limit.on_excess(self.members)),
+            Outcome::Answered(answer) if is_failed(&answer) => return (Vec::new(), separated(self.members)),
             Outcome::Answered(answer) => match parts(answer).filter(|parts| parts.len() == count) {
-                Some(parts) => parts.into_iter().map(Outcome::Answered).collect(),
+                Some(parts) => {
+                    limit.on_fit(count);
+                    parts.into_iter().map(Outcome::Answered).collect()
+                }
                 None => vec![Outcome::Unknown; count],
             },
             // The combined request was rejected as a whole. Resend its members individually, because reads,
             // and writes that free space, may still be accepted.
-            Outcome::Refused(Refusal::NoSpace | Refusal::NoSuchGroup | Refusal::TooLarge) => {
-                return (Vec::new(), self.members);
+            Outcome::Refused(Refusal::NoSpace | Refusal::NoSuchGroup) => {
+                return (Vec::new(), separated(self.members));
             }
             other => vec![other; count],
         };
@@ -423,6 +494,6 @@ impl JoinedRequests {
             let outcome = outcome(&member);
             (member, outcome)
         });
-        (answered.collect(), again)
+        (answered.collect(), separated(again))
     }
 }

@@ -28,6 +28,8 @@
 //! outstanding commands started, the next command waits until all of them are answered. Otherwise two
 //! commands on one key could overtake each other.
 //!
+//! A connection starts only as many commands as can be answered well within their timeout (see `window`).
+//!
 //! # Memory
 //!
 //! Replies use memory until the client reads them, and requests in flight will need memory for their answers.
@@ -35,10 +37,14 @@
 //! first. If no request is in flight and the next reply is still incomplete, the first waiting request is
 //! sent anyway, because the connection would otherwise deadlock.
 
-use super::group_order::{Arrival, Claim, GroupOrder, JoinedRequests, QueuedRequest, ReadyRequests};
+use super::group_order::{
+    Arrival, Claim, GroupOrder, JoinLimit, JoinedRequests, QueuedRequest, ReadyRequests,
+};
 use super::lane::Lane;
 use super::slot::{FollowUp, ReplyFormat, Slot, Start, payload_bytes};
+use super::window::{Cost, REQUEST_WEIGHT, Windows};
 use crate::commands::call::Work;
+use crate::costly;
 use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
 use crate::limits::{
@@ -47,13 +53,14 @@ use crate::limits::{
 use crate::node::{Client, Node};
 use crate::room::Share;
 use crate::task::{Class, Task};
+use crate::workload::WorkloadShare;
 use bytes::{Bytes, BytesMut};
 use flotilla_kv::growth::growth;
 use flotilla_service::{Kind, Request, Service, Source};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The commands of one connection whose replies have not been written yet. Each command has one `Slot`, which
 /// collects its answers.
@@ -107,6 +114,8 @@ pub(crate) struct Pipeline {
     /// The number of pending commands that still wait for answers.
     incomplete: usize,
     share: Share,
+    windows: Windows,
+    join_limit: JoinLimit,
 }
 
 /// A command whose requests wait until all earlier commands are answered.
@@ -147,6 +156,11 @@ impl Pipeline {
             unsent: 0,
             incomplete: 0,
             share: Share::new(node.room.clone()),
+            windows: Windows::new(
+                node.options.request_timeout,
+                WorkloadShare::new(node.workload.clone()),
+            ),
+            join_limit: JoinLimit::default(),
         }
     }
 
@@ -165,11 +179,12 @@ impl Pipeline {
             || self.bytes >= PIPELINE_BYTES_MAX
             || !self.waiting.is_empty()
             || !self.has_room(1)
+            || !self.windows.is_open()
     }
 
-    /// Returns how many bytes of commands the connection may buffer while it cannot start them.
-    pub(crate) fn input_max(&self) -> usize {
-        self.share.input_max()
+    /// Returns the memory that the commands in flight use, in bytes.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.bytes + self.incomplete * REQUEST_WEIGHT
     }
 
     /// Records how many bytes of replies are in the output buffer.
@@ -177,14 +192,16 @@ impl Pipeline {
         self.unsent = bytes;
     }
 
-    /// Updates the node's memory accounting for this connection, which has buffered `input` bytes of
-    /// commands.
+    /// Updates the node's memory accounting for this connection, which holds `input` bytes of
+    /// commands, and begins to measure the commands in flight.
     ///
     /// Requests in flight are counted at the size of recent answers. Few answers reach their maximum size, so
     /// counting the maximum would make other connections wait needlessly.
     pub(crate) fn settle(&mut self, input: usize) {
         let coming = self.expected.min(self.under_way * self.usual);
         self.share.set(self.kept + self.unsent + coming, input);
+        self.windows
+            .settle(self.first + self.slots.len() as u64, Instant::now);
     }
 
     /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
@@ -213,12 +230,18 @@ impl Pipeline {
         let number = (self.first + self.slots.len() as u64) << PARTS_BITS;
         let lane = Lane::of(&work, self.is_strict);
         let joins_programs = self.joins_programs(&work, lane);
-        let (slot, start) = match work {
+        let is_script = matches!(&work, Work::Task(task) if task.class == Class::Program);
+        let (mut slot, start) = match work {
             Work::One(part, shape) if joins_programs => {
                 Slot::program(format, self.program(format, part), shape)
             }
             work => Slot::new(format, work),
         };
+        if !slot.is_complete() {
+            let weight = start.weight();
+            slot.cost = Cost { weight, is_script };
+            self.windows.start(slot.cost, Instant::now);
+        }
         self.add(slot);
         self.bytes += start.bytes();
         let held = HeldCommand {
@@ -395,7 +418,7 @@ impl Pipeline {
     fn on_joined(&mut self, number: u64, joined: JoinedRequests, outcome: Outcome) {
         let claim = joined.claim;
         self.expected -= claim.answer_bytes;
-        let (answered, again) = joined.part(outcome);
+        let (answered, again) = joined.part(outcome, &mut self.join_limit);
         for (member, outcome) in answered {
             self.bytes -= member.claim.bytes;
             self.fill(member.number, outcome);
@@ -421,10 +444,14 @@ impl Pipeline {
             Outcome::Refused(_) | Outcome::Unknown => 0,
         };
         self.usual = length.max(self.usual - self.usual / 16);
+        self.windows.note(&outcome);
         self.kept -= slot.kept();
         let sequel = slot.on_answer(number, outcome, &*self.service);
         self.kept += slot.kept();
-        self.incomplete -= usize::from(slot.is_complete());
+        if slot.is_complete() {
+            self.incomplete -= 1;
+            self.windows.finish(number >> PARTS_BITS, slot.cost, Instant::now);
+        }
         sequel
     }
 
@@ -455,6 +482,10 @@ impl Pipeline {
             self.kept -= slot.kept();
             slot.write(out);
         }
+        if self.slots.is_empty() {
+            // Replies that needed no request can have made the queue much longer than this.
+            self.slots.shrink_to(2 * PIPELINE_COMMANDS_MAX);
+        }
         self.unsent = out.len();
         self.submit_waiting();
     }
@@ -476,7 +507,10 @@ impl Pipeline {
             Kind::Write => usize::try_from(growth(&part.payload)).unwrap_or(usize::MAX),
         };
         let waiting = QueuedRequest {
-            weight: claim.bytes.max(grows),
+            weight: claim
+                .bytes
+                .max(grows)
+                .max(costly::weight(part.kind, &part.payload)),
             number,
             claim,
             request: self.request(part),
@@ -508,7 +542,7 @@ impl Pipeline {
             number,
         };
         let slot = &self.slots[self.position(number)];
-        dispatch::submit(
+        costly::submit(
             &self.node,
             self.origin(slot.format, slot.is_whole()),
             request,
@@ -543,7 +577,7 @@ impl Pipeline {
             self.unblocked.push(claim.group);
         }
         let again = order.again();
-        let ready = order.next(self.usual);
+        let ready = order.next(self.usual, &self.join_limit);
         if order.is_idle() {
             self.orders.remove(&claim.group);
         }

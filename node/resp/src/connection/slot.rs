@@ -1,18 +1,20 @@
 //! Collects the answers to one pending command of a pipeline, and writes its reply.
 
 use super::group_order::Claim;
+use super::window::{Cost, REQUEST_WEIGHT};
 use crate::commands::call::Work;
 use crate::fanout::exec::Exec;
 use crate::fanout::gather::Gather;
 use crate::fanout::part::{NextAction, Part};
 use crate::fanout::reading::MultiKeyRead;
-use crate::limits::PARTS_MAX;
+use crate::limits::{PARTS_MAX, PIPELINE_BYTES_MAX};
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::shape::{Shape, refusal_text, write_outcome};
 use crate::protocol::spec::Spec;
 use crate::task::Task;
 use bytes::{Bytes, BytesMut};
-use flotilla_service::Service;
+use flotilla_kv::growth::growth;
+use flotilla_service::{Kind, Service};
 use multiraft::Outcome;
 
 /// The settings that determine how the reply to a command is written.
@@ -29,6 +31,8 @@ pub(crate) struct ReplyFormat {
 /// A command whose reply has not been written.
 pub(crate) struct Slot {
     pub(crate) format: ReplyFormat,
+    /// The work that the command adds to the windows of its connection until it is complete.
+    pub(crate) cost: Cost,
     state: State,
 }
 
@@ -66,6 +70,21 @@ pub(crate) enum Start {
 }
 
 impl Start {
+    /// Returns the weight of the requests or the task in a window.
+    pub(crate) fn weight(&self) -> usize {
+        let weight = |part: &Part| {
+            let grows = match part.kind {
+                Kind::Read => 0,
+                Kind::Write => growth(&part.payload).min(PIPELINE_BYTES_MAX as u64) as usize,
+            };
+            REQUEST_WEIGHT + part.payload.len().max(grows)
+        };
+        match self {
+            Start::Requests(parts) => parts.iter().map(weight).sum(),
+            Start::Task(task) => REQUEST_WEIGHT + task.bytes,
+        }
+    }
+
     /// Returns the memory that the requests or the task hold, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
@@ -128,10 +147,15 @@ fn part_of(number: u64) -> usize {
 const SLOT_BYTES: usize = size_of::<Slot>();
 
 impl Slot {
+    fn of(format: ReplyFormat, state: State) -> Slot {
+        let cost = Cost::default();
+        Slot { format, cost, state }
+    }
+
     /// Returns the slot of a command whose reply is already encoded.
     pub(crate) fn ready(format: ReplyFormat, reply: Bytes) -> Slot {
         let state = State::Ready(reply);
-        Slot { format, state }
+        Slot::of(format, state)
     }
 
     /// Returns the slot of a command that needs `work`, and the way to start that command.
@@ -139,7 +163,7 @@ impl Slot {
         let (parts, collector) = match work {
             Work::One(part, shape) => {
                 let state = State::One(Claim::of(&part), shape);
-                return (Slot { format, state }, Start::Requests(vec![part]));
+                return (Slot::of(format, state), Start::Requests(vec![part]));
             }
             Work::Many(mut parts, mut gather) => {
                 gather.cut(&mut parts);
@@ -149,7 +173,7 @@ impl Slot {
             Work::Publish(_) | Work::Routine(_) => unreachable!("only a queued command returns these"),
             Work::Task(task) => {
                 let state = State::Task(task.bytes);
-                return (Slot { format, state }, Start::Task(task));
+                return (Slot::of(format, state), Start::Task(task));
             }
         };
         let mut many = Box::new(MultiStep {
@@ -159,13 +183,13 @@ impl Slot {
         });
         many.begin(&parts);
         let state = State::Many(many);
-        (Slot { format, state }, Start::Requests(parts))
+        (Slot::of(format, state), Start::Requests(parts))
     }
 
     /// Returns the slot of a command whose only request runs as the program that `task` starts.
     pub(crate) fn program(format: ReplyFormat, task: Task, shape: Shape) -> (Slot, Start) {
         let state = State::Program(task.bytes, shape);
-        (Slot { format, state }, Start::Task(task))
+        (Slot::of(format, state), Start::Task(task))
     }
 
     /// Returns the size of the command in bytes if it is a task that has not been answered.

@@ -90,9 +90,38 @@ fn long_answers_are_not_joined() {
     let value = "v".repeat(crate::limits::JOINED_ANSWER_BYTES_MAX / 5);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${}\r\n{value}\r\n", value.len());
     rig.send(&format!("{set}{}", "GET a\nINCR b\n".repeat(8)));
-    let (replies, _) = release_all(&mut rig);
+    let (mut replies, _) = release_all(&mut rig);
+    // One turn writes only about `OUTPUT_BYTES_SOFT` of the completed replies.
+    replies.extend(std::iter::repeat_with(|| rig.turn()).take_while(|more| !more.is_empty()));
     assert_eq!(replies.matches(&value).count(), 8);
     assert!(replies.ends_with(":8\r\n"));
+}
+
+#[test]
+fn a_pipeline_that_exceeds_the_budget_of_an_entry_is_joined_in_parts() {
+    let mut rig = Rig::new(RespOptions::default());
+    let members: String = (0..1000).map(|number| format!(" {number}")).collect();
+    assert_eq!(rig.send(&format!("SADD a{members}\n")), ":1000\r\n");
+    rig.service.hold();
+    rig.send(&"SPOP a\n".repeat(400));
+    let (replies, requests) = release_all(&mut rig);
+    let popped = replies.lines().filter_map(|line| line.parse::<u32>().ok());
+    assert_eq!(popped.collect::<std::collections::BTreeSet<_>>().len(), 400);
+    assert!(requests <= 25, "{requests}");
+}
+
+#[test]
+fn a_pipeline_of_large_writes_starts_only_a_few_before_the_first_answer() {
+    let mut rig = held();
+    let value = "v".repeat(100_000);
+    let set = |key| format!("*3\r\n$3\r\nSET\r\n$3\r\n{key}\r\n$100000\r\n{value}\r\n");
+    rig.send(&(100..200).map(set).collect::<String>());
+    assert_eq!(rig.service.held().len(), 21);
+    assert!(
+        rig.session.takes_input(),
+        "a client may still write its whole pipeline"
+    );
+    assert_eq!(rig.finish(), "+OK\r\n".repeat(100));
 }
 
 /// A pseudo-random number generator that produces the same sequence for the same seed.
