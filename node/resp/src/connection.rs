@@ -10,10 +10,11 @@ mod pipeline;
 pub(crate) mod session;
 mod slot;
 pub(crate) mod stream;
+mod window;
 
 use crate::connection::session::Session;
 use crate::connection::stream::Stream;
-use crate::limits::{READ_BYTES, STALL_TIMEOUT};
+use crate::limits::STALL_TIMEOUT;
 use crate::node::{Client, Node};
 use bytes::Buf;
 use multiraft::{AnswerSink, Outcome};
@@ -205,14 +206,18 @@ impl Connection {
     }
 
     fn read(&mut self) -> io::Result<()> {
-        self.session.input.reserve(self.session.wanted().max(READ_BYTES));
-        match self.stream.try_read(&mut self.session.input) {
+        let room = self.session.prepare_read();
+        if room == 0 {
+            return Ok(());
+        }
+        match self.stream.try_read(&mut self.session.input, room) {
             Ok(0) => {
                 self.session.end();
                 Ok(())
             }
             Ok(read) => {
                 self.active = Instant::now();
+                self.session.note_received(read);
                 self.node
                     .options
                     .counters
@@ -233,12 +238,15 @@ impl Connection {
             let client = self.session.address();
             let seconds = self.progressed.elapsed().as_secs();
             tracing::warn!(target: LOG_TARGET, %client, seconds, unread, input, "disconnected a Redis client that does not read its replies");
+        } else if self.session.turn_deadline().is_some() {
+            let client = self.session.address();
+            tracing::warn!(target: LOG_TARGET, %client, input, "disconnected a Redis client that does not finish a large command or transaction, because the memory for commands is full");
         }
         ErrorKind::TimedOut.into()
     }
 
-    /// Returns the earliest deadline among the write timeout, the authentication timeout and the idle
-    /// timeout.
+    /// Returns the earliest deadline among the write timeout, the authentication timeout, the idle
+    /// timeout and the end of a turn.
     fn deadline(&self) -> Option<Instant> {
         let options = &self.node.options;
         let patience = match self.session.is_stalled() {
@@ -256,7 +264,10 @@ impl Connection {
             .idle_timeout
             .filter(|_| self.session.can_be_idle())
             .map(|timeout| self.active.max(self.answered) + timeout);
-        [slow, unauthenticated, idle].into_iter().flatten().min()
+        [slow, unauthenticated, idle, self.session.turn_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) const JOINED_MAX: usize = PIPELINE_COMMANDS_MAX / 4;
 /// The maximum total size of the pipelined requests that are joined into one, in bytes.
 pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the answers to pipelined requests that are joined into one, in bytes. If the
-/// answers would be larger, the requests are sent individually.
+/// answers would be larger, the requests are joined in halves.
 pub(crate) const JOINED_ANSWER_BYTES_MAX: usize = flotilla_kv::limits::JOINED_ANSWER_BYTES_MAX;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
 /// until some are answered.
@@ -179,12 +179,26 @@ pub(crate) const PROGRAM_FETCHED_BYTES_MAX: usize = 512 << 20;
 pub(crate) const PROGRAMS_BYTES_MAX: usize = 1 << 30;
 /// The size up to which a reply, or the rows of one batch, do not count against `PROGRAMS_BYTES_MAX`.
 pub(crate) const PROGRAM_BYTES_FREE: usize = 64 << 10;
-/// The time for which a batch waits for its first keys if only its later programs need some of their ranges.
-pub(crate) const SHARED_FETCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time for which a batch waits for a read before it checks whether the range answers at all.
+pub(crate) const FETCH_PATIENCE: Duration = Duration::from_millis(500);
 /// The maximum number of keys of one command on collections. Each opened key can take about 10 kB of memory.
 pub(crate) const OPERATION_KEYS_MAX: usize = 16 << 10;
 /// The number of steps for each byte of a pattern and a channel within which matching them must end.
 pub(crate) const PATTERN_STEPS_PER_BYTE: usize = 16;
+/// The maximum number of steps for matching the pattern of SCAN or KEYS against one key, for matching the pattern of
+/// PUBSUB against a node's channels, and for checking the keys and channels of one command against a user's rules.
+pub(crate) const PATTERN_STEPS_MAX: usize = 16 << 20;
+/// The maximum number of steps for finding the patterns that match one message, and for queuing it for them.
+pub(crate) const MESSAGE_STEPS_MAX: usize = 8 << 20;
+/// The number of steps after which the delivery of a batch of messages lets other tasks run.
+pub(crate) const DELIVERY_STEPS_SOFT: usize = 1 << 20;
+/// The maximum length of the pattern of COMMAND LIST, in bytes.
+pub(crate) const COMMAND_PATTERN_BYTES_MAX: usize = 1 << 10;
+/// The maximum total length of the patterns of CONFIG GET, in bytes.
+pub(crate) const CONFIG_PATTERNS_BYTES_MAX: usize = 16 << 10;
+/// The maximum number of arguments of a command that lists names for the gateway to look up, such as COMMAND INFO. It
+/// bounds the time on the gateway's thread and the size of the reply.
+pub(crate) const LISTED_ARGUMENTS_MAX: usize = 16 << 10;
 /// The maximum number of messages that the scripts of a node log in one second.
 pub(crate) const SCRIPT_LOG_RATE_MAX: u32 = 100;
 /// The maximum size of the rows that one batch changes, in bytes. They must fit into one log entry.

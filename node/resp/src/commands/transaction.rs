@@ -7,13 +7,14 @@
 
 use super::call::{Call, Handler, Outcome, QueuedCommand, TentativeSelect, Transaction, Work, commands};
 use super::exec_program::{self, Action};
-use super::plan::Plan;
+use super::plan::{self, Plan};
 use super::users;
 use crate::fanout::exec::Exec;
 use crate::fanout::gather::{Gather, Join};
 use crate::fanout::part::{Keys, Part};
 use crate::fanout::watch::Watch;
-use crate::limits::{EXEC_BYTES_MAX, PAYLOAD_BYTES_MAX, WATCHED_MAX};
+use crate::limits::{PAYLOAD_BYTES_MAX, WATCHED_MAX};
+use crate::long_work;
 use crate::protocol::reply::Refused;
 use crate::protocol::spec::Spec;
 use crate::task::Task;
@@ -40,6 +41,11 @@ const MIXED: &str = "EXECABORT a transaction with a script or PUBLISH cannot hav
 
 /// The memory that a queued command uses in addition to its arguments, in bytes.
 const QUEUED_BYTES: usize = size_of::<QueuedCommand>();
+/// The memory for the position of one queued argument, in bytes.
+const ARGUMENT_BYTES: usize = size_of::<std::ops::Range<usize>>();
+/// The maximum memory for the queued commands of one transaction, in bytes. Only millions of tiny arguments reach it
+/// before the limit on the size.
+const QUEUE_MEMORY_MAX: usize = 4 * PAYLOAD_BYTES_MAX;
 
 /// Returns `true` if the command is executed immediately even after MULTI, instead of being queued.
 pub(crate) fn is_done_at_once(spec: &Spec) -> bool {
@@ -102,7 +108,8 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
     if users::is_edit(spec, &call.arguments) {
         return Err("ERR Command not allowed inside a transaction".into());
     }
-    let queued = QueuedCommand::new(handler, call.arguments.iter());
+    let mut queued = QueuedCommand::new(handler, call.arguments.iter());
+    queued.bytes.shrink_to_fit();
     let transaction = call.session.transaction.as_mut().expect("a transaction is open");
     transaction.bytes += queued.bytes.len() + QUEUED_BYTES;
     if transaction.bytes > PAYLOAD_BYTES_MAX {
@@ -110,6 +117,15 @@ pub(crate) fn queue(call: &mut Call<'_>, handler: &'static Handler) -> Outcome {
             format!("ERR the transaction exceeds the size limit of {PAYLOAD_BYTES_MAX} bytes").into(),
         );
     }
+    // The list of commands may have twice the capacity that it needs.
+    let memory =
+        transaction.memory + queued.bytes.len() + 2 * QUEUED_BYTES + call.arguments.len() * ARGUMENT_BYTES;
+    if memory > QUEUE_MEMORY_MAX {
+        return Err(
+            format!("ERR the transaction exceeds the memory limit of {QUEUE_MEMORY_MAX} bytes").into(),
+        );
+    }
+    transaction.memory = memory;
     transaction.has_select |= spec.name == "select";
     transaction.queued.push(queued);
     call.reply().simple("QUEUED");
@@ -133,8 +149,10 @@ fn exec(call: &mut Call<'_>) -> Outcome {
         );
     }
     let previous = call.session.database;
-    let (mut exec, program) =
-        prepare(call, &transaction.queued, watched).inspect_err(|_| call.session.select(previous))?;
+    let (mut exec, program) = long_work::run(plan::is_long(&transaction.queued), || {
+        prepare(call, &transaction.queued, watched)
+    })
+    .inspect_err(|_| call.session.select(previous))?;
     let was_executed = exec.was_executed.clone();
     let work = match program {
         Some(program) => Work::Task(program(exec)),
@@ -181,17 +199,22 @@ fn prepare<'w>(
             Some(move |exec| exec_program::task(exec, actions, &watched, client, protocol)),
         ));
     };
-    let part = exec_part(call, &parts, watched)?;
+    let part = exec_part(call, &parts, watched, plan.answer_bytes_max())?;
     Ok((plan.into_exec(call.spec, Some(part)), None))
 }
 
 /// Returns the request that runs `parts` atomically unless one of the `watched` keys has changed.
-fn exec_part(call: &Call<'_>, parts: &[&Part], watched: Vec<Watched<'_>>) -> Result<Part, Refused> {
+fn exec_part(
+    call: &Call<'_>,
+    parts: &[&Part],
+    watched: Vec<Watched<'_>>,
+    bytes_max: usize,
+) -> Result<Part, Refused> {
     let watched_keys: Vec<&[u8]> = watched.iter().map(|watched| watched.key.0).collect();
     let exec = call.write_part(Command::Exec {
         watched,
         steps: parts.iter().copied().map(step_of).collect(),
-        bytes_max: EXEC_BYTES_MAX as u64,
+        bytes_max: bytes_max as u64,
     })?;
     let routing_keys = parts.iter().map(|part| &part.routing_key()[..]);
     let mut exec = call.atomic(exec, routing_keys.chain(watched_keys));

@@ -14,12 +14,16 @@ use crate::commands::call::{
 use crate::commands::table::{self, COMMANDS, IDS};
 use crate::commands::transaction::{is_done_at_once, queue};
 use crate::commands::{permission, pubsub, users};
-use crate::limits::{KEPT_BUFFER_BYTES, OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED};
+use crate::limits::{
+    CONNECTION_BYTES_MIN, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES, OUTPUT_BYTES_SOFT,
+    OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
+};
 use crate::login::Login;
 use crate::node::{Client, Node};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
+use crate::room::Turn;
 use bytes::{Buf, BytesMut};
 use flotilla_access::{Certificate, CommandId};
 use multiraft::{AnswerSink, Outcome};
@@ -27,6 +31,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
+
+/// The memory that a watched key uses in addition to its name, in bytes.
+const WATCHED_KEY_BYTES: usize = 64;
 
 /// The state of one Redis connection, without its socket.
 pub(crate) struct Session {
@@ -38,6 +45,12 @@ pub(crate) struct Session {
     pipeline: Pipeline,
     /// The bytes that were received and belong to commands that have not been executed yet.
     pub(crate) input: BytesMut,
+    /// The size of the allocation of `input`, which includes the commands that were removed from its front.
+    input_allocated: usize,
+    /// The result of the last count of the memory for commands.
+    memory: CommandMemory,
+    /// The connection's request to continue a large command although its memory is exhausted.
+    turn: Option<Turn>,
     /// Whether the client has closed its side of the connection. The commands already received are still
     /// executed, because a client may close its side and continue to read.
     has_ended: bool,
@@ -54,6 +67,15 @@ pub(crate) struct Session {
     awaits_replies: bool,
     /// The blocking command that has not been answered yet.
     blocked: Option<BlockedCommand>,
+}
+
+/// The state of a connection's memory for commands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CommandMemory {
+    /// The connection may hold more.
+    Available,
+    /// The node has reached its limit, and the connection holds at least `CONNECTION_BYTES_MIN`.
+    Exhausted,
 }
 
 /// The reason why a command that changes users blocks the later commands of its connection.
@@ -81,6 +103,9 @@ impl Session {
             decoder: Decoder::default(),
             last_command: None,
             input: BytesMut::new(),
+            input_allocated: 0,
+            memory: CommandMemory::Available,
+            turn: None,
             has_ended: false,
             out: BytesMut::new(),
             is_large: false,
@@ -99,14 +124,67 @@ impl Session {
     /// Returns `true` if the connection should read from its socket, even if it can only buffer the commands.
     /// Buffering is needed because a client may write a whole pipeline before it reads.
     pub(crate) fn takes_input(&self) -> bool {
-        let is_kept = self.state.login.is_authenticated() && self.input.len() < self.pipeline.input_max();
-        !self.has_ended && (self.wants_input() || (is_kept && !self.state.closing))
+        let is_kept = self.state.login.is_authenticated() && self.input.len() < INPUT_BYTES_MAX;
+        // A blocked command must notice the end of its input, however much memory it holds.
+        let has_memory = self.memory == CommandMemory::Available
+            || (self.turn_deadline().is_some() && self.needs_turn())
+            || (self.blocked.is_some() && self.input.len() < CONNECTION_BYTES_MIN);
+        !self.has_ended && has_memory && (self.wants_input() || (is_kept && !self.state.closing))
+    }
+
+    /// Returns `true` if only more input can free the connection's memory, because it waits for no answer.
+    fn needs_turn(&self) -> bool {
+        self.wants_input() && self.pipeline.is_answered()
+    }
+
+    /// Returns the time at which the connection must be closed because it has stalled during its turn.
+    pub(crate) fn turn_deadline(&self) -> Option<Instant> {
+        self.turn.as_ref().and_then(Turn::deadline)
+    }
+
+    /// Joins the queue for a turn unless the connection is in it. Returns `true` if the connection has its turn.
+    fn take_turn(&mut self) -> bool {
+        let request = || Turn::request(&self.node.room, &self.state.client.wake);
+        self.turn.get_or_insert_with(request).poll()
+    }
+
+    /// Returns the memory that the open transaction uses, in bytes.
+    fn transaction_bytes(&self) -> usize {
+        self.state.transaction.as_ref().map_or(0, |open| open.memory)
+    }
+
+    /// Returns `true` if the next command must wait for a turn, because it may enlarge a large transaction.
+    fn awaits_turn(&mut self) -> bool {
+        self.transaction_bytes() >= CONNECTION_BYTES_MIN
+            && self.node.room.is_input_full()
+            && !self.take_turn()
+    }
+
+    /// Adds the connection's memory to that of the node, and requests or ends a turn.
+    fn count_memory(&mut self) {
+        let watched = self.state.watches.iter().flat_map(|watch| &watch.keys);
+        let held = self.input_allocated
+            + self.decoder.memory()
+            + self.transaction_bytes()
+            + watched.map(|key| key.len() + WATCHED_KEY_BYTES).sum::<usize>()
+            + self.pipeline.request_bytes();
+        self.pipeline.settle(held);
+        self.memory = match held >= CONNECTION_BYTES_MIN && self.node.room.is_input_full() {
+            true => CommandMemory::Exhausted,
+            false => CommandMemory::Available,
+        };
+        if self.memory == CommandMemory::Exhausted && (self.turn.is_some() || self.needs_turn()) {
+            self.take_turn();
+        } else if self.turn.take().is_some() {
+            // Buffered commands may have been waiting for the turn.
+            self.state.client.wake.notify_one();
+        }
     }
 
     /// Returns `true` if the connection has stopped reading although the client may send more. A client that
     /// reads only after writing its whole pipeline then cannot make progress.
     pub(crate) fn is_stalled(&self) -> bool {
-        !self.state.closing && !self.has_ended && !self.takes_input()
+        !self.state.closing && !self.has_ended && !self.takes_input() && self.turn.is_none()
     }
 
     /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
@@ -137,7 +215,7 @@ impl Session {
 
     /// Returns `true` if the idle timeout applies. A subscriber may stay silent for any time.
     pub(crate) fn can_be_idle(&self) -> bool {
-        self.wants_input() && self.state.subscriptions.is_empty()
+        self.wants_input() && self.state.subscriptions.is_empty() && self.turn.is_none()
     }
 
     /// Returns `true` if the connection must be closed without sending its pending output.
@@ -155,9 +233,16 @@ impl Session {
         self.state.login.deadline()
     }
 
-    /// Returns the time at which the delay of a failed login ends. The session must then be advanced.
+    /// Returns the time at which the delay of a failed login ends, or the blocking command of a client that has closed its
+    /// side. The session must then be advanced.
     pub(crate) fn delayed_until(&self) -> Option<Instant> {
-        self.state.delayed_until
+        let blocked = self
+            .blocked
+            .as_ref()
+            .filter(|_| self.has_ended && !self.state.closing);
+        self.state
+            .delayed_until
+            .or(blocked.map(BlockedCommand::half_closed_until))
     }
 
     /// Records that the client has closed its side of the connection.
@@ -170,9 +255,42 @@ impl Session {
         self.state.closing = true;
     }
 
-    /// Returns how many bytes to reserve in the input buffer for the rest of the current argument.
-    pub(crate) fn wanted(&self) -> usize {
-        self.decoder.wanted(self.input.len())
+    /// Makes space in the input buffer, and returns how many bytes may be read into it. Returns 0 if the node has
+    /// reached its limit while the connection waited for input, so that the connection must not be read now.
+    pub(crate) fn prepare_read(&mut self) -> usize {
+        let is_node_full = self.node.room.is_input_full();
+        if is_node_full {
+            self.count_memory();
+            if !self.takes_input() {
+                return 0;
+            }
+        }
+        let length = self.input.len();
+        // A client can announce a long argument without sending it, so its length is believed only up to a limit.
+        let wanted = match is_node_full && self.turn.is_none() {
+            true => READ_BYTES,
+            false => READ_BYTES + self.decoder.wanted(length).min(CONNECTION_BYTES_MIN),
+        };
+        if !self.input.try_reclaim(READ_BYTES) {
+            self.move_input(length + wanted.max(length / 2));
+        }
+        let space = self.input.capacity() - length;
+        // At the node's limit, a connection must not read far beyond its current command.
+        if is_node_full { space.min(wanted) } else { space }
+    }
+
+    /// Records that `bytes` have been read into the input buffer.
+    pub(crate) fn note_received(&mut self, bytes: usize) {
+        if let Some(turn) = &mut self.turn {
+            turn.note_received(bytes);
+        }
+    }
+
+    /// Moves the buffered input into a new allocation of `capacity` bytes.
+    fn move_input(&mut self, capacity: usize) {
+        let mut input = BytesMut::with_capacity(capacity);
+        input.extend_from_slice(&self.input);
+        (self.input, self.input_allocated) = (input, capacity);
     }
 
     /// Passes the outcome of request `number` to the pipeline.
@@ -189,6 +307,7 @@ impl Session {
         self.awaits_replies &= !self.pipeline.is_empty();
         self.blocked.take_if(|_| self.pipeline.is_answered());
         let mut input = std::mem::take(&mut self.input);
+        let buffered = input.len();
         loop {
             self.state.delayed_until.take_if(|until| *until <= Instant::now());
             self.state.closing |= !self.state.login.refresh();
@@ -196,7 +315,7 @@ impl Session {
             if let Some(blocked) = &mut self.blocked {
                 blocked.review(&self.node, &mut self.state, self.has_ended);
             }
-            if !self.wants_input() {
+            if !self.wants_input() || self.awaits_turn() {
                 break;
             }
             match self.decoder.decode(&input, self.state.login.is_authenticated()) {
@@ -215,10 +334,14 @@ impl Session {
                 Err(error) => self.on_protocol_error(&error),
             }
         }
-        self.input = keep_or_give_back(input);
+        let left = input.len();
+        self.input = input;
+        if left < buffered && self.input_allocated > KEPT_BUFFER_BYTES.max(4 * left) {
+            self.move_input(left);
+        }
         self.drain();
         self.is_large |= self.out.len() > OUTPUT_BYTES_SOFT;
-        self.pipeline.settle(self.input.len());
+        self.count_memory();
     }
 
     /// Moves the completed replies to `out`, unless a failed login delays them.
@@ -494,13 +617,4 @@ fn check(call: &mut Call<'_>, id: Option<CommandId>) -> Result<(), Refused> {
     id.map_or(Ok(()), |id| check_subscribed_mode(call, id))?;
     let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
     check_length("argument", longest, call.node.options.value_bytes_max)
-}
-
-/// Returns the input buffer for the next read. A large buffer is replaced with a new one once it is empty.
-fn keep_or_give_back(input: BytesMut) -> BytesMut {
-    if input.is_empty() && input.capacity() > KEPT_BUFFER_BYTES {
-        BytesMut::new()
-    } else {
-        input
-    }
 }

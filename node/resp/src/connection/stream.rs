@@ -3,7 +3,7 @@
 //! A connection waits for readiness and then reads or writes without blocking, so that one task serves both
 //! directions. This module gives a TLS session the same interface.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use flotilla_access::Certificate;
 use rustls::ServerConnection;
 use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
@@ -66,16 +66,17 @@ impl Stream {
         }
     }
 
-    /// Appends received bytes to `input`, and returns their number. Returns 0 at the end of the stream, and
-    /// fails with `WouldBlock` if nothing has arrived.
-    pub(crate) fn try_read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
+    /// Appends up to `room` received bytes to `input`, and returns their number. Returns 0 at the end of the stream,
+    /// and fails with `WouldBlock` if nothing has arrived.
+    pub(crate) fn try_read(&mut self, input: &mut BytesMut, room: usize) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else {
-            let room = input.capacity() - input.len();
-            return read_once(&self.socket, room, || self.socket.try_read_buf(input));
+            return read_once(&self.socket, room, || {
+                self.socket.try_read_buf(&mut input.limit(room))
+            });
         };
         self.failure.take().map_or(Ok(()), Err)?;
         let before = input.len();
-        let ended = decrypt(tls, &self.socket, input);
+        let ended = decrypt(tls, &self.socket, input, before + room);
         match (input.len() - before, ended) {
             (0, Ok(false)) => Err(ErrorKind::WouldBlock.into()),
             (read, Ok(_)) => Ok(read),
@@ -150,19 +151,26 @@ fn read_once(socket: &TcpStream, room: usize, read: impl FnOnce() -> io::Result<
     if count > 0 { Ok(count) } else { result }
 }
 
-/// Reads from `socket` and appends the plain text to `input`. Returns `true` if the stream has ended.
+/// Reads from `socket` and appends the plain text to `input`, until that has `length_max` bytes. Returns `true` if the
+/// stream has ended.
 ///
 /// Many clients close the socket without a `close_notify`. That counts as an ordinary end, because a command
 /// states its length, so a truncated command is never executed.
-fn decrypt(tls: &mut ServerConnection, socket: &TcpStream, input: &mut BytesMut) -> io::Result<bool> {
+fn decrypt(
+    tls: &mut ServerConnection,
+    socket: &TcpStream,
+    input: &mut BytesMut,
+    length_max: usize,
+) -> io::Result<bool> {
     let mut reads = 0;
     loop {
         let mut reader = tls.reader();
         match reader.fill_buf() {
             Ok([]) => return Ok(true),
+            Ok(_) if input.len() == length_max => return Ok(false),
             Ok(text) => {
-                let length = text.len();
-                input.extend_from_slice(text);
+                let length = text.len().min(length_max - input.len());
+                input.extend_from_slice(&text[..length]);
                 reader.consume(length);
                 continue;
             }

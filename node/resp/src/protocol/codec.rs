@@ -12,6 +12,9 @@ use flotilla_kv::number;
 use std::borrow::Cow;
 use std::ops::Range;
 
+/// The maximum size of one command from an unauthenticated client, in bytes.
+const COMMAND_BYTES_MAX_UNAUTHENTICATED: usize = BULK_BYTES_MAX_UNAUTHENTICATED + (4 << 10);
+
 /// An error after which the rest of the input cannot be parsed. The gateway sends the error and closes the
 /// connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +82,24 @@ impl Decoder {
     /// After a complete command, call `arguments` to get its arguments. An empty line has none. Then remove
     /// the command from the buffer and call `next`.
     pub(crate) fn decode(&mut self, buffer: &[u8], trusted: bool) -> Result<Option<usize>, ProtocolError> {
+        if trusted || buffer.len() < COMMAND_BYTES_MAX_UNAUTHENTICATED {
+            return self.decode_command(buffer, trusted);
+        }
+        let allowed = &buffer[..COMMAND_BYTES_MAX_UNAUTHENTICATED];
+        if self.at <= allowed.len()
+            && let Some(length) = self.decode_command(allowed, trusted)?
+        {
+            return Ok(Some(length));
+        }
+        broken("too big unauthenticated command")
+    }
+
+    /// Returns the memory that the positions of the current command's arguments use, in bytes.
+    pub(crate) fn memory(&self) -> usize {
+        self.ranges.capacity() * size_of::<Range<usize>>()
+    }
+
+    fn decode_command(&mut self, buffer: &[u8], trusted: bool) -> Result<Option<usize>, ProtocolError> {
         let Some(first) = buffer.first() else {
             return Ok(None);
         };
@@ -390,6 +411,24 @@ mod tests {
         }
         input.extend_from_slice(b"$16\r\n");
         assert_eq!(feed(&[&input], true).1.as_deref(), Some("too big command"));
+    }
+
+    #[test]
+    fn a_command_without_a_login_may_have_only_one_long_argument() {
+        let long = format!("$16384\r\n{}\r\n", "x".repeat(16384));
+        let (commands, error) = feed(
+            &[format!("*2\r\n$4\r\nAUTH\r\n{long}").repeat(3).as_bytes()],
+            false,
+        );
+        assert_eq!((commands.len(), error), (3, None));
+        for input in [format!("*10\r\n{long}{long}"), "x".repeat(30_000)] {
+            let pieces: Vec<&[u8]> = input.as_bytes().chunks(1000).collect();
+            assert_eq!(
+                feed(&pieces, false).1.as_deref(),
+                Some("too big unauthenticated command")
+            );
+            assert_eq!(feed(&pieces, true).1, None);
+        }
     }
 
     #[test]

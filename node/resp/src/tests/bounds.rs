@@ -3,6 +3,8 @@
 
 use super::*;
 use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, ROUNDS_MAX};
+use crate::limits::{CONNECTION_BYTES_MIN, NODE_BYTES_MAX};
+use crate::room::{Share, TURNS_MAX};
 use crate::testing::Gateway;
 use std::io::{Read, Write as _};
 use std::net::TcpStream;
@@ -153,6 +155,76 @@ fn a_client_that_does_not_read_its_replies_holds_no_more_than_it_may() {
         commands * (5 + 16 * (MIB + 12)),
         "once it reads, it gets all"
     );
+}
+
+/// Passes as much of `input` to the session as its connection would read. Returns the rest, and the replies.
+fn offer<'i>(rig: &mut Rig, mut input: &'i str) -> (&'i str, String) {
+    let mut replies = rig.turn();
+    while !input.is_empty() && rig.session.takes_input() {
+        let read;
+        (read, input) = input.split_at(rig.session.prepare_read().min(input.len()));
+        replies += &rig.send(read);
+    }
+    (input, replies)
+}
+
+/// Returns a share that holds all of a node's memory for commands, and `count` connections to that node.
+fn full_node(count: usize) -> (Share, Vec<Rig>) {
+    let rig = Rig::new(RespOptions::default());
+    let mut share = Share::new(rig.node.room.clone());
+    share.set(0, NODE_BYTES_MAX);
+    let connect = |_| Rig::connect(rig.service.clone(), rig.node.clone(), Ipv4Addr::LOCALHOST, None);
+    (share, (0..count).map(connect).collect())
+}
+
+#[test]
+fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_command() {
+    let argument = format!("$1\r\na\r\n${MIB}\r\n{}\r\n", "v".repeat(MIB));
+    let mset = format!("*7\r\n$4\r\nMSET\r\n{}", argument.repeat(3));
+    let transaction = format!("MULTI\n{}EXEC\n", set("a", &"v".repeat(MIB / 10)).repeat(30));
+    let arguments = format!("*300001\r\n$4\r\nNONE\r\n{}", "$0\r\n\r\n".repeat(300_000));
+    for (input, reply) in [
+        (&mset, "+OK\r\n"),
+        (&transaction, "+OK\r\n"),
+        (&arguments, "'' \r\n"),
+    ] {
+        let (share, mut rigs) = full_node(TURNS_MAX + 3);
+        let (start, end) = input.split_at(input.len() - 2);
+        let rests: Vec<&str> = rigs[1..].iter_mut().map(|rig| offer(rig, start).0).collect();
+        for (at, (rig, rest)) in rigs[1..].iter().zip(&rests).enumerate() {
+            assert_eq!(rig.session.turn_deadline().is_some(), at < TURNS_MAX);
+            assert_eq!(rest.is_empty(), at < TURNS_MAX);
+            assert!(rest.is_empty() || start.len() - rest.len() < CONNECTION_BYTES_MIN * 3 / 2);
+        }
+        assert_eq!(offer(&mut rigs[0], "SET small 1\n").1, "+OK\r\n");
+
+        // A complete command passes the turn on to the next connection.
+        assert!(offer(&mut rigs[1], end).1.ends_with(reply));
+        assert_eq!(rigs[1].session.turn_deadline(), None);
+        assert_eq!(offer(&mut rigs[TURNS_MAX + 1], rests[TURNS_MAX]).0, "");
+        let last = &mut rigs[TURNS_MAX + 2];
+        assert!(!offer(last, rests[TURNS_MAX + 1]).0.is_empty());
+
+        drop(share);
+        assert_eq!(offer(last, rests[TURNS_MAX + 1]).0, "");
+        assert!(offer(last, end).1.ends_with(reply));
+    }
+}
+
+#[test]
+fn the_positions_of_queued_arguments_count_towards_the_limit_of_a_transaction() {
+    let mut rig = Rig::new(RespOptions::default());
+    let exists = format!("*100001\r\n$6\r\nEXISTS\r\n{}", "$0\r\n\r\n".repeat(100_000));
+    rig.send("MULTI\n");
+    let mut replies = (0..45).map(|_| rig.send(&exists));
+    let error = replies
+        .find(|reply| reply != "+QUEUED\r\n")
+        .expect("a command is rejected");
+    assert!(
+        error.starts_with("-ERR the transaction exceeds the memory limit"),
+        "{error}"
+    );
+    assert!(rig.send("EXEC\n").starts_with("-EXECABORT "));
 }
 
 fn gateway(options: RespOptions) -> (Gateway, TcpStream) {
