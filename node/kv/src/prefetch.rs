@@ -25,7 +25,7 @@ use crate::spans::protocol::{Action, Write};
 use crate::txn::locks::{floor_row, record_row};
 use crate::txn::once::SWEPT;
 use crate::txn::protocol::{Commit, Message};
-use crate::types::typed::Typed;
+use crate::types::typed::{Typed, TypedOperation};
 use multiraft::Stamp;
 use std::ops::{Bound, ControlFlow};
 
@@ -189,7 +189,10 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     /// Runs an operation without installing its changes, because only that shows which parts it reads.
     fn typed(&mut self, typed: &Typed<'_>) {
-        if typed.info().keys.are_within(self.span) {
+        if let TypedOperation::Bitfield(_) | TypedOperation::HyperLogLog(_) = typed.operation {
+            // These operations read only their keys. Running them would copy each value, which no budget limits.
+            typed.keys.iter().for_each(|key| self.key(*key, true));
+        } else if typed.info().keys.are_within(self.span) {
             typed.evaluate(self.state, &self.budget, (&self.counters, self.counters.clock));
         }
     }

@@ -57,9 +57,14 @@ impl Operate for SortOperation<'_> {
 
     fn run(&self, context: &Context<'_>) -> Outcome {
         let mut values = Vec::new();
+        let outputs: Vec<_> = self
+            .outputs
+            .iter()
+            .map(|pattern| (pattern.0, star_in(pattern.0)))
+            .collect();
         for element in self.selected(context)? {
-            for pattern in &self.outputs {
-                let value = look_up(context, pattern.0, &element)?;
+            for pattern in &outputs {
+                let value = look_up(context, *pattern, &element)?;
                 context.spend(1, value.as_ref().map_or(0, Bytes::len))?;
                 values.push(value);
             }
@@ -90,7 +95,7 @@ impl SortOperation<'_> {
         let mut weighted = Vec::new();
         for element in elements(kind, &source, 0..source.length, Direction::Forward)? {
             let weight = match self.weights {
-                Weights::Pattern(pattern) => look_up(context, pattern.0, &element)?,
+                Weights::Pattern(pattern) => look_up(context, (pattern.0, star_in(pattern.0)), &element)?,
                 Weights::Elements | Weights::None => Some(element.clone()),
             };
             // Equal numbers are ordered by their elements.
@@ -147,10 +152,19 @@ fn number(text: &[u8]) -> Result<f64, Stop> {
     number.ok_or(NOT_A_NUMBER.into())
 }
 
+/// Returns the position of the first `*` in `pattern`.
+fn star_in(pattern: &[u8]) -> Option<usize> {
+    pattern.iter().position(|byte| *byte == b'*')
+}
+
 /// Returns the string or the field of a hash that `pattern` names for `element`. Returns `None` if it is missing, or if
 /// its key has another type.
-fn look_up(context: &Context<'_>, pattern: &[u8], element: &Bytes) -> Result<Option<Bytes>, Stop> {
-    let Some(star) = pattern.iter().position(|byte| *byte == b'*') else {
+fn look_up(
+    context: &Context<'_>,
+    (pattern, star): (&[u8], Option<usize>),
+    element: &Bytes,
+) -> Result<Option<Bytes>, Stop> {
+    let Some(star) = star else {
         return Ok((pattern == b"#").then(|| element.clone()));
     };
     context.require_program()?;

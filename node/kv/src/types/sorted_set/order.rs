@@ -15,7 +15,7 @@ use std::ops::Range;
 /// The family of the ordered parts.
 pub(super) const FAMILY: u8 = 1;
 /// The length of an ordered part without the name.
-const PREFIX_BYTES: usize = 9;
+pub(super) const PREFIX_BYTES: usize = 9;
 const SIGN: u64 = 1 << 63;
 
 /// A member's name with its score.

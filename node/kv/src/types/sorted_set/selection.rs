@@ -127,10 +127,12 @@ impl NameBound<'_> {
     /// members one by one.
     fn search(self, set: &Collection<'_>) -> Result<Vec<u8>, Failure> {
         if self != NameBound::Highest {
+            // A long name is hashed, so do that only once.
+            let name = self.part(0.0).split_off(order::PREFIX_BYTES);
             for row in set.iter(order::all(), Direction::Forward) {
                 let row = row?;
                 let (part, (_, score)) = (row.0.to_vec(), order::scored(row));
-                if part >= self.part(score) {
+                if part >= [&order::prefix(order::sortable(score))[..], &name].concat() {
                     return Ok(part);
                 }
             }

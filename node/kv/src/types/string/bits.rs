@@ -47,10 +47,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
         to: &[u8],
         keys: &[Slice<'_>],
     ) -> Result<Bytes, Failure> {
-        let (mut result, mut bytes): (Option<Vec<u8>>, _) = (None, 0);
+        let (mut result, mut bytes, mut longest): (Option<Vec<u8>>, _, _) = (None, 0, 0);
         for key in keys {
             let value = self.find_string(key.0)?.value();
             bytes += value.len();
+            longest = longest.max(value.len());
             if bytes > COMBINE_BYTES_MAX {
                 return Err(Failure::TooMuch);
             }
@@ -60,6 +61,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             });
         }
         let mut result = result.unwrap_or_default();
+        result.resize(longest, 0);
         if operation == BitOperation::Not {
             result.iter_mut().for_each(|byte| *byte = !*byte);
         }
@@ -75,16 +77,16 @@ impl<S: State + ?Sized> Applier<'_, S> {
 }
 
 impl BitOperation {
-    /// Combines two values bit by bit. The shorter value is padded with zero bytes.
+    /// Combines two values bit by bit. The shorter value is padded with zero bytes. The result may lack trailing
+    /// zero bytes, so that the cost depends only on the length of `second`.
     fn combine(self, mut first: Vec<u8>, second: &[u8]) -> Vec<u8> {
         first.resize(first.len().max(second.len()), 0);
-        let (both, longer) = first.split_at_mut(second.len());
-        let pairs = both.iter_mut().zip(second);
+        let pairs = first.iter_mut().zip(second);
         // Each operation has its own loop so that the compiler can vectorize it.
         match self {
             BitOperation::And => {
                 pairs.for_each(|(byte, other)| *byte &= other);
-                longer.fill(0);
+                first.truncate(second.len());
             }
             BitOperation::Or | BitOperation::Not => pairs.for_each(|(byte, other)| *byte |= other),
             BitOperation::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
@@ -201,6 +203,8 @@ mod tests {
             Answer::Integer(2)
         );
         assert_eq!(get(&rows, "b"), Some((vec![0x0f, 0xbf], None)));
+        run(&mut rows, &combine(BitOperation::And, &[b"b", b"none"]));
+        assert_eq!(get(&rows, "b"), Some((vec![0, 0], None)));
         assert_eq!(
             run(&mut rows, &combine(BitOperation::And, &[b"none"])),
             Answer::Integer(0)
