@@ -97,7 +97,7 @@ impl<'a> Call<'a> {
 
     /// Parses the argument at index `at` as a floating-point number that is not NaN.
     pub(crate) fn double(&self, at: usize) -> Result<f64, Refused> {
-        parse_double(self.argument(at)).ok_or("ERR value is not a valid float".into())
+        parse_score(self.argument(at)).ok_or("ERR value is not a valid float".into())
     }
 
     /// Parses the argument at index `at` as a timeout in seconds. Returns `None` for 0, which means no limit.
@@ -141,8 +141,14 @@ impl<'a> Call<'a> {
 }
 
 /// Parses a decimal number or an infinity. Rejects NaN, and a finite number that is too large for a double.
-pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
+fn parse_double(text: &[u8]) -> Option<f64> {
     let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
     let is_overflow = number.is_infinite() && text.iter().any(u8::is_ascii_digit);
     (!number.is_nan() && !is_overflow).then_some(number)
+}
+
+/// Parses a number as `parse_double` does, but also rejects one that is so small that it would become 0.
+pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
+    let mut digits = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    parse_double(text).filter(|number| *number != 0.0 || !digits.any(|digit| matches!(digit, b'1'..=b'9')))
 }

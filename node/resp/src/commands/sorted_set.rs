@@ -1,7 +1,7 @@
 //! The commands on sorted sets.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
-use super::collection::{ScanOptions, parse_double};
+use super::collection::{ScanOptions, parse_score};
 use super::pop::POSITIVE;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::Shape;
@@ -385,7 +385,7 @@ fn combination_options(
     while at < call.arguments.len() {
         let is = |option, values| at + values < call.arguments.len() && call.is(at, option);
         if has_weights && is("weights", inputs) {
-            let weights = (at + 1..=at + inputs).map(|at| parse_double(call.argument(at)).map(Into::into));
+            let weights = (at + 1..=at + inputs).map(|at| parse_score(call.argument(at)).map(Into::into));
             combination.weights = weights
                 .collect::<Option<_>>()
                 .ok_or("ERR weight value is not a float")?;
