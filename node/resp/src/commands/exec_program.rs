@@ -129,7 +129,7 @@ impl Program for ExecProgram {
         if !self.are_watched_keys_unchanged(environment)? {
             return Ok(());
         }
-        let (mut results, mut bytes) = (Results::default(), 0);
+        let (mut results, mut bytes) = (Results::default(), self.pending.exec().kept());
         for action in &mut self.actions {
             match action {
                 Action::Request(part) => {

@@ -14,13 +14,33 @@ use crate::database::Database;
 use crate::fanout::exec::{Exec, Stage, StepReply};
 use crate::fanout::gather::Gather;
 use crate::fanout::part::Part;
-use crate::limits::EXEC_SEPARATE_MAX;
+use crate::limits::{EXEC_BYTES_MAX, EXEC_SEPARATE_MAX, JOINED_ANSWER_BYTES_MAX};
 use crate::protocol::reply::{Refused, Reply};
+use crate::protocol::shape::failure_text;
 use crate::protocol::spec::Spec;
 use bytes::BytesMut;
+use flotilla_kv::Failure;
 use flotilla_service::Kind;
 use multiraft::{Outcome, Refusal};
 use std::collections::BTreeSet;
+
+/// The number of queued commands above which planning takes more than about a millisecond.
+const SHORT_COMMANDS_MAX: usize = 1024;
+/// The corresponding number of commands without keys, such as COMMAND, whose handlers build whole replies.
+const SHORT_LOCAL_COMMANDS_MAX: usize = 16;
+/// The corresponding size of the arguments, in bytes.
+const SHORT_BYTES_MAX: usize = 256 << 10;
+
+/// Returns `true` if planning the `queued` commands may take long.
+pub(crate) fn is_long(queued: &[QueuedCommand]) -> bool {
+    queued.len() > SHORT_COMMANDS_MAX
+        || queued
+            .iter()
+            .filter(|command| !command.handler.spec.has_keys())
+            .count()
+            > SHORT_LOCAL_COMMANDS_MAX
+        || queued.iter().map(|command| command.bytes.len()).sum::<usize>() > SHORT_BYTES_MAX
+}
 
 /// The way in which a command uses the keys of a database.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +74,8 @@ pub(crate) struct Plan {
     /// The steps of the atomic part.
     pub(crate) actions: Vec<Action>,
     replies: Vec<StepReply>,
+    /// The size of the replies that the gateway has built itself, in bytes.
+    ready_bytes: usize,
     /// The separate commands that run before the atomic part.
     before: Vec<Stage>,
     /// The separate commands that run after the atomic part.
@@ -116,8 +138,21 @@ impl Plan {
             }
             Err(refused) => StepReply::Failed(refused),
         };
+        if let StepReply::Ready(bytes) = &reply {
+            self.ready_bytes += bytes.len();
+        }
+        if self.ready_bytes > EXEC_BYTES_MAX {
+            return Err(failure_text(Failure::AnswerTooLong, call.spec));
+        }
         self.replies.push(reply);
         Ok(())
+    }
+
+    /// Returns the size that remains for the answers of the atomic part, in bytes.
+    pub(crate) fn answer_bytes_max(&self) -> usize {
+        let left = EXEC_BYTES_MAX - self.ready_bytes;
+        // That limit would mark the request as a joined pipeline.
+        left - usize::from(left == JOINED_ANSWER_BYTES_MAX)
     }
 
     fn add_step(&mut self, call: &Call<'_>, spec: &Spec, part: Part) -> Result<(), Refused> {
@@ -173,7 +208,7 @@ impl Plan {
         });
         let after = self.after.into_iter().map(|(stage, ..)| stage);
         let stages = self.before.into_iter().chain(atomic).chain(after).collect();
-        Exec::new(spec, self.replies, stages)
+        Exec::new(spec, self.replies, stages, self.ready_bytes)
     }
 }
 

@@ -69,7 +69,7 @@ pub(crate) struct Exec {
     has_flushed: bool,
     /// Whether the atomic part has taken effect.
     is_committed: bool,
-    /// The size of the answers of the completed stages, in bytes.
+    /// The size of the gateway's own replies and of the answers of the completed stages, in bytes.
     bytes: usize,
     /// Set when the EXEC is complete, to `false` if its commands were certainly not executed.
     pub(crate) was_executed: Arc<OnceLock<bool>>,
@@ -79,8 +79,13 @@ const FLUSHED_ONLY: &str = "UNKNOWN the transaction failed after its FLUSHDB or 
      other writes have not taken effect";
 
 impl Exec {
-    /// Returns the state of an EXEC whose first stage has not started.
-    pub(crate) fn new(spec: &'static Spec, steps: Vec<StepReply>, stages: VecDeque<Stage>) -> Exec {
+    /// Returns the state of an EXEC whose first stage has not started. `bytes` is the size of its `Ready` replies.
+    pub(crate) fn new(
+        spec: &'static Spec,
+        steps: Vec<StepReply>,
+        stages: VecDeque<Stage>,
+        bytes: usize,
+    ) -> Exec {
         Exec {
             spec,
             steps,
@@ -89,7 +94,7 @@ impl Exec {
             abort: None,
             has_flushed: false,
             is_committed: false,
-            bytes: 0,
+            bytes,
             was_executed: Arc::default(),
         }
     }
