@@ -35,6 +35,7 @@
 //! * Loading the rows of a batch before it is applied ([`prefetch`]).
 //! * Deciding whether a read may overtake unapplied writes ([`pending`]).
 //! * Rejecting writes while disk space or memory is short ([`mod@growth`]).
+//! * Estimating how long a request holds its worker ([`cost`]).
 //! * Sampling keys to find a split point for a busy range ([`touched`]).
 //! * Reserving memory for the reply, and checking the feature level, in the gateways.
 //!
@@ -60,6 +61,7 @@ mod apply;
 pub mod clock_repair;
 mod collection;
 mod command;
+pub mod cost;
 mod encoding;
 pub mod feature_level;
 #[cfg(feature = "fuzzing")]

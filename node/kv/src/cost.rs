@@ -1,0 +1,110 @@
+//! Estimates from an encoded request how long it holds the worker of its range.
+//!
+//! The effect of a log entry never changes, so its work can be limited only where the entry is made. A gateway runs a
+//! request that is too costly as a program, whose entry holds only the resulting changes.
+//!
+//! The estimate covers the work that follows from the request itself. Applying limits the work that depends on stored
+//! data, with `limits::EXEC_ROWS_BYTES_MAX` and with the budget for collections.
+
+use crate::command::{Command, DecodedStep};
+use crate::info::Keys;
+use crate::operands::Step;
+use crate::query::Query;
+use crate::types::hash::HashOperation;
+use crate::types::string::StringCommand;
+use crate::types::typed::{Typed, TypedOperation};
+use postcard::ser_flavors::Flavor;
+
+/// The highest cost of a request that a range should run itself. All costs are in nanoseconds.
+pub const COST_MAX: u64 = 25_000_000;
+
+/// The cost of decoding, checking and answering a request or one of its steps.
+const STEP: u64 = 1_000;
+/// The cost of finding and writing a key.
+const KEY: u64 = 2_000;
+/// The additional cost of decoding and encoding a packed collection.
+const COLLECTION: u64 = 15_000;
+/// The additional cost of decoding a HyperLogLog, and of merging or counting it.
+const HYPERLOGLOG: u64 = 50_000;
+/// The additional cost of adding two floating-point numbers of the greatest length.
+const FLOAT: u64 = 15_000;
+/// The cost of each number or string in the arguments of a data type's operation.
+const FIELD: u64 = 50;
+
+/// The size up to which a request is never too costly. No byte costs more than the empty key of a HyperLogLog.
+const CHEAP_BYTES: usize = (COST_MAX / (KEY + HYPERLOGLOG + FIELD + STEP)) as usize;
+
+/// Returns `true` if the cost of an encoded command or query exceeds [`COST_MAX`].
+pub fn is_too_costly(request: Step<'_>) -> bool {
+    let (Step::Read(payload) | Step::Write(payload)) = request;
+    payload.0.len() > CHEAP_BYTES && cost(request) > COST_MAX
+}
+
+/// Returns the cost of an encoded command or query. The count stops soon after it has exceeded [`COST_MAX`].
+pub fn cost(request: Step<'_>) -> u64 {
+    let decoded = match request {
+        Step::Read(query) => Query::decode(query.0).map(DecodedStep::Read),
+        Step::Write(command) => Command::decode(command.0).map(DecodedStep::Write),
+    };
+    decoded.map_or(STEP, |decoded| of_decoded(&decoded))
+}
+
+fn of_decoded(request: &DecodedStep<'_>) -> u64 {
+    let own = match request {
+        DecodedStep::Write(Command::Typed(typed)) | DecodedStep::Read(Query::Typed(typed)) => of_typed(typed),
+        DecodedStep::Write(Command::String(StringCommand::AddFloat { .. })) => FLOAT,
+        _ => 0,
+    };
+    STEP + own + of_keys(request.keys())
+}
+
+fn of_keys(keys: Keys<'_, '_>) -> u64 {
+    match keys {
+        Keys::Named(keys) => keys.count() as u64 * KEY,
+        Keys::Steps(watched, steps) => {
+            let mut sum = watched.len() as u64 * KEY;
+            for step in steps {
+                sum += step.decode().map_or(STEP, |step| of_decoded(&step));
+                if sum > COST_MAX {
+                    break;
+                }
+            }
+            sum
+        }
+        Keys::Once(_, command) => {
+            Command::decode_once(command).map_or(0, |command| of_decoded(&DecodedStep::Write(command)))
+        }
+        // A request for a span examines a limited number of keys.
+        Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => 0,
+    }
+}
+
+fn of_typed(typed: &Typed<'_>) -> u64 {
+    let for_each_key = match typed.operation {
+        TypedOperation::HyperLogLog(_) => HYPERLOGLOG,
+        TypedOperation::Hash(HashOperation::IncrementFloat(..)) => COLLECTION + FLOAT,
+        _ => COLLECTION,
+    };
+    let fields = postcard::serialize_with_flavor(&typed.operation, FieldCount(0));
+    typed.keys.len() as u64 * for_each_key + fields.expect("these types always encode") * FIELD
+}
+
+/// An encoder that only counts the numbers and strings that it receives, so that it covers every operation.
+struct FieldCount(u64);
+
+impl Flavor for FieldCount {
+    type Output = u64;
+
+    fn try_extend(&mut self, _bytes: &[u8]) -> postcard::Result<()> {
+        self.try_push(0)
+    }
+
+    fn try_push(&mut self, _byte: u8) -> postcard::Result<()> {
+        self.0 += 1;
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<u64> {
+        Ok(self.0)
+    }
+}

@@ -1,0 +1,82 @@
+//! Runs a request as a program if it would hold the worker of its range for too long (`flotilla_kv::cost`).
+//!
+//! A program has limits that a single log entry lacks. A request that exceeds them is sent to its range after all, so
+//! no request is rejected for its cost.
+
+use crate::dispatch::{self, Origin, step_of};
+use crate::limits::JOINED_BYTES_MAX;
+use crate::long_work;
+use crate::node::Node;
+use crate::program::{Environment, Limit, Program};
+use flotilla_kv::cost::{COST_MAX, cost, is_too_costly};
+use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
+use flotilla_kv::program::{Involvement, involvement};
+use flotilla_service::{Kind, Request, Target};
+use multiraft::{Outcome, Refusal, Ticket};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Returns the share of `JOINED_BYTES_MAX` that a request takes in a joined request because of its cost.
+pub(crate) fn weight(kind: Kind, payload: &[u8]) -> usize {
+    (cost(step_of(kind, payload)) * JOINED_BYTES_MAX as u64 / COST_MAX) as usize
+}
+
+/// Submits a request as `dispatch::submit` does, unless it is too costly for its range.
+pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, ticket: Ticket) {
+    let step = step_of(request.kind, &request.payload);
+    // A program would not make a read of strings cheaper, because it must read the same keys.
+    let needs_program = is_too_costly(step)
+        && !matches!(request.target, Target::Group(_))
+        && (request.kind == Kind::Write || involvement(step) == Involvement::Reads);
+    if !needs_program {
+        return dispatch::submit(node, origin, request, ticket);
+    }
+    long_work::run(true, || {
+        let mut job = dispatch::job(&origin, request.clone(), ticket.clone());
+        if job.keys.len() > TRANSACTION_KEYS_MAX {
+            return dispatch::submit(node, origin, request, ticket);
+        }
+        job.program = Box::new(CostlyProgram {
+            program: job.program,
+            deadline: job.deadline,
+            node: node.clone(),
+            origin,
+            request,
+            ticket,
+        });
+        node.runner.submit(job);
+    });
+}
+
+/// The program of a costly request, with everything that is needed to send the request to its range instead.
+struct CostlyProgram {
+    program: Box<dyn Program>,
+    deadline: Instant,
+    node: Arc<Node>,
+    origin: Origin,
+    request: Request,
+    ticket: Ticket,
+}
+
+impl Program for CostlyProgram {
+    fn run(&mut self, environment: &mut Environment<'_, '_>) -> Result<(), Limit> {
+        self.program.run(environment)
+    }
+
+    fn finish(self: Box<Self>, result: Result<(), Outcome>) {
+        let too_large = [
+            Limit::Changes.outcome(),
+            Limit::Fetched.outcome(),
+            Outcome::Refused(Refusal::TooLarge),
+        ];
+        let timeout = self.deadline.saturating_duration_since(Instant::now());
+        if timeout.is_zero() || !result.as_ref().is_err_and(|outcome| too_large.contains(outcome)) {
+            return self.program.finish(result);
+        }
+        let request = Request {
+            timeout,
+            ..self.request
+        };
+        dispatch::submit(&self.node, self.origin, request, self.ticket);
+    }
+}
