@@ -68,11 +68,12 @@ impl KeyPattern {
         }
     }
 
-    fn matches(&self, key: &[u8]) -> bool {
+    fn matches_within(&self, key: &[u8], steps: &mut usize) -> Option<bool> {
         let pattern = self.pattern.as_bytes();
+        *steps = steps.checked_sub(1)?;
         match self.is_prefix {
-            true => key.starts_with(&pattern[..pattern.len() - 1]),
-            false => glob::matches(pattern, key),
+            true => Some(key.starts_with(&pattern[..pattern.len() - 1])),
+            false => glob::matches_within(pattern, key, steps),
         }
     }
 }
@@ -222,8 +223,18 @@ impl Rights {
 
     /// Returns `true` if the user has this access to `key`, which is the name that the client uses.
     pub fn allows_key(&self, key: &[u8], access: KeyAccess) -> bool {
-        let permits = |known: &KeyPattern| known.access.permits(access) && known.matches(key);
-        self.all_keys || self.keys.iter().any(permits)
+        self.allows_key_within(key, access, &mut { usize::MAX }) == Some(true)
+    }
+
+    /// Checks a key as [`Rights::allows_key`] does, and subtracts the work of matching from `steps`. Returns `None` if
+    /// that would take more steps than there are.
+    pub fn allows_key_within(&self, key: &[u8], access: KeyAccess, steps: &mut usize) -> Option<bool> {
+        for known in &self.keys {
+            if known.matches_within(key, steps)? && known.access.permits(access) {
+                return Some(true);
+            }
+        }
+        Some(self.all_keys)
     }
 
     /// Returns `true` if the user has this access to every key.
@@ -252,8 +263,18 @@ impl Rights {
 
     /// Returns `true` if the user may publish or subscribe to `channel`.
     pub fn allows_channel(&self, channel: &[u8]) -> bool {
-        let matches = |pattern: &String| glob::matches(pattern.as_bytes(), channel);
-        self.all_channels || self.channels.iter().any(matches)
+        self.allows_channel_within(channel, &mut { usize::MAX }) == Some(true)
+    }
+
+    /// Checks a channel as [`Rights::allows_channel`] does, and subtracts the work of matching from `steps`. Returns
+    /// `None` if that would take more steps than there are.
+    pub fn allows_channel_within(&self, channel: &[u8], steps: &mut usize) -> Option<bool> {
+        for pattern in &self.channels {
+            if glob::matches_within(pattern.as_bytes(), channel, steps)? {
+                return Some(true);
+            }
+        }
+        Some(self.all_channels)
     }
 
     /// Returns, for each pattern that permits reading, the literal bytes before its first wildcard, and

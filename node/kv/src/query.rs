@@ -374,9 +374,6 @@ const OF_A_STEP: Bounds = Bounds {
     looked: usize::MAX,
 };
 
-/// The number of byte comparisons in glob matching that count as one examined byte against a scan's limit.
-const COMPARED_PER_BYTE: usize = 16;
-
 /// The maximum number of bytes that count against a query's limit when it reads only the start of a row
 /// (`State::head`).
 const HEAD_BYTES: usize = 4096;
@@ -675,10 +672,12 @@ impl<'a> PageUnderWay<'a> {
         self.examined += 1;
         let looked = if self.scan.values { usize::MAX } else { HEAD_BYTES };
         self.looked += key.len() + value.len().min(looked);
-        let pattern = self.scan.pattern;
-        // In the worst case, glob matching costs the product of the pattern length and the key length.
-        self.looked += pattern.map_or(0, |pattern| pattern.0.len() * key.len() / COMPARED_PER_BYTE);
-        if !is_live || pattern.is_some_and(|pattern| !glob::matches(pattern.0, key)) {
+        // The gateway limits the pattern, and with it the steps for one key. Here, the steps only end the page.
+        let mut steps = usize::MAX;
+        let matches = |pattern: Slice<'_>| glob::matches_within(pattern.0, key, &mut steps) == Some(true);
+        let is_returned = is_live && self.scan.pattern.is_none_or(matches);
+        self.looked += usize::MAX - steps;
+        if !is_returned {
             return;
         }
         let value = (self.scan.values && !record.is_collection).then(|| value.clone());

@@ -118,6 +118,7 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<
 }
 
 fn hello(call: &mut Call<'_>) -> Outcome {
+    call.check_listed()?;
     let protocol = match call.arguments.len() {
         1 => call.session.protocol,
         _ => match number::parse(call.argument(1)) {
@@ -263,6 +264,7 @@ fn client_setinfo(call: &mut Call<'_>) -> Result<(), Refused> {
 }
 
 fn client_list(call: &mut Call<'_>) -> Result<(), Refused> {
+    call.check_listed()?;
     let clients = call.node.clients();
     let chosen: Vec<&Arc<Client>> = match call.arguments.len() {
         2 => clients.values().collect(),

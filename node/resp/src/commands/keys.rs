@@ -1,13 +1,15 @@
 //! The commands that work on keys of any type, such as DEL, EXISTS, EXPIRE and SCAN.
 
-use super::call::{Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, commands};
+use super::call::{
+    Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, check_length, commands,
+};
 use super::string::read_many;
 use crate::database::{Database, user_key};
 use crate::fanout::cursors::ScanStep;
 use crate::fanout::draw::Draw;
 use crate::fanout::gather::{Gather, Join, Walk};
 use crate::fanout::part::{Filter, keys_part};
-use crate::limits::{SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT, WALK_KEYS_MAX};
+use crate::limits::{PATTERN_STEPS_MAX, SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT, WALK_KEYS_MAX};
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use bytes::Bytes;
@@ -267,8 +269,23 @@ fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
     call.read(&Query::Expiry { key }, shape)
 }
 
+/// Returns the argument at index `at` as a pattern for stored keys, or an error if matching it against one key could hold
+/// up a worker. Only the part after the first `*` is tried at several positions of a key.
+fn key_pattern(call: &Call<'_>, at: usize) -> Result<Bytes, Refused> {
+    let (pattern, key_bytes_max) = (call.argument(at), call.node.options.key_bytes_max);
+    // Every key can be written as a pattern by escaping each of its bytes, which doubles its length.
+    check_length("pattern", pattern.len(), 4 * key_bytes_max.max(1024))?;
+    let repeated = pattern.iter().skip_while(|byte| **byte != b'*').skip(1).count();
+    check_length(
+        "pattern after its first *",
+        repeated,
+        PATTERN_STEPS_MAX / key_bytes_max,
+    )?;
+    Ok(call.database().pattern(pattern))
+}
+
 fn keys(call: &mut Call<'_>) -> Outcome {
-    let pattern = call.database().pattern(call.argument(1));
+    let pattern = key_pattern(call, 1)?;
     let ranges = call.database().pieces(&call.node.service.ranges());
     let parts = ranges
         .iter()
@@ -292,9 +309,7 @@ fn scan(call: &mut Call<'_>) -> Outcome {
         let has_value = at + 1 < call.arguments.len();
         match () {
             () if has_value && call.is(at, "count") => examine = scan_count(call, at + 1)?,
-            () if has_value && call.is(at, "match") => {
-                pattern = Some(call.database().pattern(call.argument(at + 1)))
-            }
+            () if has_value && call.is(at, "match") => pattern = Some(key_pattern(call, at + 1)?),
             () if has_value && call.is(at, "type") => type_at = Some(at + 1),
             () => return Err(SYNTAX.into()),
         }

@@ -5,13 +5,13 @@
 
 use super::bitfield;
 use super::call::{Call, subcommand_of};
+use crate::bus::wire::Kind;
 use crate::database::Database;
 use crate::denials::Cause;
-use crate::limits::DENIED_OBJECT_BYTES_MAX;
+use crate::limits::{DENIED_OBJECT_BYTES_MAX, PATTERN_STEPS_MAX};
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Refused;
 use crate::protocol::spec::Spec;
-use crate::pubsub;
 use flotilla_access::{CommandId, EventKind, KeyAccess, Rights};
 use flotilla_kv::number;
 
@@ -36,6 +36,8 @@ pub(crate) enum Denial<'a> {
     Database(u16),
     /// The right to use all databases.
     AllDatabases,
+    /// An unknown right, because matching the keys or channels against the user's patterns takes too many steps.
+    Undecided,
 }
 
 impl Denial<'_> {
@@ -48,6 +50,9 @@ impl Denial<'_> {
             Denial::AllKeys => format!("write all keys, as '{}' does", command.name()).into(),
             Denial::Database(number) => format!("access database {number}").into(),
             Denial::AllDatabases => format!("access all databases, as '{}' does", command.name()).into(),
+            Denial::Undecided => {
+                b"use so many keys or channels at once, because checking them takes too long".into()
+            }
         }
     }
 
@@ -60,7 +65,7 @@ impl Denial<'_> {
                 "channel",
                 name[..name.len().min(DENIED_OBJECT_BYTES_MAX)].to_vec(),
             ),
-            Denial::AllKeys => ("key", b"*".to_vec()),
+            Denial::AllKeys | Denial::Undecided => ("key", b"*".to_vec()),
             Denial::Database(number) => ("database", number.to_string().into()),
             Denial::AllDatabases => ("database", b"*".to_vec()),
         }
@@ -121,9 +126,15 @@ pub(crate) fn denial<'a>(
     if !rights.allows_command(command) || !allows_equivalents(rights, spec, arguments) {
         return (!spec.is_open()).then_some(Denial::Command);
     }
-    let mut channels = super::pubsub::channels(spec, arguments);
-    if let Some((_, name)) = channels.find(|(kind, name)| !pubsub::is_allowed(rights, *kind, name)) {
-        return Some(Denial::Channel(name));
+    let mut steps = PATTERN_STEPS_MAX;
+    for (kind, name) in super::pubsub::channels(spec, arguments) {
+        let is_allowed = match kind {
+            Kind::Pattern => Some(rights.allows_channel_pattern(name)),
+            Kind::Channel | Kind::Shard => rights.allows_channel_within(name, &mut steps),
+        };
+        if is_allowed != Some(true) {
+            return Some(is_allowed.map_or(Denial::Undecided, |_| Denial::Channel(name)));
+        }
     }
     if !rights.allows_all_databases() {
         if spec.name == "flushall" {
@@ -144,8 +155,12 @@ pub(crate) fn denial<'a>(
         return (!rights.allows_all_keys(KeyAccess::Write)).then_some(Denial::AllKeys);
     }
     let mut keys = spec.keys_of(&arguments).enumerate();
-    let denied = keys.find(|(nth, key)| !rights.allows_key(key, key_access(spec, arguments, *nth)));
-    denied.map(|(_, key)| Denial::Key(key))
+    keys.find_map(|(nth, key)| {
+        match rights.allows_key_within(key, key_access(spec, arguments, nth), &mut steps) {
+            Some(is_allowed) => (!is_allowed).then_some(Denial::Key(key)),
+            None => Some(Denial::Undecided),
+        }
+    })
 }
 
 /// Returns `false` for FLOTILLA.SCAN if `rights` forbid the Redis commands that reveal the same data. Rules that were

@@ -1,11 +1,12 @@
 //! The commands that concern the node or the whole database, such as INFO, CONFIG, DBSIZE and FLUSHALL.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, Work, check_length, commands};
 use crate::bus::wire;
 use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
 use crate::fanout::keyspace::Info;
+use crate::limits::CONFIG_PATTERNS_BYTES_MAX;
 use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::Refused;
 use flotilla_access::EventKind;
@@ -69,6 +70,7 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
 }
 
 fn info(call: &mut Call<'_>) -> Outcome {
+    call.check_listed()?;
     let wanted = |section: &str| {
         let names = ["all", "everything", "default", section];
         call.arguments.len() == 1
@@ -225,6 +227,9 @@ fn config(call: &mut Call<'_>) -> Outcome {
         "set" => return config_set(call, &settings),
         other => unreachable!("{other} is in the table"),
     }
+    call.check_listed()?;
+    let bytes = call.arguments.iter().skip(2).map(<[u8]>::len).sum();
+    check_length("list of patterns", bytes, CONFIG_PATTERNS_BYTES_MAX)?;
     let found: Vec<_> = settings.iter().filter(|(name, _)| is_asked(call, name)).collect();
     let mut reply = call.reply();
     reply.map(found.len());

@@ -4,11 +4,12 @@
 //! errors, for the replies of COMMAND, and for the command list in docs/reference/redis-commands.md. This
 //! file also implements COMMAND, ACL CAT and ACL DRYRUN, which report on the table.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
+use super::call::{Call, Handler, Outcome, SYNTAX, check_length, commands, wrong_arity};
 use super::{
     bitfield, bitmap, connection, hash, hyperloglog, keys, list, permission, script, server, set, sort,
     sorted_set, stream, string, tools, transaction, users,
 };
+use crate::limits::COMMAND_PATTERN_BYTES_MAX;
 use crate::node::RespCounters;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
@@ -102,6 +103,10 @@ fn command(call: &mut Call<'_>) -> Outcome {
         return Ok(None);
     }
     let subcommand = call.subcommand()?;
+    if subcommand == "getkeys" {
+        return command_getkeys(call).map(|()| None);
+    }
+    call.check_listed()?;
     let named: Vec<Option<&'static Spec>> = call
         .arguments
         .iter()
@@ -117,7 +122,6 @@ fn command(call: &mut Call<'_>) -> Outcome {
         "count" => call.reply().integer(COMMANDS.len() as i64),
         "info" => write_infos(&mut call.reply(), &chosen),
         "docs" => write_docs(&mut call.reply(), &chosen),
-        "getkeys" => command_getkeys(call)?,
         "help" => call.help(),
         "list" => command_list(call)?,
         other => unreachable!("{other} is in the table"),
@@ -149,6 +153,7 @@ fn command_list(call: &mut Call<'_>) -> Result<(), Refused> {
             Box::new(|spec| spec.id().categories().any(|category| call.is(4, category.name())))
         }
         5 if call.is(2, "filterby") && call.is(3, "pattern") => {
+            check_length("pattern", call.argument(4).len(), COMMAND_PATTERN_BYTES_MAX)?;
             let pattern = call.argument(4).to_ascii_lowercase();
             Box::new(move |spec| glob::matches(&pattern, spec.name.as_bytes()))
         }

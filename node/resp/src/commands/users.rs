@@ -24,6 +24,7 @@ pub(crate) fn is_edit(spec: &Spec, arguments: &Arguments<'_>) -> bool {
 
 /// Executes a subcommand of ACL.
 pub(crate) fn run(call: &mut Call<'_>, subcommand: &str) -> Outcome {
+    call.check_listed()?;
     let policy = call.node.options.guard.policy();
     match subcommand {
         "deluser" => delete_users(call),
