@@ -16,8 +16,10 @@ use flotilla_service::{Respond, Service};
 use multiraft::NodeId;
 use outbox::{Flight, Outbox, PublishCallback};
 use registry::{PubSubCounters, Registry};
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Waker};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
@@ -129,7 +131,7 @@ impl Bus {
             self.call(peer, request.clone(), move |response| drop(sender.send(response)));
         }
         drop(sender);
-        let mut responses = vec![self.registry().respond(request)];
+        let mut responses = vec![self.respond(request).await];
         let deadline = tokio::time::Instant::now() + PEER_TIMEOUT;
         while let Ok(Some(response)) = tokio::time::timeout_at(deadline, arriving.recv()).await {
             responses.extend(response);
@@ -162,13 +164,28 @@ impl Bus {
     /// wait while many patterns are matched.
     fn serve(self: &Arc<Self>, request: Request, done: impl FnOnce(Response) + Send + 'static) {
         let bus = self.clone();
-        let run = move || {
-            let response = bus.registry().respond(request);
-            done(response);
+        let run = async move { done(bus.respond(request).await) };
+        let Some(runtime) = &self.runtime else {
+            // The future waits for nothing, and only yields.
+            let (mut run, mut context) = (pin!(run), Context::from_waker(Waker::noop()));
+            while run.as_mut().poll(&mut context).is_pending() {}
+            return;
         };
-        match &self.runtime {
-            Some(runtime) => drop(runtime.spawn(async move { run() })),
-            None => run(),
+        drop(runtime.spawn(run));
+    }
+
+    /// Executes the request of a node, which may be this one. Other tasks run between the steps of a costly batch.
+    async fn respond(&self, request: Request) -> Response {
+        match request {
+            Request::Names(kind, pattern) => self.registry().list(kind, &pattern),
+            Request::Counts(kind, names) => self.registry().counts(kind, &names),
+            Request::Publish(batch) => {
+                let (arrived, mut counts) = (Instant::now(), Vec::new());
+                while !self.registry().receive(&batch, arrived, &mut counts) {
+                    tokio::task::yield_now().await;
+                }
+                Response::Counts(counts)
+            }
         }
     }
 }

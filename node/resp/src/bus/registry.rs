@@ -1,8 +1,11 @@
 //! Holds the subscriptions of one node, and delivers the messages of all nodes to them.
 
 use super::subscriber::{Push, SharedMessage, Subscriber};
-use super::wire::{Batch, Kind, Message, Request, Response};
-use crate::limits::{MESSAGE_BYTES_MAX, PATTERN_STEPS_PER_BYTE, SUBSCRIPTION_BYTES, SUBSCRIPTIONS_BYTES_MAX};
+use super::wire::{Batch, Kind, Message, Response};
+use crate::limits::{
+    DELIVERY_STEPS_SOFT, MESSAGE_BYTES_MAX, MESSAGE_STEPS_MAX, PATTERN_STEPS_MAX, PATTERN_STEPS_PER_BYTE,
+    SUBSCRIPTION_BYTES, SUBSCRIPTIONS_BYTES_MAX,
+};
 use bytes::Bytes;
 use flotilla_kv::glob;
 use multiraft::NodeId;
@@ -13,6 +16,13 @@ use std::time::{Duration, Instant};
 
 /// The target of this module's log lines.
 const LOG_TARGET: &str = "flotilla::gateway::resp::pubsub";
+
+/// The steps that are charged for visiting a pattern or a channel, in addition to those of matching it.
+const VISIT_STEPS: usize = 8;
+/// The steps that are charged for queuing a message for one subscription.
+const PUSH_STEPS: usize = 16;
+/// The steps after which an estimate of a pattern's cost assumes the worst.
+const PROBE_STEPS: usize = 64;
 
 /// The statistics of pub/sub on one node.
 #[derive(Debug, Default)]
@@ -40,6 +50,9 @@ impl Subscription {
         now.saturating_duration_since(self.since) >= age
     }
 }
+
+/// The subscriptions that match a message, grouped by their pattern.
+type Groups<'a> = Vec<(Option<&'a Bytes>, &'a BTreeMap<u64, Subscription>)>;
 
 /// The subscriptions of one node.
 pub(crate) struct Registry {
@@ -98,57 +111,71 @@ impl Registry {
         }
     }
 
-    /// Executes the request of a node, which may be this one.
-    pub(super) fn respond(&mut self, request: Request) -> Response {
-        match request {
-            Request::Publish(batch) => Response::Counts(self.receive(batch, Instant::now())),
-            Request::Names(kind, pattern) => {
-                let names = self.names[kind as usize].keys();
-                let is_chosen = |name: &&Bytes| pattern == "*" || matches(&pattern, name) == Some(true);
-                let names: Vec<Bytes> = names.filter(is_chosen).cloned().collect();
-                let bytes: usize = names.iter().map(|name| size_of::<u32>() + name.len()).sum();
-                match bytes <= MESSAGE_BYTES_MAX {
-                    true => Response::Names(names),
-                    false => Response::TooLarge,
-                }
+    /// Returns the subscribed names of this kind that match `pattern`, unless they are too long or too costly to match.
+    pub(super) fn list(&self, kind: Kind, pattern: &[u8]) -> Response {
+        let (mut names, mut bytes, mut steps) = (Vec::new(), 0, 0);
+        for name in self.names[kind as usize].keys() {
+            if pattern == b"*" || matches(pattern, name, &mut steps) == Some(true) {
+                bytes += size_of::<u32>() + name.len();
+                names.push(name.clone());
             }
-            Request::Counts(kind, names) => {
-                let count = |name| self.names[kind as usize].get(name).map_or(0, BTreeMap::len);
-                Response::Counts(names.iter().map(count).map(saturated).collect())
+            if bytes > MESSAGE_BYTES_MAX || steps > PATTERN_STEPS_MAX {
+                return Response::TooLarge;
             }
         }
+        Response::Names(names)
+    }
+
+    /// Returns the number of subscribers of each name.
+    pub(super) fn counts(&self, kind: Kind, names: &[Bytes]) -> Response {
+        let count = |name| self.names[kind as usize].get(name).map_or(0, BTreeMap::len);
+        Response::Counts(names.iter().map(count).map(saturated).collect())
     }
 
     /// Returns the number of this node's subscriptions that match `message`.
-    pub(crate) fn receivers(&self, message: &Message) -> i64 {
-        let groups = self.matching(message);
-        groups
-            .iter()
-            .map(|(_, subscriptions)| subscriptions.len() as i64)
-            .sum()
+    pub(crate) fn receivers(&mut self, message: &Message) -> i64 {
+        let count = |groups: Groups<'_>| groups.iter().map(|(_, group)| group.len() as i64).sum();
+        loop {
+            match self.matching(message, &mut 0).map(count) {
+                Some(receivers) => return receivers,
+                None => self.evict(&message.channel),
+            }
+        }
     }
 
-    /// Delivers the messages of `batch` that are new, and returns the number of receivers of each message.
-    fn receive(&mut self, batch: Batch, now: Instant) -> Vec<u32> {
+    /// Delivers the messages of `batch`, which arrived at `now`, and appends the number of receivers of each to `counts`.
+    /// Begins with the first message that has no count, and skips those that were delivered before. Returns `false` if
+    /// it has stopped after `DELIVERY_STEPS_SOFT`, so that the caller must call it again.
+    pub(super) fn receive(&mut self, batch: &Batch, now: Instant, counts: &mut Vec<u32>) -> bool {
         let known = self.senders.get(&batch.sender);
-        let expected = known
-            .filter(|(epoch, _)| *epoch == batch.epoch)
-            .map_or(0, |(_, next)| *next);
+        let expected = match known.filter(|(epoch, _)| *epoch == batch.epoch) {
+            Some((_, next)) => *next,
+            None if counts.is_empty() => 0,
+            // The sender has restarted since the previous call, so it no longer waits for this batch.
+            None => return true,
+        };
         if batch.first > expected {
             self.on_gap(batch.sender, batch.previous_age, now);
         }
-        let end = batch.first.saturating_add(batch.messages.len() as u64);
+        let (seen, mut steps) = (expected.saturating_sub(batch.first), 0);
+        while steps < DELIVERY_STEPS_SOFT
+            && let Some((age, message)) = batch.messages.get(counts.len())
+        {
+            let count = match (counts.len() as u64) < seen {
+                true => 0,
+                false => loop {
+                    match self.deliver(message, *age, now, &mut steps) {
+                        Some(count) => break count,
+                        None => self.evict(&message.channel),
+                    }
+                },
+            };
+            counts.push(count);
+        }
+        let end = batch.first.saturating_add(counts.len() as u64);
         self.senders
             .insert(batch.sender, (batch.epoch, expected.max(end)));
-        let seen = expected.saturating_sub(batch.first);
-        let deliver = |(at, (age, message))| {
-            if at < seen {
-                0
-            } else {
-                self.deliver(message, age, now)
-            }
-        };
-        (0..).zip(batch.messages).map(deliver).collect()
+        counts.len() == batch.messages.len()
     }
 
     /// Disconnects the clients that had a subscription when the last lost message was published, `age` ago.
@@ -168,37 +195,79 @@ impl Registry {
         }
     }
 
-    /// Returns the subscriptions that match `message`, grouped by their pattern.
-    fn matching(&self, message: &Message) -> Vec<(Option<&Bytes>, &BTreeMap<u64, Subscription>)> {
+    /// Returns the subscriptions that match `message`, and adds the work to `steps`. Returns `None` if the patterns need
+    /// more than `MESSAGE_STEPS_MAX`.
+    fn matching(&self, message: &Message, steps: &mut usize) -> Option<Groups<'_>> {
         let direct = self.names[message.kind as usize].get(&message.channel);
-        let mut groups: Vec<_> = direct
-            .map(|subscriptions| (None, subscriptions))
-            .into_iter()
-            .collect();
-        if message.kind == Kind::Channel {
-            let patterns = self.names[Kind::Pattern as usize].iter();
-            let matching = patterns.filter(|(pattern, subscriptions)| {
-                matches(pattern, &message.channel).unwrap_or_else(|| {
-                    for subscription in subscriptions.values().filter(|it| it.subscriber.disconnect()) {
-                        tracing::warn!(target: LOG_TARGET, client = subscription.subscriber.id, "disconnected a Redis subscriber whose pattern takes too long to match");
-                    }
-                    false
-                })
-            });
-            groups.extend(matching.map(|(pattern, subscriptions)| (Some(pattern), subscriptions)));
+        let mut groups: Groups<'_> = direct.map(|group| (None, group)).into_iter().collect();
+        *steps += PUSH_STEPS * direct.map_or(0, BTreeMap::len);
+        if message.kind != Kind::Channel {
+            return Some(groups);
         }
-        groups
+        let steps_max = *steps + MESSAGE_STEPS_MAX;
+        for (pattern, subscriptions) in &self.names[Kind::Pattern as usize] {
+            let is_match = matches(pattern, &message.channel, steps);
+            if is_match != Some(false) {
+                *steps += PUSH_STEPS * subscriptions.len();
+            }
+            match is_match {
+                _ if *steps > steps_max => return None,
+                Some(true) => groups.push((Some(pattern), subscriptions)),
+                Some(false) => {}
+                None => subscriptions
+                    .values()
+                    .for_each(|it| disconnect_costly(&it.subscriber)),
+            }
+        }
+        Some(groups)
     }
 
-    /// Queues `message` for the matching subscriptions, and returns their number. A message that was delayed skips
-    /// the subscriptions that are younger than it, because their clients may have received it on another node.
-    fn deliver(&self, message: Message, age: Duration, now: Instant) -> u32 {
-        let groups = self.matching(&message);
+    /// Disconnects the subscribers whose patterns cost the most for `channel`, and removes those patterns. The others
+    /// then need at most `MESSAGE_STEPS_MAX`, so `matching` succeeds for that channel.
+    fn evict(&mut self, channel: &[u8]) {
+        let patterns = &mut self.names[Kind::Pattern as usize];
+        let mut by_subscriber: HashMap<u64, (usize, &Subscriber, Vec<usize>)> = HashMap::new();
+        // The steps to match each pattern. They are charged only for its first subscriber.
+        let mut unpaid = Vec::with_capacity(patterns.len());
+        for (at, (pattern, subscriptions)) in patterns.iter().enumerate() {
+            let steps = estimate(pattern, channel);
+            unpaid.push(steps);
+            for Subscription { subscriber, .. } in subscriptions.values() {
+                let (total, _, own) =
+                    by_subscriber
+                        .entry(subscriber.id)
+                        .or_insert((0, subscriber, Vec::new()));
+                *total += steps + PUSH_STEPS;
+                own.push(at);
+            }
+        }
+        let mut cheapest_first: Vec<_> = by_subscriber.into_values().collect();
+        cheapest_first.sort_unstable_by_key(|(total, subscriber, _)| (*total, subscriber.id));
+        let mut steps = 0;
+        for (_, subscriber, own) in cheapest_first {
+            for at in own {
+                steps += std::mem::take(&mut unpaid[at]) + PUSH_STEPS;
+            }
+            if steps > MESSAGE_STEPS_MAX {
+                disconnect_costly(subscriber);
+            }
+        }
+        patterns.retain(|_, subscriptions| {
+            subscriptions.retain(|_, it| !it.subscriber.is_disconnected());
+            !subscriptions.is_empty()
+        });
+    }
+
+    /// Queues `message` for the matching subscriptions, and returns their number, or `None` as `matching` does. A message
+    /// that was delayed skips the subscriptions that are younger than it, because their clients may have received it on
+    /// another node.
+    fn deliver(&self, message: &Message, age: Duration, now: Instant, steps: &mut usize) -> Option<u32> {
+        let groups = self.matching(message, steps)?;
         if groups.is_empty() {
-            return 0;
+            return Some(0);
         }
         let receivers = groups.iter().map(|(_, subscriptions)| subscriptions.len()).sum();
-        let (shared, mut delivered) = (SharedMessage::new(message, receivers, &self.queued), 0);
+        let (shared, mut delivered) = (SharedMessage::new(message.clone(), receivers, &self.queued), 0);
         for (pattern, subscriptions) in groups {
             for Subscription { subscriber, .. } in subscriptions.values().filter(|it| it.existed(age, now)) {
                 let (shared, pattern) = (shared.clone(), pattern.cloned());
@@ -213,14 +282,34 @@ impl Registry {
         self.counters
             .delivered
             .fetch_add(delivered as u64, Ordering::Relaxed);
-        saturated(delivered)
+        Some(saturated(delivered))
     }
 }
 
-/// Returns whether `channel` matches `pattern`, or `None` if finding out would hold up the gateway.
-fn matches(pattern: &[u8], channel: &[u8]) -> Option<bool> {
-    let mut steps = PATTERN_STEPS_PER_BYTE * (pattern.len() + channel.len() + 1);
-    glob::matches_within(pattern, channel, &mut steps)
+/// Returns the number of steps within which matching `pattern` against `channel` must end.
+fn allowance(pattern: &[u8], channel: &[u8]) -> usize {
+    PATTERN_STEPS_PER_BYTE * (pattern.len() + channel.len() + 1)
+}
+
+/// Returns whether `channel` matches `pattern`, or `None` if finding out exceeds the `allowance`. Adds the work to `steps`.
+fn matches(pattern: &[u8], channel: &[u8], steps: &mut usize) -> Option<bool> {
+    let mut left = allowance(pattern, channel);
+    let is_match = glob::matches_within(pattern, channel, &mut left);
+    *steps += VISIT_STEPS + allowance(pattern, channel) - is_match.map_or(0, |_| left);
+    is_match
+}
+
+/// Returns an upper bound of the steps that `matches` adds. It is exact for a pattern that is decided quickly.
+fn estimate(pattern: &[u8], channel: &[u8]) -> usize {
+    let mut left = PROBE_STEPS;
+    let probed = glob::matches_within(pattern, channel, &mut left).map(|_| PROBE_STEPS - left);
+    VISIT_STEPS + probed.unwrap_or_else(|| allowance(pattern, channel))
+}
+
+fn disconnect_costly(subscriber: &Subscriber) {
+    if subscriber.disconnect() {
+        tracing::warn!(target: LOG_TARGET, client = subscriber.id, "disconnected a Redis subscriber whose pattern takes too long to match");
+    }
 }
 
 /// Returns the memory that a subscription to `name` is assumed to use, in bytes.
@@ -256,7 +345,9 @@ mod tests {
             previous_age: age,
             messages: vec![(age, message); length],
         };
-        registry.receive(batch, Instant::now() + 10 * SECOND)
+        let mut counts = Vec::new();
+        assert!(registry.receive(&batch, Instant::now() + 10 * SECOND, &mut counts));
+        counts
     }
 
     fn subscribed() -> (Registry, Arc<Subscriber>) {
@@ -282,6 +373,38 @@ mod tests {
         assert_eq!(receive(&mut registry, (8, 2, 1), SECOND), [0]);
         assert!(subscriber.is_disconnected());
         assert_eq!(registry.queued.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn a_costly_batch_is_delivered_in_steps_and_only_once() {
+        let (mut registry, subscriber) = subscribed();
+        for number in 0..1000 {
+            registry.add(Kind::Pattern, format!("x{number}*").into(), &subscriber);
+        }
+        let message = Message {
+            kind: Kind::Channel,
+            channel: "c".into(),
+            payload: "m".into(),
+        };
+        let batch = Batch {
+            sender: NodeId(2),
+            epoch: 7,
+            first: 0,
+            previous_age: Duration::ZERO,
+            messages: vec![(Duration::ZERO, message); 500],
+        };
+        let (now, mut counts, mut repeated) = (Instant::now(), Vec::new(), Vec::new());
+        assert!(!registry.receive(&batch, now, &mut counts));
+        assert!(!registry.receive(&batch, now, &mut repeated));
+        while !registry.receive(&batch, now, &mut counts) {}
+        assert!(registry.receive(&batch, now, &mut repeated));
+        let sums: Vec<u32> = counts
+            .iter()
+            .zip(repeated)
+            .map(|(one, other)| one + other)
+            .collect();
+        assert_eq!(sums, [1; 500]);
+        assert!(!subscriber.is_disconnected());
     }
 
     #[test]

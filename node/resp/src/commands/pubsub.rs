@@ -112,8 +112,22 @@ fn publish(call: &mut Call<'_>) -> Outcome {
     ))))
 }
 
+/// Returns an error if the command names more subscriptions than a connection can have. Each name gets a confirmation,
+/// even if it changes nothing.
+fn check_count(call: &Call<'_>) -> Result<(), Refused> {
+    match call.arguments.len() - 1 {
+        ..=SUBSCRIPTIONS_MAX => Ok(()),
+        _ => Err(too_many_subscriptions()),
+    }
+}
+
+fn too_many_subscriptions() -> Refused {
+    format!("ERR too many subscriptions: the limit is {SUBSCRIPTIONS_MAX} for a connection").into()
+}
+
 fn subscribe(call: &mut Call<'_>) -> Outcome {
     check_not_queued(call)?;
+    check_count(call)?;
     check(call)?;
     let (kind, names, subscriptions) = (
         kind_of(call.spec),
@@ -126,9 +140,7 @@ fn subscribe(call: &mut Call<'_>) -> Outcome {
             .filter(|name| !subscriptions.names(kind).contains(*name))
     };
     if subscriptions.len() + new().count() > SUBSCRIPTIONS_MAX {
-        return Err(
-            format!("ERR too many subscriptions: the limit is {SUBSCRIPTIONS_MAX} for a connection").into(),
-        );
+        return Err(too_many_subscriptions());
     }
     if !call.node.bus.registry().has_room(new()) {
         return Err("ERR too many subscriptions on this node: use another node".into());
@@ -142,6 +154,7 @@ fn subscribe(call: &mut Call<'_>) -> Outcome {
 
 fn unsubscribe(call: &mut Call<'_>) -> Outcome {
     check_not_queued(call)?;
+    check_count(call)?;
     let kind = kind_of(call.spec);
     let names: Vec<Bytes> = match call.arguments.len() {
         1 => call.session.subscriptions.names(kind).iter().cloned().collect(),
@@ -203,14 +216,10 @@ fn inspect(call: &mut Call<'_>) -> Outcome {
     };
     check_not_queued(call)?;
     check(call)?;
-    let names: Vec<Bytes> = call
-        .arguments
-        .iter()
-        .skip(2)
-        .map(Bytes::copy_from_slice)
-        .collect();
+    let names = call.arguments.from(2);
     let bytes = names.iter().map(|name| size_of::<Bytes>() + name.len()).sum();
     check_length("list of channels", bytes, MESSAGE_BYTES_MAX)?;
+    let names: Vec<Bytes> = names.iter().map(Bytes::copy_from_slice).collect();
     let request = match &names[..] {
         _ if subcommand.ends_with("numsub") => Request::Counts(kind, names),
         [] => Request::Names(kind, "*".into()),
@@ -258,7 +267,7 @@ fn write_names(reply: &mut Reply<'_>, kind: Kind, responses: &[Response]) {
     for response in responses {
         let Response::Names(names) = response else {
             return reply.error(format!(
-                "ERR the subscribed names of a node exceed {MESSAGE_BYTES_MAX} bytes"
+                "ERR the subscribed names of a node exceed {MESSAGE_BYTES_MAX} bytes, or take too long to match"
             ));
         };
         all.extend(names.iter().map(|name| &name[..]));
