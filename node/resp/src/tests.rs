@@ -19,17 +19,22 @@ mod access;
 mod bitfield;
 mod blocking;
 mod bounds;
+mod costly;
+mod costs;
 mod databases;
+mod forms;
 mod hash;
 mod hyperloglog;
 mod joined;
 mod list;
+mod program_faults;
 mod programs;
 mod pubsub;
 mod script;
 mod set;
 mod sorted_set;
 mod stream;
+mod strict;
 mod transactions;
 
 /// A test fixture with one session over two ranges, groups 2 and 3, which are split at the key `m`.
@@ -99,6 +104,11 @@ impl Rig {
     }
 
     pub(crate) fn turn(&mut self) -> String {
+        String::from_utf8_lossy(&self.turn_bytes()).into_owned()
+    }
+
+    /// Advances the session until no answer is left, and returns its output after checking that it is well formed.
+    fn turn_bytes(&mut self) -> Vec<u8> {
         loop {
             self.session.advance();
             // Programs run on other threads, until they end or one of their requests is held back.
@@ -107,7 +117,9 @@ impl Rig {
             }
             let answers = std::mem::take(&mut *self.answers.0.lock().unwrap());
             if answers.is_empty() {
-                return String::from_utf8_lossy(&self.session.out.split()).into_owned();
+                let out = self.session.out.split();
+                strict::count_replies(&out, None);
+                return out.into();
             }
             for (number, outcome) in answers {
                 self.session.on_answer(number, outcome);

@@ -403,7 +403,12 @@ impl Walk {
         reply.array(self.rows.len() << usize::from(self.values));
         for (key, value) in &self.rows {
             reply.bulk(user_key(key));
-            value.iter().for_each(|value| reply.bulk(value));
+            match value {
+                Some(value) => reply.bulk(value),
+                // A collection has no value, and the header has counted one for each key.
+                None if self.values => reply.null(),
+                None => {}
+            }
         }
     }
 }
