@@ -10,7 +10,7 @@
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
 use crate::feature_level::BASE_LEVEL;
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys};
-use crate::install::Install;
+use crate::install::{INSTALL, Install};
 use crate::keyspace::span::Span;
 use crate::operands::{Mark, Step, Watched};
 use crate::query::Query;
@@ -24,7 +24,6 @@ pub(crate) const ONCE: u32 = 17;
 pub(crate) const EXEC: u32 = 18;
 const ATOMIC: u32 = 22;
 pub(crate) const TYPED: u32 = 23;
-pub(crate) const INSTALL: u32 = 24;
 
 const _: () = assert_distinct(&[
     StringCommand::NUMBERS,

@@ -5,6 +5,7 @@
 //! which this command is applied.
 
 use crate::answer::{self, Failure};
+use crate::encoding::encode;
 use crate::feature_level::BASE_LEVEL;
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys, NamedKeys};
 use crate::keyspace::applier::Applier;
@@ -13,6 +14,9 @@ use crate::keyspace::state::State;
 use crate::operands::Watched;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+
+/// The number that identifies the command in the log.
+pub(crate) const INSTALL: u32 = 24;
 
 /// Installs changes if no checked key has changed. Answers `Done`, or `Nil` if a key has another version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,17 @@ pub struct Install<'a> {
 }
 
 impl<'a> Install<'a> {
+    /// Returns the encoded command that changes nothing, and answers whether `checks` hold.
+    pub fn of_checks(checks: Vec<Watched<'a>>) -> Bytes {
+        let install = Install {
+            grows: false,
+            sampled: None,
+            checks,
+            changes: Vec::new(),
+        };
+        encode(&(INSTALL, install))
+    }
+
     /// Returns the command's keys, growth, answer size and feature level.
     pub fn info(&self) -> CommandInfo<'_, 'a> {
         CommandInfo {

@@ -12,12 +12,12 @@
 //!
 //! **Safety rests on the check alone.** To keep a busy key from changing every time, a program also *reserves* its keys
 //! at their leaders, which then hold back other writes. Reservations exist only in memory, and may be lost at any time
-//! (`node/request/src/requests/reservations.rs`).
+//! (`node/request/src/requests/txn/reservations.rs`).
 
 mod cache;
 mod routing;
 mod workspace;
 
 pub use cache::{FetchedHead, Source};
-pub use routing::{Involvement, ReservationEffect, awaited, involvement, is_install, reserving};
+pub use routing::{Involvement, ReservationEffect, awaited, involvement, is_install, is_marked, reserving};
 pub use workspace::Workspace;

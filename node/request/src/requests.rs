@@ -7,7 +7,8 @@
 //! waiting. If they were combined into one request, all would wait for the slowest group.
 //!
 //! **Retries.** A write is retried only after a definite refusal. If its link or leader is lost after it was
-//! sent, its outcome is `Unknown`. A read is also retried when its outcome is unknown.
+//! sent, its outcome is `Unknown`. A read is also retried when its outcome is unknown. No request is retried after its
+//! caller has withdrawn it (`flotilla_service::is_wanted`).
 //!
 //! **Failures.** `fence.rs` keeps a write of unknown outcome from taking effect after a later one.
 //! `overdue.rs` and `reach.rs` detect a silent leader and find its successor. `relay.rs` reaches a leader
@@ -20,9 +21,7 @@
 //! caller sees `WrongRange` only if the deadline is reached or if it addressed a group instead of a key.
 //!
 //! **Transactions.** `txn.rs` runs the requests that are atomic across ranges, and makes other requests wait
-//! for their locks.
-//!
-//! **Programs.** `reservations.rs` holds back the writes to keys that a script or a long command is reading.
+//! for their locks, and for the keys that a script or a long command has reserved.
 //!
 //! **Cuts.** `cut.rs` captures the state of all ranges at one moment, and holds back answers meanwhile.
 //!
@@ -42,9 +41,9 @@ mod overdue;
 mod peers;
 mod reach;
 mod relay;
-mod reservations;
 mod timing;
 mod txn;
+mod unsettled;
 mod wire;
 
 pub use forward::{Call, CallCallback, CallFailure, Reply};
@@ -61,7 +60,7 @@ use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::txn::protocol::{is_lock, is_message};
 use flotilla_kv::{Command, Failure};
 use flotilla_service::slow::SlowLog;
-use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target};
+use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target, is_wanted};
 use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
 use flotilla_telemetry::stages::WriteTrace;
 use forward::ForwardedRequest;
@@ -145,7 +144,7 @@ struct Shared {
     reach: Mutex<Reach>,
     overdue: Mutex<OverdueSchedule>,
     transactions: Transactions,
-    reservations: reservations::Reservations,
+    unsettled: unsettled::UnsettledWrites,
     hold: cut::Hold,
     peers: peers::Peers,
     /// The check for feature levels. Until it is set, only commands of `BASE_LEVEL` are allowed.
@@ -191,7 +190,7 @@ impl Requests {
             reach: Mutex::new(Reach::new(wiring.node)),
             overdue: Mutex::default(),
             transactions: Transactions::new(wiring.node.0, wiring.incarnation),
-            reservations: reservations::Reservations::default(),
+            unsettled: unsettled::UnsettledWrites::default(),
             hold: cut::Hold::default(),
             peers: peers::Peers::default(),
             level: OnceLock::new(),
@@ -228,7 +227,7 @@ impl Requests {
     /// Returns `true` if [`Requests::process_deadlines`] has work that no request of this node has started, because a local
     /// replica has locks or reservations, or another node's request waits for one.
     pub fn needs_attention(&self) -> bool {
-        self.shared.has_transactions() || self.shared.reservations.is_active()
+        self.shared.has_transactions()
     }
 
     /// Returns the unfinished transactions in the ranges that this node leads.
@@ -344,6 +343,10 @@ impl Service for ServiceHandle {
 
     fn allows(&self, level: u16) -> bool {
         self.shared.allows(level)
+    }
+
+    fn has_unsettled_write(&self, key: &[u8]) -> bool {
+        self.shared.unsettled.contains(self.group_of(key))
     }
 
     fn node(&self) -> NodeId {
@@ -499,6 +502,9 @@ impl Shared {
     }
 
     fn dispatch_again(&self, mut open: OpenRequest) {
+        if !is_wanted(&open.ticket) {
+            return self.refuse(open, Refusal::Overloaded);
+        }
         self.metrics.requests.resent.inc();
         open.dispatched = (self.now)();
         self.dispatch(open);
@@ -613,7 +619,7 @@ impl Shared {
             return;
         };
         self.learn_leader(&open);
-        match open.attempt.is_inquiry {
+        match open.attempt.is_inquiry && is_wanted(&open.ticket) {
             true => self.dispatch(open),
             false => self.dispatch_again(open),
         }
@@ -795,7 +801,7 @@ impl Shared {
         for open in expired {
             self.give_up(open, Refusal::NotLeader(None));
         }
-        left + self.chunked.sweep(now) + usize::from(self.sweep_transactions(now) | self.sweep_reservations())
+        left + self.chunked.sweep(now) + usize::from(self.sweep_transactions(now))
     }
 
     /// Fails a request that has no response. A write that may still be applied gets the outcome `Unknown`.
@@ -818,6 +824,9 @@ impl Shared {
     fn deliver(&self, open: OpenRequest, outcome: Outcome) {
         if outcome == Outcome::Unknown && open.path().is_some() {
             self.issuer.abandon();
+        }
+        if open.request.kind == Kind::Write {
+            self.note_write(&open, &outcome);
         }
         self.metrics.requests.inflight.dec();
         let way = RequestPath {
@@ -848,6 +857,11 @@ pub fn refusal(refusal: Refusal) -> Bytes {
 /// Returns `true` if a range has rejected a request because of a lock.
 fn met_lock(group: GroupId, outcome: &Outcome) -> bool {
     group != GroupId::META && matches!(outcome, Outcome::Answered(answer) if is_locked(answer))
+}
+
+/// Returns the bit that stands for `group`, and for some other groups, in a filter of 64 bits.
+fn group_bit(group: GroupId) -> u64 {
+    1 << (group.0 % 64)
 }
 
 fn event(group: GroupId, kind: Kind, payload: Bytes, ticket: Ticket) -> Event {

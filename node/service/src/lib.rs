@@ -14,7 +14,7 @@ pub mod slow;
 pub mod top;
 
 use bytes::Bytes;
-use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Ticket};
+use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Term, Ticket};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -134,6 +134,12 @@ pub trait Service: Send + Sync {
         let _ = level;
         true
     }
+    /// Returns `true` if a write of this node to the range of `key` has ended as unknown, and the range has answered no
+    /// later write. Only another write then ensures that the first one takes effect before it or never.
+    fn has_unsettled_write(&self, key: &[u8]) -> bool {
+        let _ = key;
+        false
+    }
     /// Returns the ID of this node.
     fn node(&self) -> NodeId {
         NodeId(1)
@@ -153,6 +159,13 @@ pub trait Service: Send + Sync {
     fn listen(&self, listener: Listener) {
         drop(listener);
     }
+}
+
+/// Returns `false` if the caller has withdrawn the request of `ticket`, which its sink says through
+/// `AnswerSink::may_propose`. A service then refuses the request instead of retrying it. An attempt that is already under
+/// way may still take effect.
+pub fn is_wanted(ticket: &Ticket) -> bool {
+    ticket.sink.may_propose(ticket.number, Term(0))
 }
 
 /// An answer sink that passes a single outcome to a waiting task.

@@ -1,8 +1,9 @@
 //! Recognizes the requests that concern collections or reservations. Every request passes these functions, so they
 //! decode only those whose first bytes match.
 
-use crate::command::{Command, EXEC, INSTALL, ONCE, TYPED};
+use crate::command::{Command, EXEC, ONCE, TYPED};
 use crate::encoding::{FORMAT, Slice};
+use crate::install::INSTALL;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::query::fetch::Reservation;
@@ -57,6 +58,11 @@ pub fn involvement(request: Step<'_>) -> Involvement {
             .fold(Involvement::Possible, Involvement::max);
     }
     of_step(request)
+}
+
+/// Returns `true` if an encoded command has a mark, so that its sender can repeat it.
+pub fn is_marked(payload: &[u8]) -> bool {
+    number(payload) == Some(ONCE)
 }
 
 /// Returns `true` if an encoded command is an `Install`, with or without a mark.

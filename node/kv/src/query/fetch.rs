@@ -15,10 +15,26 @@ use std::ops::{Bound, ControlFlow};
 /// A program's request to reserve the keys of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
-    /// The ID of the program's batch, which is chosen at random.
+    /// The ID of the program's batch. See [`Reservation::new_holder`].
     pub holder: u64,
     /// Whether the read waits for other holders. If not, it answers `Nil` while one of them has a key.
     pub waits: bool,
+}
+
+impl Reservation {
+    /// The number of high bits that are zero in the ID of a holder whose reservations hold back transactions.
+    const ZERO_BITS: u32 = 20;
+
+    /// Returns the ID of a new holder, given a random number.
+    pub fn new_holder(random: u64) -> u64 {
+        random >> Self::ZERO_BITS
+    }
+
+    /// Returns `true` if transactions across ranges must wait for the reservations of `holder`. A node of 0.1.2 draws
+    /// all bits of its IDs, and would wait for its own reservations when it installs a program's changes.
+    pub fn holds_back_locks(holder: u64) -> bool {
+        holder.leading_zeros() >= Self::ZERO_BITS
+    }
 }
 
 /// The parameters of a read of member rows.

@@ -77,10 +77,17 @@ pub struct Lock<'a> {
     /// Whether the request may wait in the leader's queue. Applying the entry ignores this and the following
     /// fields.
     pub waits: bool,
-    /// The time since the transaction reached its coordinator, in microseconds. Older transactions go first.
+    /// The time since the transaction reached its coordinator, in microseconds. Older transactions go first. See also
+    /// [`Lock::INSTALL_AGE_US`].
     pub age_us: u64,
     /// The least and the greatest key of the whole transaction.
     pub extent: (Slice<'a>, Slice<'a>),
+}
+
+impl Lock<'_> {
+    /// The age of the transaction that installs a program's changes. It goes before all others, because its turn came
+    /// when the program reserved its keys.
+    pub const INSTALL_AGE_US: u64 = u64::MAX;
 }
 
 /// The conditions under which the home grants its lock.

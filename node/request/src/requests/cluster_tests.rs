@@ -398,6 +398,41 @@ fn a_read_in_a_link_that_is_cut_in_one_direction_is_repeated_through_a_relay() {
 }
 
 #[test]
+fn a_marked_write_in_a_cut_link_ends_in_time_to_be_repeated_through_a_relay() {
+    let mark = flotilla_kv::Mark {
+        client: 1,
+        number: 1,
+        expires: 1,
+    };
+    let marked = Command::Once {
+        mark,
+        command: flotilla_kv::Slice(b"pop"),
+    }
+    .encode();
+    for direction in [(1, 2), (2, 1)] {
+        let mut cluster = Cluster::new();
+        cluster.held.insert(direction);
+        let first = cluster.submit(1, Kind::Write, marked.clone());
+        assert_eq!(cluster.outcome(first), Outcome::Unknown);
+        cluster.write(1, marked.clone());
+        assert!(cluster.elapsed() < Duration::from_millis(1300));
+    }
+}
+
+#[test]
+fn an_unknown_write_is_unsettled_until_its_range_answers_a_later_write() {
+    let mut cluster = Cluster::new();
+    let is_unsettled = |cluster: &Cluster| cluster.nodes[&1].shared.unsettled.contains(GROUP);
+    assert!(!is_unsettled(&cluster));
+    cluster.abandon_write();
+    let read = cluster.submit(1, Kind::Read, "query");
+    cluster.expect_answer(read);
+    assert!(is_unsettled(&cluster));
+    cluster.write(1, "second");
+    assert!(!is_unsettled(&cluster));
+}
+
+#[test]
 fn requests_reach_the_leader_through_one_or_two_relays() {
     let one_relay = [(1, 2)];
     let two_relays = [(1, 2), (1, 4), (1, 5), (3, 2), (3, 5)];

@@ -56,6 +56,8 @@ pub const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 pub const SEARCHES_MAX: usize = 256;
 /// The time that a read waits on a silent path before it is repeated on another path to the same node.
 pub const REROUTE_AFTER: Duration = Duration::from_secs(1);
+/// The number of bytes of a marked write for which it waits one more `REROUTE_AFTER`, because a slow link also looks silent.
+pub const REROUTED_BYTES: usize = 64 << 10;
 /// The number of times that one request may be repeated because its path became silent.
 pub const REROUTES_MAX: u8 = 2;
 /// The maximum number of relays between a gateway and a leader. The second one serves a gateway that reaches
@@ -105,7 +107,7 @@ pub const INQUIRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The difference between the clocks of two ranges up to which a transaction treats them as equal.
 pub const SKEW_IGNORED: Duration = Duration::from_millis(50);
 
-/// The time after a program's last read of a range at which its reservations there expire.
+/// The time after which a program's reservations in a range expire unless the program renews them.
 pub const RESERVATION_LIFE: Duration = Duration::from_secs(1);
 /// The maximum number of requests that wait for the reservations of one range. Further ones are refused as overloaded.
 pub const RESERVATION_WAITERS_MAX: usize = 4096;

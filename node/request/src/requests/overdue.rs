@@ -4,18 +4,20 @@
 //! * After `SEARCH_AFTER`, the group's other replicas are asked whether they lead. A node without a replica has no other way to
 //!   learn of an election. The question is an empty linearizable read, which only the current leader answers, in any version.
 //! * If another node leads, reads go there. A write that is at a silent former leader ends as unknown.
-//! * If the leader is silent but a relay reaches it, reads go through the relay. A write keeps waiting, because the link may
-//!   only be slow.
+//! * If the leader is silent but a relay reaches it, reads go through the relay. A marked write or the message of a transaction
+//!   ends as unknown, so that its sender repeats it there. Any other write keeps waiting, because the link may only be slow.
 
 use super::limits::{
-    PING_AFTER, RELAYS_MAX, REROUTE_AFTER, REROUTES_MAX, SEARCH_AFTER, SEARCH_INTERVAL, SEARCHES_MAX,
-    SWEEP_INTERVAL,
+    PING_AFTER, RELAYS_MAX, REROUTE_AFTER, REROUTED_BYTES, REROUTES_MAX, SEARCH_AFTER, SEARCH_INTERVAL,
+    SEARCHES_MAX, SWEEP_INTERVAL,
 };
 use super::open::OpenRequest;
 use super::reach::Path;
 use super::wire::{self, CallResult, Item};
 use super::{CallCallback, Shared, forward};
 use bytes::Bytes;
+use flotilla_kv::program::is_marked;
+use flotilla_kv::txn::protocol::is_message;
 use flotilla_service::Kind;
 use multiraft::{GroupId, NodeId, Outcome, Refusal};
 use std::collections::BTreeMap;
@@ -29,6 +31,15 @@ pub(super) struct OverdueSchedule {
     next_search: Option<Instant>,
     /// The ID of the group at which the next search begins, so that all groups get a turn.
     next_group: u64,
+}
+
+/// Returns `true` if the sender of a write can repeat it, and the write has had the time to cross a slow link.
+fn is_write_due(open: &OpenRequest, now: Instant) -> bool {
+    let payload = &open.request.payload;
+    let waits = 1 + (payload.len() / REROUTED_BYTES) as u32;
+    open.group != GroupId::META
+        && (is_marked(payload) || is_message(payload))
+        && open.dispatched + REROUTE_AFTER * waits <= now
 }
 
 impl Shared {
@@ -74,7 +85,7 @@ impl Shared {
                 return false;
             };
             if !open.is_repeatable() {
-                return open.attempt.is_deposed;
+                return open.attempt.is_deposed || (replacement.is_some() && is_write_due(open, now));
             }
             // A long answer on a slow link also looks like silence, so a read is not repeated at once.
             let is_read_due = replacement.is_some() && open.dispatched + REROUTE_AFTER <= now;

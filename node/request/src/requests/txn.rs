@@ -5,7 +5,8 @@
 //!
 //! * `coordinator.rs` runs a request of this node's clients, and `branches.rs` divides its keys by range.
 //! * `queue.rs` holds the requests that wait for a lock in a range that this node leads, and
-//!   `claims.rs` keeps them from overtaking each other.
+//!   `claims.rs` keeps them from overtaking each other. The keys that programs have reserved (`reservations.rs`) are
+//!   granted by the same queue.
 //! * `recovery.rs` finishes the transactions whose coordinator has failed.
 //! * `task.rs` runs the coordinator and the recovery without a runtime, so that the simulator can run them.
 
@@ -14,6 +15,7 @@ mod claims;
 mod coordinator;
 mod queue;
 mod recovery;
+mod reservations;
 pub(super) mod task;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use bytes::Bytes;
 use flotilla_kv::txn::protocol::{Attempt, Commit, Message, Reply, Resolve};
 use multiraft::Outcome;
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use task::Response;
@@ -33,6 +36,8 @@ use task::Response;
 pub(super) struct Transactions {
     attempts: Mutex<Attempts>,
     queues: Mutex<queue::Queues>,
+    /// The `group_bit` of each group that has reservations.
+    reserving: AtomicU64,
     tracked: Mutex<recovery::Watchlist>,
     alarms: Mutex<task::Alarms>,
 }
@@ -56,6 +61,7 @@ impl Transactions {
                 running: BTreeSet::new(),
             }),
             queues: Mutex::default(),
+            reserving: AtomicU64::new(0),
             tracked: Mutex::default(),
             alarms: Mutex::default(),
         }

@@ -18,10 +18,11 @@ use crate::requests::open::{LockWait, OpenRequest};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, is_failed, is_locked, is_wrong_range};
 use flotilla_kv::limits::EXEC_ROWS_BYTES_MAX;
+use flotilla_kv::program::is_install;
 use flotilla_kv::txn::protocol::{Attempt, Commit, Home, Lock, Message, Reply, Resolve};
 use flotilla_kv::txn::run::{Effects, Transaction};
 use flotilla_kv::{Failure, Query, Slice};
-use flotilla_service::{Kind, Request};
+use flotilla_service::{Kind, Request, is_wanted};
 use multiraft::{Outcome, Refusal};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -160,6 +161,8 @@ struct Coordinator<'t> {
     home: usize,
     /// The unconfirmed releases, each with the first key of its branch.
     releases: Vec<(&'t Bytes, Response)>,
+    /// Whether the transaction is the `Install` of a program.
+    is_install: bool,
     submitted: Instant,
     deadline: Instant,
     /// The time that a range gets to answer one `Lock`. It doubles with each retry, for slow disks and links.
@@ -183,6 +186,7 @@ impl<'t> Coordinator<'t> {
             home: branches.partition_point(|branch| branch.last() < transaction.routing_key()),
             branches,
             releases: Vec::new(),
+            is_install: open.request.kind == Kind::Write && is_install(&open.request.payload),
             submitted: open.submitted,
             deadline: open.deadline,
             lock_timeout: LOCK_TIMEOUT_MIN * (1 << retries.min(6)),
@@ -198,6 +202,10 @@ impl<'t> Coordinator<'t> {
         if let Err(stop) = self.lock_all().await {
             self.release_from(0);
             return Err(stop);
+        }
+        if !is_wanted(&open.ticket) {
+            self.release_from(0);
+            return Err(Stop::Final(Outcome::Refused(Refusal::Overloaded)));
         }
         let now = (self.shared.now)();
         open.lock_wait = Some(LockWait {
@@ -309,7 +317,10 @@ impl<'t> Coordinator<'t> {
             grows: self.transaction.grows(),
             waits,
             values_max,
-            age_us: ((self.shared.now)() - self.submitted).as_micros() as u64,
+            age_us: match self.is_install {
+                true => Lock::INSTALL_AGE_US,
+                false => ((self.shared.now)() - self.submitted).as_micros() as u64,
+            },
             extent: (Slice(&all[0].0), Slice(&all[all.len() - 1].0)),
         };
         let timeout = self.lock_timeout.min(self.time_left());

@@ -1,13 +1,17 @@
-//! Holds the requests that wait for a lock in a range that this node leads.
+//! Holds the requests that wait for a lock or a reservation in a range that this node leads.
 //!
 //! A plain request goes to its worker without a check, so it pays nothing while there are no locks. If the range
-//! answers `Locked`, the request waits here until the board (`view/locks.rs`) shows its keys as free. A `Lock` is
-//! checked when it arrives, so that it cannot pass an older one.
+//! answers `Locked`, the request waits here until the board (`view/locks.rs`) shows its keys as free. A `Lock`, and a
+//! program's read that reserves keys, are checked when they arrive, so that they cannot pass an older one. A plain
+//! write is checked only while its range has reservations.
 //!
-//! Plain requests go first, because they hold nothing. `Lock`s follow by the age of their transaction. A request
-//! that must keep waiting *claims* its keys against the `Lock`s behind it, so a request for many keys is not
+//! Plain requests go first, because they hold nothing. `Lock`s and reservations follow by their age. A request
+//! that must keep waiting *claims* its keys against those behind it, so a request for many keys is not
 //! starved by requests for few. A split claims all keys, which drains the range. A count claims
 //! nothing, and waits only for the intents that existed when it arrived.
+//!
+//! Transactions and programs both wait in key order, so they do not deadlock. A program's `Install` passes
+//! reservations and claims, because the requests in the queue may be waiting for that program.
 //!
 //! Claims do not hold back a transaction that already has a lock in the range, because the claimant may be waiting
 //! for that lock. This happens to a transaction with many keys, and to one whose ranges have just merged.
@@ -17,17 +21,20 @@
 
 use super::claims::Claims;
 use super::lock;
-use crate::requests::limits::{DRAIN_WAIT_MAX, LOCK_WAIT_MAX};
-use crate::requests::{Shared, event};
+use super::reservations::Reservations;
+use crate::requests::limits::{DRAIN_WAIT_MAX, LOCK_WAIT_MAX, RESERVATION_WAITERS_MAX};
+use crate::requests::{Shared, event, group_bit};
 use crate::view::Need;
 use bytes::Bytes;
-use flotilla_kv::Failure;
 use flotilla_kv::answer::{failed, is_locked};
+use flotilla_kv::program::{ReservationEffect, is_install, reserving};
+use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::txn::locks::ignoring_locks;
 use flotilla_kv::txn::protocol::{Attempt, Commit, Lock, Message, Resolve};
+use flotilla_kv::{Answer, Failure};
 use flotilla_service::Kind;
-use multiraft::{AnswerSink, GroupId, Outcome, Term, Ticket};
+use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Term, Ticket};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -40,15 +47,38 @@ pub(super) type Queues = BTreeMap<GroupId, Queue>;
 #[derive(Default)]
 pub(super) struct Queue {
     entries: BTreeMap<Position, Entry>,
+    holdings: Holdings,
     /// The number of calls of `advance_queue` that are not served yet. Only the first caller works, because a
     /// request can be refused while it is sent, which would nest one call for each waiting request.
     advances: usize,
 }
 
+/// The keys that are taken although the board does not show a lock on them.
+#[derive(Default)]
+struct Holdings {
+    reservations: Reservations,
+    /// The `Lock`s that are with the worker. A read can overtake them there, so no program may reserve their keys.
+    locking: BTreeMap<Position, Arc<Waiter>>,
+}
+
+/// The kind of a request, which decides what it must wait for besides locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// A plain write, which waits for reservations.
+    Write,
+    /// A `Lock`, which waits for reservations and claims unless it belongs to a program's `Install`.
+    Lock { attempt: Attempt, is_install: bool },
+    /// A read that reserves its keys.
+    Reserve(Reservation),
+    /// A request that waits only for locks.
+    Other,
+}
+
 /// The position of a request in its queue. Lower positions go first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
-    /// The time at which the transaction of a `Lock` began. `None` for any other request.
+    /// The time at which the transaction of a `Lock` began, or at which a program first asked for a reservation.
+    /// `None` for any other request.
     began: Option<Instant>,
     arrival: u64,
 }
@@ -74,27 +104,72 @@ struct Waiter {
     footprint: Footprint,
     need: Need,
     position: Position,
-    /// The attempt, if the request is a `Lock`.
-    attempt: Option<Attempt>,
+    role: Role,
     since: Instant,
     until: Instant,
     /// Whether the request has been in the queue, and counts in the metrics.
     has_waited: AtomicBool,
 }
 
+impl Holdings {
+    /// Records what a request takes when it goes to the worker.
+    fn note_sent(&mut self, waiter: &Arc<Waiter>, now: Instant) {
+        match waiter.role {
+            Role::Lock { .. } => drop(self.locking.insert(waiter.position, waiter.clone())),
+            Role::Reserve(Reservation { holder, .. }) => {
+                self.reservations.grant(holder, &waiter.footprint, now)
+            }
+            Role::Write | Role::Other => {}
+        }
+    }
+}
+
+/// The claims that concern one request.
+struct Rivals<'r> {
+    /// Returns `true` if a request that goes first claims one of the keys.
+    is_claimed: &'r dyn Fn() -> bool,
+    /// Returns `true` if a request waits for the range to be without locks.
+    is_draining: &'r dyn Fn() -> bool,
+}
+
+fn is_draining(entries: &BTreeMap<Position, Entry>) -> bool {
+    entries.values().any(|entry| entry.waiter.need == Need::Drained)
+}
+
 impl Queue {
+    fn is_unused(&self) -> bool {
+        let Holdings {
+            reservations,
+            locking,
+        } = &self.holdings;
+        self.entries.is_empty() && self.advances == 0 && reservations.is_empty() && locking.is_empty()
+    }
+
+    /// Returns `true` if a request that goes before `new` claims one of its keys.
+    fn is_claimed(&self, new: &Waiter) -> bool {
+        self.entries.iter().any(|(position, entry)| {
+            (entry.is_sent || *position < new.position) && entry.waiter.footprint.overlaps(&new.footprint)
+        })
+    }
+
     /// Returns the waiting requests that may go to the worker, and marks them as sent or removes them.
-    /// `must_wait` receives a request, and a function that returns `true` if one of its keys is claimed.
-    fn take_ready(&mut self, must_wait: impl Fn(&Waiter, &dyn Fn() -> bool) -> bool) -> Vec<Arc<Waiter>> {
+    fn take_ready(&mut self, shared: &Shared) -> Vec<Arc<Waiter>> {
         let (sent, waiting): (Vec<_>, Vec<_>) = self.entries.values().partition(|entry| entry.is_sent);
         let (mut claims, mut ready) = (Claims::default(), Vec::new());
         sent.iter().for_each(|entry| claims.add(&entry.waiter.footprint));
         for Entry { waiter, .. } in waiting {
-            let must_wait = must_wait(waiter, &|| claims.overlap(&waiter.footprint));
+            let rivals = Rivals {
+                is_claimed: &|| claims.overlap(&waiter.footprint),
+                is_draining: &|| is_draining(&self.entries),
+            };
+            let must_wait = shared.must_wait(waiter, &self.holdings, &rivals);
             if must_wait || waiter.claims_while_sent() {
                 claims.add(&waiter.footprint);
             }
-            ready.extend((!must_wait).then(|| waiter.clone()));
+            if !must_wait {
+                self.holdings.note_sent(waiter, (shared.now)());
+                ready.push(waiter.clone());
+            }
         }
         for waiter in &ready {
             match self.entries.get_mut(&waiter.position) {
@@ -108,7 +183,7 @@ impl Queue {
 
 impl Waiter {
     fn is_lock(&self) -> bool {
-        self.attempt.is_some()
+        matches!(self.role, Role::Lock { .. })
     }
 
     /// Returns `true` if the `Lock`s behind this request must also wait while it is with the worker. They need not
@@ -170,13 +245,89 @@ impl Shared {
     fn push_lock(&self, group: GroupId, message: &Lock<'_>, payload: &Bytes, ticket: Ticket) {
         let waiter = self.waiter((group, Kind::Write, payload.clone()), ticket, Some(message), None);
         // The locks of a follower may be outdated, and its worker names the leader.
-        if self.view.leads(group).is_none() || !self.must_wait(&waiter, &|| self.is_claimed(&waiter)) {
+        if self.view.leads(group).is_none() || self.may_go(&waiter) {
             self.send_waiter(&waiter);
         } else if message.waits {
             self.enqueue(waiter);
         } else {
             waiter.ticket.clone().answer(locked());
         }
+    }
+
+    /// Passes a read or a command to its worker, unless it must wait for a reservation or takes one that must wait.
+    pub(in crate::requests) fn push_unless_reserved(
+        &self,
+        group: GroupId,
+        kind: Kind,
+        payload: Bytes,
+        ticket: Ticket,
+    ) {
+        let is_checked = match kind {
+            _ if group == GroupId::META => false,
+            Kind::Write => self.is_reserved(group, &payload),
+            Kind::Read => reserving(&payload).is_some_and(|effect| self.on_reserving(group, &effect)),
+        };
+        if !is_checked {
+            return (self.push)(group, event(group, kind, payload, ticket));
+        }
+        let waiter = self.waiter((group, kind, payload), ticket, None, None);
+        if self.may_go(&waiter) {
+            self.deadline_timer.opened();
+            self.send_waiter(&waiter);
+        } else if matches!(waiter.role, Role::Reserve(Reservation { waits: false, .. })) {
+            waiter.ticket.clone().answer(taken());
+        } else if self.change_queue(group, |queue| queue.entries.len()) >= RESERVATION_WAITERS_MAX {
+            waiter
+                .ticket
+                .clone()
+                .answer(Outcome::Refused(Refusal::Overloaded));
+        } else {
+            self.enqueue(waiter);
+        }
+    }
+
+    /// Returns `true` if a plain write names a reserved key. It takes no mutex while the range has no reservations.
+    fn is_reserved(&self, group: GroupId, payload: &[u8]) -> bool {
+        let may_be = self.transactions.reserving.load(Ordering::Relaxed) & group_bit(group) != 0;
+        may_be
+            && !is_install(payload)
+            && Footprint::of_write(payload).is_some_and(|keys| {
+                self.change_queue(group, |queue| {
+                    queue.holdings.reservations.holders(&keys).next().is_some()
+                })
+            })
+    }
+
+    /// Renews or releases reservations. Returns `true` if the read asks for new ones instead.
+    fn on_reserving(&self, group: GroupId, effect: &ReservationEffect<'_>) -> bool {
+        match *effect {
+            ReservationEffect::Take(..) => return self.view.leads(group).is_some(),
+            ReservationEffect::Renew(holder) => {
+                self.change_queue(group, |queue| {
+                    queue.holdings.reservations.renew(holder, (self.now)())
+                });
+            }
+            ReservationEffect::Release(holder) => {
+                self.change_queue(group, |queue| queue.holdings.reservations.release(holder));
+                self.advance_queue(group);
+            }
+        }
+        false
+    }
+
+    /// Returns `true` if a new request need not wait, and then records what it takes.
+    fn may_go(&self, waiter: &Arc<Waiter>) -> bool {
+        self.change_queue(waiter.group, |queue| {
+            let rivals = Rivals {
+                is_claimed: &|| queue.is_claimed(waiter),
+                is_draining: &|| is_draining(&queue.entries),
+            };
+            let may_go = !self.must_wait(waiter, &queue.holdings, &rivals);
+            if may_go {
+                queue.holdings.note_sent(waiter, (self.now)());
+            }
+            may_go
+        })
     }
 
     fn waiter(
@@ -206,7 +357,14 @@ impl Shared {
             (_, Need::Drained | Need::Count(_)) => DRAIN_WAIT_MAX,
             (_, Need::Read | Need::Write) => LOCK_WAIT_MAX,
         };
-        let began = message.map(|lock| now.checked_sub(Duration::from_micros(lock.age_us)).unwrap_or(now));
+        let role = role_of(kind, need, &payload, message);
+        let began = match (role, message) {
+            (Role::Reserve(Reservation { holder, .. }), _) => {
+                Some(self.change_queue(group, |queue| queue.holdings.reservations.arrive(holder, now)))
+            }
+            (Role::Lock { is_install: true, .. }, _) | (_, None) => None,
+            (_, Some(lock)) => Some(now.checked_sub(Duration::from_micros(lock.age_us)).unwrap_or(now)),
+        };
         let arrival = ARRIVALS.fetch_add(1, Ordering::Relaxed);
         Arc::new_cyclic(|me| Waiter {
             me: me.clone(),
@@ -218,30 +376,40 @@ impl Shared {
             footprint,
             need,
             position: Position { began, arrival },
-            attempt: message.map(|lock| lock.attempt),
+            role,
             since: now,
             until: deadline.map_or(now + wait, |deadline| deadline.min(now + wait)),
             has_waited: AtomicBool::new(false),
         })
     }
 
-    /// Returns `true` if a key of the request is held, or if it is a `Lock` that must respect a claim.
-    fn must_wait(&self, waiter: &Waiter, is_claimed: &dyn Fn() -> bool) -> bool {
-        let is_behind = |attempt| is_claimed() && !self.view.locks().has_intent(waiter.group, attempt);
-        self.is_blocked(waiter) || waiter.attempt.is_some_and(is_behind)
-    }
-
-    /// Returns `true` if a request that goes before a new `Lock` claims one of its keys.
-    fn is_claimed(&self, new: &Waiter) -> bool {
-        let queues = lock(&self.transactions.queues);
-        let mut entries = queues
-            .get(&new.group)
-            .into_iter()
-            .flat_map(|queue| &queue.entries);
-        let is_in_the_way = |(position, entry): (&Position, &Entry)| {
-            (entry.is_sent || *position < new.position) && entry.waiter.footprint.overlaps(&new.footprint)
-        };
-        entries.any(is_in_the_way)
+    /// Returns `true` if a key of the request is held, or if the request must respect a claim.
+    fn must_wait(&self, waiter: &Waiter, holdings: &Holdings, rivals: &Rivals<'_>) -> bool {
+        let holders = || holdings.reservations.holders(&waiter.footprint);
+        self.is_blocked(waiter)
+            || match waiter.role {
+                Role::Other => false,
+                Role::Write => holders().next().is_some(),
+                Role::Lock { attempt, is_install } => {
+                    // The `Install` of a program on a node of 0.1.2 looks like any other transaction.
+                    let passes = is_install || holders().any(|holder| !Reservation::holds_back_locks(holder));
+                    let is_behind = if passes {
+                        rivals.is_draining
+                    } else {
+                        rivals.is_claimed
+                    };
+                    (!passes && holders().next().is_some())
+                        || (is_behind() && !self.view.locks().has_intent(waiter.group, attempt))
+                }
+                Role::Reserve(Reservation { holder, waits }) => {
+                    holders().any(|other| other != holder)
+                        || holdings
+                            .locking
+                            .values()
+                            .any(|lock| lock.footprint.overlaps(&waiter.footprint))
+                        || (waits && !holdings.reservations.has_keys(holder) && (rivals.is_claimed)())
+                }
+            }
     }
 
     fn is_blocked(&self, waiter: &Waiter) -> bool {
@@ -258,7 +426,8 @@ impl Shared {
     }
 
     fn enqueue(&self, waiter: Arc<Waiter>) {
-        if !waiter.has_waited.swap(true, Ordering::Relaxed) {
+        let is_for_reservation = !waiter.is_lock() && waiter.role != Role::Other && !self.is_blocked(&waiter);
+        if !is_for_reservation && !waiter.has_waited.swap(true, Ordering::Relaxed) {
             self.count_wait(&waiter);
         }
         let (group, position) = (waiter.group, waiter.position);
@@ -266,14 +435,19 @@ impl Shared {
             waiter: waiter.clone(),
             is_sent: false,
         };
-        lock(&self.transactions.queues)
-            .entry(group)
-            .or_default()
-            .entries
-            .insert(position, entry);
+        let is_reserved = self.change_queue(group, |queue| {
+            queue.entries.insert(position, entry);
+            waiter.role == Role::Write
+                && queue
+                    .holdings
+                    .reservations
+                    .holders(&waiter.footprint)
+                    .next()
+                    .is_some()
+        });
         self.deadline_timer.opened();
         // The lock may have been released before the request was in the queue.
-        if !self.is_blocked(&waiter) {
+        if !is_reserved && !self.is_blocked(&waiter) {
             self.advance_queue(group);
         }
     }
@@ -298,14 +472,13 @@ impl Shared {
     pub(in crate::requests) fn advance_queue(&self, group: GroupId) {
         let mut covered = 0;
         self.change_queue(group, |queue| {
-            queue.advances += 1;
-            covered = usize::from(queue.advances == 1);
+            if !queue.entries.is_empty() {
+                queue.advances += 1;
+                covered = usize::from(queue.advances == 1);
+            }
         });
         while covered > 0 {
-            let mut ready = Vec::new();
-            self.change_queue(group, |queue| {
-                ready = queue.take_ready(|waiter, is_claimed| self.must_wait(waiter, is_claimed))
-            });
+            let ready = self.change_queue(group, |queue| queue.take_ready(self));
             ready.iter().for_each(|waiter| self.send_waiter(waiter));
             self.change_queue(group, |queue| {
                 queue.advances -= covered;
@@ -314,22 +487,37 @@ impl Shared {
         }
     }
 
-    /// Runs `change` on the queue of `group`, if there is one.
-    fn change_queue(&self, group: GroupId, change: impl FnOnce(&mut Queue)) {
+    /// Runs `change` on the queue of `group`, which exists only while it is in use.
+    fn change_queue<T>(&self, group: GroupId, change: impl FnOnce(&mut Queue) -> T) -> T {
         let mut queues = lock(&self.transactions.queues);
-        let Some(queue) = queues.get_mut(&group) else {
-            return;
-        };
-        change(queue);
-        if queue.entries.is_empty() && queue.advances == 0 {
+        let queue = queues.entry(group).or_default();
+        let was_unreserved = queue.holdings.reservations.is_empty();
+        let result = change(queue);
+        let has_changed = was_unreserved != queue.holdings.reservations.is_empty();
+        if queue.is_unused() {
             queues.remove(&group);
         }
+        if has_changed {
+            let reserving = queues
+                .iter()
+                .filter(|(_, queue)| !queue.holdings.reservations.is_empty());
+            let bits = reserving.fold(0, |bits, (group, _)| bits | group_bit(*group));
+            self.transactions.reserving.store(bits, Ordering::Relaxed);
+        }
+        result
     }
 
-    fn on_waiter_answered(&self, waiter: &Waiter, outcome: Outcome) {
+    fn on_waiter_answered(&self, waiter: &Waiter, mut outcome: Outcome) {
+        let frees_reservation = waiter.is_lock()
+            && self.change_queue(waiter.group, |queue| {
+                queue.holdings.locking.remove(&waiter.position);
+                !queue.holdings.reservations.is_empty()
+            });
         if matches!(&outcome, Outcome::Answered(answer) if is_locked(answer)) {
             self.view.locks().forget_expected_ends(waiter.group);
-            if (self.now)() < waiter.until {
+            if matches!(waiter.role, Role::Reserve(Reservation { waits: false, .. })) {
+                outcome = taken();
+            } else if (self.now)() < waiter.until {
                 return self.enqueue(waiter.me.upgrade().expect("the ticket holds the waiter"));
             }
         }
@@ -340,27 +528,35 @@ impl Shared {
             let is_sent_read = |entry: &Entry| entry.is_sent && entry.waiter.need == Need::Read;
             frees_others = was_queued && (waiter.is_lock() || !queue.entries.values().any(is_sent_read));
         });
-        if frees_others {
+        if frees_others || frees_reservation {
             self.advance_queue(waiter.group);
         }
         self.answer_waiter(waiter, outcome);
     }
 
-    /// Returns the requests that have waited long enough to their senders.
+    /// Returns the requests that have waited long enough to their senders, and ends the reservations that were not
+    /// renewed.
     pub(super) fn expire_waiters(&self, now: Instant) {
         let groups: Vec<GroupId> = lock(&self.transactions.queues).keys().copied().collect();
         for group in groups {
             let mut expired = Vec::new();
             self.change_queue(group, |queue| {
+                queue.holdings.reservations.expire(now);
                 queue.entries.retain(|_, entry| {
                     let is_due = !entry.is_sent && entry.waiter.until <= now;
                     expired.extend(is_due.then(|| entry.waiter.clone()));
                     !is_due
                 });
             });
-            expired
-                .iter()
-                .for_each(|waiter| self.answer_waiter(waiter, locked()));
+            for waiter in expired {
+                // The sender of a plain request answers `Locked` by queueing it here once more.
+                let outcome = match waiter.is_lock() || waiter.role == Role::Other || self.is_blocked(&waiter)
+                {
+                    true => locked(),
+                    false => Outcome::Refused(Refusal::Overloaded),
+                };
+                self.answer_waiter(&waiter, outcome);
+            }
             self.advance_queue(group);
         }
     }
@@ -387,6 +583,26 @@ impl Shared {
             .filter(|entry| keys.iter().any(|key| entry.waiter.footprint.contains(key)))
             .count()
     }
+}
+
+fn role_of(kind: Kind, need: Need, payload: &[u8], message: Option<&Lock<'_>>) -> Role {
+    match (message, kind) {
+        (Some(lock), _) => Role::Lock {
+            attempt: lock.attempt,
+            is_install: lock.age_us == Lock::INSTALL_AGE_US,
+        },
+        (None, Kind::Write) if need == Need::Write && !is_install(payload) => Role::Write,
+        (None, Kind::Write) => Role::Other,
+        (None, Kind::Read) => match reserving(payload) {
+            Some(ReservationEffect::Take(reservation, _)) => Role::Reserve(reservation),
+            _ => Role::Other,
+        },
+    }
+}
+
+/// Returns the outcome of a read that may not wait for the keys that it wants to reserve.
+fn taken() -> Outcome {
+    Outcome::Answered(Answer::Nil.encode())
 }
 
 fn locked() -> Outcome {

@@ -2,6 +2,7 @@
 //! combinations.
 
 mod cluster;
+mod programs;
 
 use crate::requests::limits::{BRANCH_KEYS_MAX, FINISH_TIMEOUT, LOCK_WAIT_MAX};
 use bytes::Bytes;

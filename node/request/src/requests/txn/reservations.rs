@@ -1,0 +1,83 @@
+//! The keys that programs have reserved in one range.
+//!
+//! A program checks the versions of its keys when it installs its changes, so safety never depends on reservations
+//! (`node/kv/src/program.rs`). They only keep a busy key from changing before every such check. They are in no log,
+//! and a change of leader or a split simply loses them. `queue.rs` grants them, and holds back other writers.
+
+use crate::requests::limits::RESERVATION_LIFE;
+use bytes::Bytes;
+use flotilla_kv::txn::footprint::Footprint;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// The reservations of one range.
+#[derive(Default)]
+pub(super) struct Reservations {
+    holder_of: BTreeMap<Bytes, u64>,
+    /// The programs that hold keys or wait for them.
+    holders: BTreeMap<u64, Holder>,
+}
+
+struct Holder {
+    /// The time of the program's first request, which is its place in the queue when it repeats the request.
+    arrived: Instant,
+    expires: Instant,
+    has_keys: bool,
+}
+
+impl Reservations {
+    pub(super) fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// Notes a request of `holder`, and returns the time of its first one.
+    pub(super) fn arrive(&mut self, holder: u64, now: Instant) -> Instant {
+        self.refresh(holder, now).arrived
+    }
+
+    pub(super) fn grant(&mut self, holder: u64, keys: &Footprint, now: Instant) {
+        self.refresh(holder, now).has_keys = true;
+        self.holder_of
+            .extend(keys.keys().map(|key| (key.clone(), holder)));
+    }
+
+    /// Extends the life of the reservations of `holder`, unless they have ended.
+    pub(super) fn renew(&mut self, holder: u64, now: Instant) {
+        if self.holders.contains_key(&holder) {
+            self.refresh(holder, now);
+        }
+    }
+
+    fn refresh(&mut self, holder: u64, now: Instant) -> &mut Holder {
+        let found = self.holders.entry(holder).or_insert(Holder {
+            arrived: now,
+            expires: now,
+            has_keys: false,
+        });
+        found.expires = now + RESERVATION_LIFE;
+        found
+    }
+
+    pub(super) fn release(&mut self, holder: u64) {
+        if self.holders.remove(&holder).is_some_and(|found| found.has_keys) {
+            self.holder_of.retain(|_, other| *other != holder);
+        }
+    }
+
+    /// Ends the reservations that were not renewed in time.
+    pub(super) fn expire(&mut self, now: Instant) {
+        let expired = self.holders.iter().filter(|(_, found)| found.expires <= now);
+        let expired: Vec<u64> = expired.map(|(holder, _)| *holder).collect();
+        expired.into_iter().for_each(|holder| self.release(holder));
+    }
+
+    pub(super) fn has_keys(&self, holder: u64) -> bool {
+        self.holders.get(&holder).is_some_and(|found| found.has_keys)
+    }
+
+    /// Returns the holder of each of `keys` that is reserved.
+    pub(super) fn holders<'r>(&'r self, keys: &'r Footprint) -> impl Iterator<Item = u64> {
+        let keys = keys.keys().take_while(|_| !self.holder_of.is_empty());
+        keys.filter_map(|key| self.holder_of.get(key).copied())
+    }
+}
