@@ -8,6 +8,10 @@
 //! this until a whole round finds no change. All keys then had the returned values at one time between that
 //! round and the previous one.
 //!
+//! An absent key has no version, so it may have come and gone between two rounds. A round therefore reads all absent
+//! keys in its first request, whose moment is the one that the reply shows. If they are too many for that, the
+//! command is repeated as a transaction.
+//!
 //! Keys that share a tag always get this guarantee, or the command fails. Other keys that keep changing are
 //! reread only once, so each has a value that it held at some time during the command.
 //!
@@ -94,6 +98,8 @@ struct RangeRead {
     changed: Vec<u32>,
     /// Whether some keys kept changing and were not reread, so that the values may be from different times.
     is_blurred: bool,
+    /// Whether the latest check needed several requests for the absent keys.
+    has_unchecked_absence: bool,
 }
 
 /// One key to read, and its result.
@@ -234,7 +240,12 @@ impl MultiKeyRead {
             return None;
         }
         let is_torn = self.transactions == Transactions::Suspected && self.courses.len() > 1;
-        if !is_torn && !self.courses.iter().any(|course| course.is_blurred) {
+        if !is_torn
+            && !self
+                .courses
+                .iter()
+                .any(|course| course.is_blurred || course.has_unchecked_absence)
+        {
             return None;
         }
         let keys: Vec<Slice<'_>> = self.courses.iter().flat_map(RangeRead::names).collect();
@@ -275,6 +286,10 @@ impl MultiKeyRead {
             return Err(NO_ANSWER);
         }
         now.looks += 1;
+        if now.pass == Pass::Check && now.done == 0 {
+            let first_left = now.todo.get(answers.len());
+            now.has_unchecked_absence = first_left.is_some_and(|key| now.keys[*key as usize].found.is_none());
+        }
         for answer in answers {
             let at = now.todo[now.done];
             now.done += 1;
@@ -406,6 +421,7 @@ impl RangeRead {
             rounds: 0,
             changed: Vec::new(),
             is_blurred: false,
+            has_unchecked_absence: false,
         }
     }
 
@@ -442,6 +458,10 @@ impl RangeRead {
         self.pass = pass;
         self.todo = (0..self.keys.len() as u32).collect();
         self.done = 0;
+        if pass == Pass::Check {
+            self.todo
+                .sort_by_key(|key| self.keys[*key as usize].found.is_some());
+        }
     }
 
     /// Starts the next pass over the keys, which either reads them or checks their versions. Returns `false`
