@@ -5,7 +5,8 @@
 //! 1. It *looks* at its keys with reads, which also register the node's interest in them with their leaders
 //!    (`flotilla_service::interests`).
 //! 2. If there is something to take, it makes an *attempt*, which is the command's non-blocking form. An attempt is an
-//!    ordinary marked write, so it takes effect at most once. It is never abandoned, because it may hold an element.
+//!    ordinary marked write, so it takes effect at most once. It may hold an element, so it is withdrawn only if
+//!    the client has disconnected.
 //! 3. It waits until its queue wakes it (`waiters.rs`).
 //!
 //! Notifications can be lost, so `poll` also reads each awaited key at a slow pace.
@@ -23,10 +24,11 @@ use crate::waiters::{Demand, Interruption, Place, PollResult, Waiter, Waiters};
 use bytes::Bytes;
 use flotilla_kv::{Answer, Failure, Query, Slice, Tree};
 use flotilla_service::{Kind, Request, Source, Target, oneshot_ticket};
-use multiraft::{AnswerSink, Outcome, Refusal, Ticket};
+use multiraft::{AnswerSink, Outcome, Refusal, Term, Ticket};
 use operation::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -178,7 +180,8 @@ impl Run {
             client: self.command.client.id,
             protocol: None,
         };
-        dispatch::submit(&self.node, origin, request, ticket);
+        let sink = Arc::new(AttemptSink(self.command.waiter.clone(), ticket));
+        dispatch::submit(&self.node, origin, request, Ticket { sink, number: 0 });
         match answer.await.unwrap_or(Outcome::Unknown) {
             Outcome::Answered(answer) if self.operation.is_empty_answer(&answer) => Finding::Nothing,
             outcome => Finding::Ended(outcome),
@@ -190,6 +193,19 @@ impl Run {
             command: self.command.spec.name,
             client: Some(self.command.client.clone()),
         }
+    }
+}
+
+/// The sink that passes the outcome of an attempt on to a ticket, and withdraws the attempt if its client has gone.
+struct AttemptSink(Arc<Waiter>, Ticket);
+
+impl AnswerSink for AttemptSink {
+    fn answer(&self, _number: u64, outcome: Outcome) {
+        self.1.clone().answer(outcome);
+    }
+
+    fn may_propose(&self, _number: u64, _term: Term) -> bool {
+        !self.0.is_abandoned.load(Ordering::Relaxed)
     }
 }
 

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use flotilla_kv::program::{Involvement, involvement};
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::{Slice, Step, answer};
-use flotilla_service::{Kind, Request, Source, Target};
-use multiraft::{AnswerSink, Outcome, Ticket};
+use flotilla_service::{Kind, Request, Source, Target, is_wanted};
+use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
@@ -132,6 +132,13 @@ impl AnswerSink for FallbackSink {
             _ => ticket.answer(outcome),
         }
     }
+
+    fn may_propose(&self, _number: u64, _term: Term) -> bool {
+        let fallback = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        fallback
+            .as_ref()
+            .is_some_and(|fallback| is_wanted(&fallback.ticket))
+    }
 }
 
 /// A program that consists of one request.
@@ -151,6 +158,10 @@ impl Program for RequestProgram {
         };
         self.answer = environment.charge(answer.len())?.attach(answer);
         Ok(())
+    }
+
+    fn is_wanted(&self) -> bool {
+        is_wanted(&self.ticket)
     }
 
     fn finish(self: Box<Self>, result: Result<(), Outcome>) {

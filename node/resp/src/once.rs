@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use flotilla_kv::{Answer, Command, Failure, Mark, Slice, answer};
-use flotilla_service::{Request, Service, Source, Target};
-use multiraft::{AnswerSink, Outcome, Refusal, Ticket};
+use flotilla_service::{Request, Service, Source, Target, is_wanted};
+use multiraft::{AnswerSink, Outcome, Refusal, Term, Ticket};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -47,6 +47,18 @@ impl Marker {
 
     /// Submits a write that names a key.
     pub(crate) fn submit(&self, source: Source, request: Request, ticket: Ticket) {
+        self.submit_with(source, request, None, ticket);
+    }
+
+    /// Submits a write as `submit` does. If its response is lost, the `substitute` is sent in its place, which must have the
+    /// same routing key. The answer is then that of the write if it has taken effect, and otherwise it never will.
+    pub(crate) fn submit_with(
+        &self,
+        source: Source,
+        request: Request,
+        substitute: Option<Bytes>,
+        ticket: Ticket,
+    ) {
         // A range sweeps its old answers at certain numbers. Scrambling them, which keeps them distinct, lets every range
         // get such numbers even if the writes alternate between ranges.
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
@@ -55,15 +67,24 @@ impl Marker {
             number: number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32),
             expires: now_ms() + (request.timeout + KEPT_LONGER).as_millis() as u64,
         };
-        let command = Slice(&request.payload);
+        let with_mark = |command: &[u8]| {
+            Command::Once {
+                mark,
+                command: Slice(command),
+            }
+            .encode()
+        };
         let marked = Request {
-            payload: Command::Once { mark, command }.encode(),
+            payload: with_mark(&request.payload),
             ..request.clone()
         };
         let write = MarkedWrite {
             service: self.service.clone(),
             deadline: Instant::now() + request.timeout,
-            payload: marked.payload.clone(),
+            payload: substitute
+                .as_deref()
+                .map_or_else(|| marked.payload.clone(), with_mark),
+            has_substitute: substitute.is_some(),
             retries: 0,
             source,
             request,
@@ -79,8 +100,10 @@ struct MarkedWrite {
     source: Source,
     /// The request without its mark.
     request: Request,
-    /// The command with its mark.
+    /// The command of the later copies, with its mark.
     payload: Bytes,
+    /// Whether the later copies are a substitute, which is sent even if the caller has withdrawn the write.
+    has_substitute: bool,
     deadline: Instant,
     /// The number of copies whose response was lost.
     retries: u32,
@@ -95,9 +118,19 @@ impl AnswerSink for CopySink {
         let write = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         write.expect("a ticket is answered once").on_outcome(outcome);
     }
+
+    fn may_propose(&self, _number: u64, _term: Term) -> bool {
+        let write = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        write.as_ref().is_some_and(|write| write.is_wanted(write.retries))
+    }
 }
 
 impl MarkedWrite {
+    /// Returns `true` if the copy with this number may be sent. The first one has the number 0.
+    fn is_wanted(&self, copy: u32) -> bool {
+        (self.has_substitute && copy > 0) || is_wanted(&self.ticket)
+    }
+
     fn send(self, copy: Request) {
         let (service, source) = (self.service.clone(), self.source.clone());
         let sink = Arc::new(CopySink(Mutex::new(Some(self))));
@@ -121,7 +154,8 @@ impl MarkedWrite {
                 Some(Failure::WrongRange | Failure::Locked | Failure::Loading | Failure::TooMuch)
             );
         let timeout = self.deadline.saturating_duration_since(Instant::now());
-        if outcome == Outcome::Unknown && self.retries < RETRIES_MAX && !timeout.is_zero() {
+        let may_retry = self.retries < RETRIES_MAX && !timeout.is_zero();
+        if outcome == Outcome::Unknown && may_retry && self.is_wanted(self.retries + 1) {
             self.retries += 1;
             self.retry(timeout);
         } else if is_rejected && self.retries > 0 {

@@ -5,31 +5,39 @@
 //!
 //! * `queue.rs` decides which programs run next. Programs that share a key or a connection run in order, as one
 //!   *batch* with one workspace and one log entry. A busy key therefore serves many programs in each round of its log.
-//! * `batch.rs` runs a batch until it has taken effect, and `remote.rs` fetches and reserves its keys.
+//! * `batch.rs` runs a batch until it has taken effect, `remote.rs` fetches and reserves its keys with the requests
+//!   of `pending.rs`, and `reservations.rs` renews and releases them.
 //! * `job.rs` defines the interface of a program, and `memory.rs` limits what all programs hold.
 
 mod batch;
 mod job;
 mod memory;
+mod pending;
 mod queue;
 mod remote;
+mod reservations;
 
 pub(crate) use job::{Environment, Job, Limit, Program};
 pub(crate) use memory::Charge;
-pub(crate) use remote::wait_for;
 
 use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX, PROGRAMS_WAITING_MAX};
 use crate::once::Marker;
+use bytes::Bytes;
 use flotilla_service::Service;
 use memory::Memory;
-use multiraft::{Outcome, Refusal};
+use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
 use queue::Queue;
+use reservations::Holders;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The time after which an idle thread exits.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval of `Runner::tick`.
+const TICK: Duration = Duration::from_millis(100);
+/// The timeout of one probe of a range for which programs are parked.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The statistics of programs since the process started.
 #[derive(Debug, Default)]
@@ -48,6 +56,7 @@ pub(crate) struct Runner {
     pub(crate) marker: Marker,
     counters: Arc<ProgramCounters>,
     memory: Memory,
+    holders: Holders,
     pool: Mutex<Pool>,
     wake: Condvar,
 }
@@ -62,6 +71,21 @@ struct Pool {
     is_thread_coming: bool,
 }
 
+/// The sink for the probe of a silent range, with that range's group and key.
+struct ProbeSink(Arc<Runner>, GroupId, Bytes);
+
+impl AnswerSink for ProbeSink {
+    fn answer(&self, _number: u64, outcome: Outcome) {
+        let ProbeSink(runner, group, key) = self;
+        let mut pool = runner.pool();
+        pool.queue
+            .on_probe(*group, key.clone(), matches!(outcome, Outcome::Answered(_)));
+        if pool.queue.has_waiting() {
+            runner.call_thread(&mut pool);
+        }
+    }
+}
+
 impl Runner {
     pub(crate) fn new(service: Arc<dyn Service>, counters: Arc<ProgramCounters>) -> Arc<Runner> {
         Arc::new(Runner {
@@ -69,6 +93,7 @@ impl Runner {
             service,
             counters,
             memory: Memory::default(),
+            holders: Holders::default(),
             pool: Mutex::default(),
             wake: Condvar::new(),
         })
@@ -84,6 +109,38 @@ impl Runner {
         // A program that waits for a running batch is taken by that batch's thread.
         if pool.queue.push(job) {
             self.call_thread(&mut pool);
+        }
+    }
+
+    /// Calls `tick` periodically. The function never returns.
+    pub(crate) async fn maintain(self: &Arc<Self>) {
+        loop {
+            // pace: The tick only applies timeouts, and renews reservations that last a second.
+            tokio::time::sleep(TICK).await;
+            self.tick(Instant::now());
+        }
+    }
+
+    /// Renews the reservations of long batches, fails the programs that have waited until their deadline, and probes the
+    /// ranges for which programs are parked.
+    pub(crate) fn tick(self: &Arc<Self>, now: Instant) {
+        self.holders.renew(&*self.service, now);
+        let mut pool = self.pool();
+        let (expired, probes) = (pool.queue.expire(now), pool.queue.take_probes());
+        if !expired.is_empty() && pool.queue.has_waiting() {
+            self.call_thread(&mut pool);
+        }
+        drop(pool);
+        self.counters
+            .failed
+            .fetch_add(expired.len() as u64, Ordering::Relaxed);
+        expired
+            .into_iter()
+            .for_each(|(job, outcome)| job.program.finish(Err(outcome)));
+        for (group, key) in probes {
+            let request = pending::probe(key.clone(), PROBE_TIMEOUT);
+            let sink = Arc::new(ProbeSink(self.clone(), group, key));
+            self.service.submit(request, Ticket { sink, number: 0 });
         }
     }
 
@@ -125,12 +182,12 @@ impl Runner {
         let mut pool = self.pool();
         pool.is_thread_coming = false;
         loop {
-            if let Some((jobs, claim)) = pool.queue.take() {
-                if pool.queue.len() > 0 {
+            if let Some((jobs, claim)) = pool.queue.take(|key| self.service.group_of(key)) {
+                if pool.queue.has_waiting() {
                     self.call_thread(&mut pool);
                 }
                 drop(pool);
-                let ended = batch::run(&*self.service, &self.marker, &self.memory, jobs);
+                let ended = batch::run(&*self.service, &self.marker, &self.memory, &self.holders, jobs);
                 let counter = if ended.has_succeeded {
                     &self.counters.completed
                 } else {
@@ -140,6 +197,9 @@ impl Runner {
                 self.counters.retries.fetch_add(ended.retries, Ordering::Relaxed);
                 pool = self.pool();
                 pool.queue.finish(&claim, ended.deferred);
+                if let Some(key) = ended.stalled_at {
+                    pool.queue.note_silent(self.service.group_of(&key), key);
+                }
                 continue;
             }
             pool.idle += 1;

@@ -22,7 +22,7 @@ use multiraft::{GroupId, NodeId, Outcome, Queried, Stamp, Ticket};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -44,6 +44,8 @@ pub struct MemoryService {
     /// The listeners of all nodes of the cluster.
     listeners: Arc<Mutex<BTreeMap<NodeId, Arc<Listener>>>>,
     interests: Interests,
+    /// The answer to `Service::has_unsettled_write` for every key.
+    pub is_unsettled: AtomicBool,
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -67,6 +69,7 @@ impl MemoryService {
             node: NodeId(1),
             listeners: Arc::default(),
             interests: Interests::default(),
+            is_unsettled: AtomicBool::new(false),
         };
         let listeners = service.listeners.clone();
         service.interests.connect(Box::new(move |to, message| {
@@ -171,6 +174,12 @@ impl MemoryService {
     pub fn refuse(&self, at: usize, outcome: Outcome) {
         let (_, ticket) = self.take_held(at);
         ticket.answer(outcome);
+    }
+
+    /// Returns the request at index `at` among those that are held back, and whether its caller still wants it.
+    pub fn peek(&self, at: usize) -> (Request, bool) {
+        let (request, ticket) = locked(&self.held).as_ref().expect("requests are held")[at].clone();
+        (request, flotilla_service::is_wanted(&ticket))
     }
 
     fn take_held(&self, at: usize) -> (Request, Ticket) {
@@ -385,6 +394,10 @@ impl Service for MemoryService {
 
     fn layout(&self) -> u64 {
         locked(&self.ranges).len() as u64
+    }
+
+    fn has_unsettled_write(&self, _key: &[u8]) -> bool {
+        self.is_unsettled.load(Ordering::Relaxed)
     }
 
     fn node(&self) -> NodeId {

@@ -50,6 +50,8 @@ pub(crate) enum PollResult {
 #[derive(Default)]
 pub(crate) struct Waiter {
     is_blocked: AtomicBool,
+    /// Whether the client has disconnected, so that an attempt that was only refused so far must not be repeated.
+    pub(crate) is_abandoned: AtomicBool,
     seen: Mutex<PollResult>,
     /// Signals that one of the keys may have changed.
     pub(crate) changed: Notify,

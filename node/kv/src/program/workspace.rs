@@ -138,10 +138,6 @@ impl<'s> Workspace<'s> {
                 changed.push((key, fetched, value.clone().and_then(Record::decode)));
             }
         }
-        let checks = cache.keys.iter().map(|(key, fetched)| Watched {
-            key: Slice(key),
-            version: version_of(fetched),
-        });
         let changes = changed
             .iter()
             .map(|(key, fetched, record)| self.change(key, fetched, record.as_ref()));
@@ -158,10 +154,30 @@ impl<'s> Workspace<'s> {
                 .sampled
                 .as_ref()
                 .map(|(least, greatest)| (position(least), position(greatest))),
-            checks: checks.collect(),
+            checks: checks(&cache),
             changes,
         };
         (!changed.is_empty()).then(|| Command::Install(install).encode())
+    }
+
+    /// Returns the encoded `Command::Install` that changes nothing, and only checks the versions of all fetched keys.
+    pub fn check(&self) -> Bytes {
+        Install::of_checks(checks(&self.rows.cache.borrow()))
+    }
+
+    /// Returns the least time to live among the deadlines that the programs have set, in milliseconds.
+    pub fn shortest_lifetime_ms(&self) -> Option<u64> {
+        let cache = self.rows.cache.borrow();
+        let new_deadline = |(row, value): (&Bytes, &Option<Bytes>)| {
+            let deadline = Record::decode(value.clone()?)?.deadline;
+            deadline.filter(|_| user_key(row).and_then(|key| cache.keys.get(key)?.deadline) != deadline)
+        };
+        let rows = self.rows.changes.range::<[u8], _>(user_rows());
+        Some(
+            rows.filter_map(new_deadline)
+                .min()?
+                .saturating_sub(self.source.time()),
+        )
     }
 
     fn change<'a>(&'a self, key: &'a [u8], fetched: &FetchedKey, record: Option<&'a Record>) -> Change<'a> {
@@ -197,6 +213,14 @@ impl<'s> Workspace<'s> {
             deadline,
         }
     }
+}
+
+fn checks<'c>(cache: &'c Cache<'_>) -> Vec<Watched<'c>> {
+    let check = |(key, fetched): (&'c Bytes, &FetchedKey)| Watched {
+        key: Slice(key),
+        version: version_of(fetched),
+    };
+    cache.keys.iter().map(check).collect()
 }
 
 fn version_of(fetched: &FetchedKey) -> Option<u64> {

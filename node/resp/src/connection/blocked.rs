@@ -7,6 +7,13 @@ use crate::waiters::{Interruption, Waiter};
 use bytes::BytesMut;
 use flotilla_access::{CommandId, User};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time in which a command may still take an element after the end of its connection's input. A client may close its side
+/// and continue to read, but one that does so during a stall has usually given up.
+const HALF_CLOSED_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// The blocking command of a connection. Dropping the value ends that command, so that it takes no element for a client
 /// that has gone.
@@ -15,6 +22,7 @@ pub(super) struct BlockedCommand {
     waiter: Arc<Waiter>,
     command: QueuedCommand,
     id: CommandId,
+    started: Instant,
     /// The user whose rights were last found to permit the command.
     checked: Option<Arc<User>>,
 }
@@ -32,14 +40,24 @@ impl BlockedCommand {
             waiter,
             command: command(),
             id,
+            started: Instant::now(),
             checked: state.login.user().cloned(),
         })
     }
 
+    /// Returns the time at which the command ends if its client has closed its side.
+    pub(super) fn half_closed_until(&self) -> Instant {
+        self.started + HALF_CLOSED_TIME_MAX
+    }
+
     /// Ends the command if the connection is closing, or if its user has lost a right that the command needs.
-    /// `has_ended` says whether the client has closed its side, which closes the connection once the command waits.
+    /// `has_ended` says whether the client has closed its side, which closes the connection once the command waits, or at
+    /// `half_closed_until`.
     pub(super) fn review(&mut self, node: &Node, state: &mut SessionState, has_ended: bool) {
-        state.closing |= has_ended && self.waiter.is_blocked();
+        if has_ended && (self.waiter.is_blocked() || self.half_closed_until() <= Instant::now()) {
+            self.waiter.is_abandoned.store(true, Ordering::Relaxed);
+            state.closing = true;
+        }
         if state.closing {
             return self.waiter.interrupt(Interruption::Closed);
         }
@@ -64,6 +82,7 @@ impl BlockedCommand {
 
 impl Drop for BlockedCommand {
     fn drop(&mut self) {
+        self.waiter.is_abandoned.store(true, Ordering::Relaxed);
         self.waiter.interrupt(Interruption::Closed);
         self.client.facts().waiter = None;
     }

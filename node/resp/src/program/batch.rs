@@ -1,19 +1,23 @@
 //! Runs the programs of one batch in order, and makes them take effect together.
 //!
-//! The first program may use all its time and all limits. A later one that is slow, exceeds a limit or meets an
-//! unavailable range is *deferred* together with those behind it, and becomes the first of the next batch. So no
-//! program fails because of another.
+//! The first program may use all its time and all limits. A later one that is slow or exceeds a limit is *deferred*
+//! together with those behind it, and becomes the first of the next batch. If a range does not answer, all programs return
+//! to the queue, which parks those that need it. So no program fails because of another.
 
-use super::job::{Environment, Job, Limit};
+use super::job::{Environment, Limit};
 use super::memory::Memory;
-use super::remote::{Fault, RemoteRows, Reservations, wait_for};
+use super::pending::Pending;
+use super::queue::Entry;
+use super::remote::{Fault, RemoteRows, Timing};
+use super::reservations::{Holders, Reservations};
 use crate::limits::{
-    BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, LATER_PROGRAM_TIME_MAX, SHARED_FETCH_TIMEOUT,
+    BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, FETCH_PATIENCE, FETCHED_KEYS_MAX,
+    LATER_PROGRAM_TIME_MAX,
 };
 use crate::once::Marker;
 use bytes::Bytes;
 use flotilla_kv::program::Workspace;
-use flotilla_kv::{Answer, Command, Query, Slice};
+use flotilla_kv::{Answer, Command, Install, Slice, Watched};
 use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{Outcome, Refusal};
 use std::collections::BTreeSet;
@@ -22,6 +26,9 @@ use std::time::{Duration, Instant};
 /// The least time that a batch gets to install its changes, even beyond its deadline. With less, its outcome would
 /// often be unknown.
 const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The time in which the first `Install` that sets a short time to live must reach its logs. Slow disks and links get more
+/// time in the following attempts.
+const INSTALL_DELAY_MAX: Duration = Duration::from_millis(150);
 
 /// The result of a batch.
 pub(super) struct BatchResult {
@@ -30,11 +37,19 @@ pub(super) struct BatchResult {
     pub(super) has_succeeded: bool,
     /// The number of attempts that another writer has ended.
     pub(super) retries: u64,
-    pub(super) deferred: Vec<Job>,
+    pub(super) deferred: Vec<Entry>,
+    /// A key in a range that has not answered.
+    pub(super) stalled_at: Option<Bytes>,
 }
 
-/// Runs `jobs`, and finishes at least the first.
-pub(super) fn run(service: &dyn Service, marker: &Marker, memory: &Memory, jobs: Vec<Job>) -> BatchResult {
+/// Runs `jobs`, and finishes at least the first unless a range does not answer.
+pub(super) fn run(
+    service: &dyn Service,
+    marker: &Marker,
+    memory: &Memory,
+    holders: &Holders,
+    jobs: Vec<Entry>,
+) -> BatchResult {
     let mut batch = Batch {
         service,
         marker,
@@ -42,21 +57,30 @@ pub(super) fn run(service: &dyn Service, marker: &Marker, memory: &Memory, jobs:
         jobs,
         deferred: Vec::new(),
         found_keys: BTreeSet::new(),
+        install_delay_max: INSTALL_DELAY_MAX,
     };
     // Reads reserve their keys only after a conflict, so that they do not wait for each other.
     let mut reservations = batch
         .jobs
         .iter()
-        .any(|job| !job.is_read)
-        .then(|| Reservations::new(service));
-    let mut retries = 0;
+        .any(|entry| !entry.job.is_read)
+        .then(|| Reservations::new(service, holders));
+    let (mut retries, mut stalled_at) = (0, None);
     let result = loop {
         let attempt = batch.attempt(reservations.as_ref());
         retries += u64::from(matches!(attempt, Err(Fault::Changed | Fault::Reserved)));
         match attempt {
             Ok(result) => break result,
-            Err(Fault::Changed) => drop(reservations.get_or_insert_with(|| Reservations::new(service))),
-            Err(Fault::Reserved) => reservations = Some(Reservations::new(service)),
+            Err(Fault::Changed) => {
+                reservations.get_or_insert_with(|| Reservations::new(service, holders));
+            }
+            Err(Fault::Reserved) => reservations = Some(Reservations::new(service, holders)),
+            Err(Fault::Stalled(key)) => {
+                batch.defer_from(0);
+                batch.deferred.iter_mut().for_each(|entry| entry.stalls += 1);
+                stalled_at = Some(key);
+                break Ok(());
+            }
             Err(Fault::Failed(Outcome::Unknown)) => break Err(Outcome::Unknown),
             Err(Fault::TimedOut) => {
                 batch.defer_from(1);
@@ -75,12 +99,13 @@ pub(super) fn run(service: &dyn Service, marker: &Marker, memory: &Memory, jobs:
     batch
         .jobs
         .into_iter()
-        .for_each(|job| job.program.finish(result.clone()));
+        .for_each(|entry| entry.job.program.finish(result.clone()));
     BatchResult {
         finished,
         has_succeeded: result.is_ok(),
         retries,
         deferred: batch.deferred,
+        stalled_at,
     }
 }
 
@@ -88,10 +113,11 @@ struct Batch<'b> {
     service: &'b dyn Service,
     marker: &'b Marker,
     memory: &'b Memory,
-    jobs: Vec<Job>,
-    deferred: Vec<Job>,
+    jobs: Vec<Entry>,
+    deferred: Vec<Entry>,
     /// The keys that the last attempt has accessed. The next one takes them at its start.
     found_keys: BTreeSet<Bytes>,
+    install_delay_max: Duration,
 }
 
 impl Batch<'_> {
@@ -99,47 +125,40 @@ impl Batch<'_> {
         self.deferred.splice(0..0, self.jobs.split_off(first));
     }
 
-    /// Returns the index of the first program that declares a key in a range that the first one does not need.
-    fn first_foreign(&self) -> Option<usize> {
-        let (first, later) = self.jobs.split_first().filter(|(_, later)| !later.is_empty())?;
-        let groups: BTreeSet<_> = first.keys.iter().map(|key| self.service.group_of(key)).collect();
-        let is_foreign = |key: &Bytes| !groups.contains(&self.service.group_of(key));
-        later
-            .iter()
-            .position(|job| job.keys.iter().any(is_foreign))
-            .map(|at| at + 1)
-    }
-
     /// Runs the programs once. Returns the result of those that remain in `jobs`.
     fn attempt(&mut self, reservations: Option<&Reservations<'_>>) -> Result<Result<(), Outcome>, Fault> {
-        let deadline = self.jobs[0].deadline;
-        if Instant::now() >= deadline {
+        let first = &self.jobs[0];
+        let timing = Timing {
+            deadline: first.job.deadline,
+            timeout: first.timeout,
+            // A slow link also looks like silence, so each further attempt waits longer.
+            patience: FETCH_PATIENCE * 4_u32.pow(first.stalls.min(4)),
+        };
+        if Instant::now() >= timing.deadline || !first.job.program.is_wanted() {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let remote = RemoteRows::new(self.service, reservations, self.memory, deadline);
-        let mut keys: Vec<Bytes> = self.jobs.iter().flat_map(|job| &job.keys).cloned().collect();
+        let remote = RemoteRows::new(self.service, reservations, self.memory, timing);
+        let mut keys: Vec<Bytes> = self
+            .jobs
+            .iter()
+            .flat_map(|entry| &entry.job.keys)
+            .cloned()
+            .collect();
         keys.extend(std::mem::take(&mut self.found_keys));
-        let foreign = self.first_foreign();
-        if foreign.is_some() {
-            remote.timeout.set(SHARED_FETCH_TIMEOUT);
-        }
         let mut workspace = Workspace::new(&remote, &keys);
-        remote.timeout.set(Duration::MAX);
-        if let Some(foreign) = foreign.filter(|_| matches!(*remote.fault.borrow(), Some(Fault::Failed(_)))) {
-            self.defer_from(foreign);
-            return Err(Fault::Reserved);
-        }
         if self.jobs.len() > 1 {
-            workspace.sample(&self.jobs[0].keys);
+            workspace.sample(&self.jobs[0].job.keys);
         }
         let limit = self.run_programs(&mut workspace, &remote);
         let ended = match (remote.fault.take(), limit) {
             (Some(fault), _) => Err(fault),
-            (None, Some(limit)) => Ok(Err(limit.outcome())),
-            (None, None) => match workspace.install() {
-                Some(install) => self.install(install, deadline).map(Ok),
-                None => confirm(&workspace, &remote).map(Ok),
+            (None, Some(limit)) => outcome_of(limit, &workspace, &remote).map(Err),
+            (None, None) => match reservations {
+                Some(reservations) => reservations
+                    .blocked(|| self.conclude(&workspace, &remote, true))
+                    .map(Ok),
+                None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
         if let Err(Fault::Reserved) = ended {
@@ -155,9 +174,9 @@ impl Batch<'_> {
         remote: &'s RemoteRows<'s>,
     ) -> Option<Limit> {
         let started = Instant::now();
-        remote.waited.take();
+        remote.begin_running();
         for at in 0..self.jobs.len() {
-            let (job, now) = (&mut self.jobs[at], Instant::now());
+            let (job, now) = (&mut self.jobs[at].job, Instant::now());
             let waited = remote.waited.get();
             let is_late = now > started + waited + BATCH_TIME_SOFT || waited > BATCH_WAIT_SOFT;
             if remote.has_failed() {
@@ -172,11 +191,15 @@ impl Batch<'_> {
                 now + LATER_PROGRAM_TIME_MAX
             };
             workspace.checkpoint();
-            match job.program.run(&mut Environment {
+            let result = job.program.run(&mut Environment {
                 workspace,
                 remote,
                 deadline,
-            }) {
+            });
+            if let Some(Fault::Stalled(key)) = &*remote.fault.borrow() {
+                self.jobs[at].stalled_at = Some(key.clone());
+            }
+            match result {
                 Ok(()) | Err(Limit::Interrupted) => {}
                 Err(limit) => {
                     workspace.roll_back();
@@ -188,23 +211,90 @@ impl Batch<'_> {
         None
     }
 
-    fn install(&self, payload: Bytes, deadline: Instant) -> Result<(), Fault> {
+    /// Installs the changes of the programs. If there are none, it checks that their keys had their versions at one moment.
+    fn conclude(
+        &mut self,
+        workspace: &Workspace<'_>,
+        remote: &RemoteRows<'_>,
+        has_reserved: bool,
+    ) -> Result<(), Fault> {
+        if let Some(at) = self.jobs.iter().position(|entry| !entry.job.program.is_wanted()) {
+            self.defer_from(at.max(1));
+            return Err(Fault::Changed);
+        }
+        if let Some(install) = workspace.install() {
+            return self.install(install, workspace.shortest_lifetime_ms());
+        }
+        let versions = workspace.versions();
+        // A write that ended as unknown must not take effect after a later one, even if that finds nothing to change.
+        let must_settle = self.jobs.iter().any(|entry| !entry.job.is_read)
+            && versions
+                .iter()
+                .any(|(key, _)| self.service.has_unsettled_write(key));
+        // One read of heads shows one moment, and each read of members has checked its key's version.
+        let is_one_moment = remote.head_reads.get() <= 1;
+        // A read that needs locks would wait for the batch's own reservations, which only an `Install` passes.
+        let needs_locks = || {
+            let group = |version: Option<&(Bytes, _)>| version.map(|(key, _)| self.service.group_of(key));
+            versions.len() > FETCHED_KEYS_MAX || group(versions.first()) != group(versions.last())
+        };
+        if must_settle || (!is_one_moment && has_reserved && needs_locks()) {
+            return self
+                .install(workspace.check(), None)
+                .map_err(|fault| match fault {
+                    Fault::Failed(Outcome::Unknown) => {
+                        Fault::Failed(Outcome::Refused(Refusal::NotLeader(None)))
+                    }
+                    fault => fault,
+                });
+        }
+        match is_one_moment || remote.has_versions(&versions) {
+            true => Ok(()),
+            false => Err(remote.fault.take().unwrap_or(Fault::Changed)),
+        }
+    }
+
+    /// Sends an encoded `Install`. `lifetime_ms` is the shortest time to live that it sets.
+    ///
+    /// The deadlines count from the programs' time, so a late `Install` would make keys expire early. It is therefore
+    /// withdrawn if it cannot reach its logs soon, or if its response is lost. The programs then run again at a later time.
+    fn install(&mut self, payload: Bytes, lifetime_ms: Option<u64>) -> Result<(), Fault> {
         let key = Command::decode(&payload)
             .ok()
             .and_then(|command| command.routing_key());
+        let key = Bytes::copy_from_slice(key.expect("a check has a key"));
+        let now = Instant::now();
+        let timeout = self.jobs[0]
+            .job
+            .deadline
+            .saturating_duration_since(now)
+            .max(INSTALL_TIMEOUT_MIN);
+        let delay_max = lifetime_ms.map(|ms| Duration::from_millis(ms / 100).max(self.install_delay_max));
+        let wanted_until = delay_max
+            .filter(|delay| *delay < timeout)
+            .map(|delay| now + delay);
+        let substitute = wanted_until.map(|_| {
+            let (key, version) = (Slice(&key), Some(u64::MAX));
+            Install::of_checks(vec![Watched { key, version }])
+        });
         let request = Request {
-            target: Target::Keys(Bytes::copy_from_slice(key.expect("a change has a key"))),
+            target: Target::Keys(key),
             kind: Kind::Write,
-            timeout: deadline
-                .saturating_duration_since(Instant::now())
-                .max(INSTALL_TIMEOUT_MIN),
+            timeout,
             payload,
         };
         let source = Source {
             command: "program",
             client: None,
         };
-        let outcome = wait_for(|ticket| self.marker.submit(source, request, ticket));
+        let submit = |ticket| self.marker.submit_with(source, request, substitute, ticket);
+        let outcome = Pending::new(wanted_until, submit).wait();
+        if outcome == Outcome::Refused(Refusal::Overloaded)
+            && wanted_until.is_some_and(|until| until <= Instant::now())
+        {
+            self.install_delay_max *= 4;
+            return Err(Fault::Changed);
+        }
         let Outcome::Answered(answer) = &outcome else {
             return Err(Fault::Failed(outcome));
         };
@@ -217,19 +307,15 @@ impl Batch<'_> {
     }
 }
 
-/// Checks that the keys which programs without changes have read had their versions at one moment.
-fn confirm(workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> Result<(), Fault> {
-    // One read of heads shows one moment, and each read of members has checked its key's version.
-    if remote.head_reads.get() <= 1 {
-        return Ok(());
+/// Returns the outcome of a program that has exceeded `limit`. Fails if it may have done so on a state that never existed.
+fn outcome_of(limit: Limit, workspace: &Workspace<'_>, remote: &RemoteRows<'_>) -> Result<Outcome, Fault> {
+    match limit {
+        Limit::Time if !remote.was_slow_at(Instant::now()) => return Ok(Limit::Overloaded.outcome()),
+        Limit::Time | Limit::Killed | Limit::Overloaded => {}
+        _ => remote.check_versions(workspace),
     }
-    let versions = workspace.versions();
-    let keys = versions.iter().map(|(key, _)| Slice(key)).collect();
-    let expected = versions
-        .iter()
-        .map(|(_, version)| version.map(|version| Bytes::copy_from_slice(&version.to_le_bytes())));
-    match remote.read(&Query::Versions { keys }) {
-        Some(Answer::Values(found)) if expected.eq(found.iter().cloned()) => Ok(()),
-        _ => Err(remote.fault.take().unwrap_or(Fault::Changed)),
+    match remote.fault.take() {
+        Some(Fault::Changed) => Err(Fault::Changed),
+        _ => Ok(limit.outcome()),
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use flotilla_kv::limits::{PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Step, Tree};
+use flotilla_service::Target;
 use multiraft::{Outcome, Refusal};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,11 @@ pub(crate) trait Program: Send {
     /// Runs the program, and keeps its reply. It may be called again, and must then start afresh. After an error, the
     /// program's changes are undone.
     fn run(&mut self, environment: &mut Environment<'_, '_>) -> Result<(), Limit>;
+
+    /// Returns `false` if the program must no longer take effect, because its client has gone.
+    fn is_wanted(&self) -> bool {
+        true
+    }
 
     /// Replies to the client. `Ok` means that the last run has taken effect.
     fn finish(self: Box<Self>, result: Result<(), Outcome>);
@@ -90,7 +96,7 @@ pub(crate) enum Limit {
 
 impl Limit {
     /// Returns the outcome that carries the error for the client.
-    pub(super) fn outcome(self) -> Outcome {
+    pub(crate) fn outcome(self) -> Outcome {
         let error = |text: String| Outcome::Answered(Answer::Tree(Tree::Error(text.into())).encode());
         let cause = match self {
             Limit::Overloaded => return Outcome::Refused(Refusal::Overloaded),
@@ -132,13 +138,29 @@ impl Environment<'_, '_> {
         self.remote.memory.charge(bytes).ok_or(Limit::Overloaded)
     }
 
+    /// Fails if the run must end, because a row could not be fetched or a key has changed. A program that computes for long
+    /// calls it from time to time.
+    pub(crate) fn poll(&self) -> Result<(), Limit> {
+        self.remote.check_if_due(self.workspace);
+        (!self.remote.has_failed())
+            .then_some(())
+            .ok_or(Limit::Interrupted)
+    }
+
+    /// Sends a read to a range. The read does not see the program's changes, and its keys are not checked.
+    pub(crate) fn read_range(&self, target: Target, payload: Bytes) -> Result<Outcome, Limit> {
+        let outcome = self.remote.request(target, payload).ok_or(Limit::Interrupted)?;
+        (Instant::now() < self.deadline)
+            .then_some(outcome)
+            .ok_or(Limit::Time)
+    }
+
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub(crate) fn run(&mut self, request: Step<'_>) -> Result<Bytes, Limit> {
         let answer = self.workspace.run(request);
         let (rows, bytes) = self.workspace.changed();
-        if self.remote.has_failed() {
-            Err(Limit::Interrupted)
-        } else if rows > PROGRAM_CHANGED_ROWS_MAX || bytes > PROGRAM_CHANGED_BYTES_MAX {
+        self.poll()?;
+        if rows > PROGRAM_CHANGED_ROWS_MAX || bytes > PROGRAM_CHANGED_BYTES_MAX {
             Err(Limit::Changes)
         } else if answer.len() > GATHERED_BYTES_MAX {
             Err(Limit::Reply)

@@ -1,30 +1,48 @@
 //! The programs that wait for a thread, and the keys and connections of the batches that run.
 //!
 //! A program never overtakes an earlier one with which it shares a key or its connection. Unrelated programs run in
-//! different batches, so a slow script or an unavailable range delays only the programs that have to do with it.
+//! different batches, so a slow script delays only the programs that have to do with it.
+//!
+//! A program that needs a range which does not answer is *parked* until a probe of that range succeeds. It holds no thread
+//! and no key meanwhile, and only the later programs of its connection wait for it.
 
 use super::job::Job;
 use crate::limits::{BATCH_PROGRAMS_MAX, PROGRAMS_EXAMINED_MAX};
-use std::collections::{HashSet, VecDeque};
+use bytes::Bytes;
+use multiraft::{GroupId, Outcome, Refusal};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The IDs of connections and the hashes of keys. A collision only puts two programs in order.
 pub(super) type Claim = HashSet<u64>;
 
-#[derive(Default)]
-pub(super) struct Queue {
-    waiting: VecDeque<(Job, Vec<u64>)>,
-    running: Claim,
+/// A program that was submitted.
+pub(super) struct Entry {
+    pub(super) job: Job,
+    /// The program's place in the order of submission.
+    number: u64,
+    /// The program's part of a claim.
+    names: Vec<u64>,
+    /// The time that the program had when it was submitted.
+    pub(super) timeout: Duration,
+    /// The number of attempts that have ended at a range that did not answer.
+    pub(super) stalls: u32,
+    /// The key in such a range that the program needed last. It may not have declared that key.
+    pub(super) stalled_at: Option<Bytes>,
 }
 
-fn with_names(job: Job) -> (Job, Vec<u64>) {
-    let names = job
-        .keys
-        .iter()
-        .map(|key| xxh3_64(key))
-        .chain([job.client])
-        .collect();
-    (job, names)
+#[derive(Default)]
+pub(super) struct Queue {
+    waiting: VecDeque<Entry>,
+    running: Claim,
+    submitted: u64,
+    /// The programs that need a silent range, and the later ones of their connections.
+    parked: Vec<Entry>,
+    /// The number of the first parked program of each connection.
+    first_parked: HashMap<u64, u64>,
+    /// The ranges that do not answer, each with one of its keys, unless a probe for that key is in flight.
+    silent: BTreeMap<GroupId, Option<Bytes>>,
 }
 
 fn overlaps(claim: &Claim, names: &[u64]) -> bool {
@@ -32,9 +50,13 @@ fn overlaps(claim: &Claim, names: &[u64]) -> bool {
 }
 
 impl Queue {
-    /// Returns the number of waiting programs.
+    /// Returns the number of programs that wait for a thread or for a range.
     pub(super) fn len(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.parked.len()
+    }
+
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     #[cfg(test)]
@@ -44,43 +66,124 @@ impl Queue {
 
     /// Adds a program. Returns `false` if it must wait for a running batch.
     pub(super) fn push(&mut self, job: Job) -> bool {
-        let (job, names) = with_names(job);
+        let names: Vec<u64> = job
+            .keys
+            .iter()
+            .map(|key| xxh3_64(key))
+            .chain([job.client])
+            .collect();
         let is_free = !overlaps(&self.running, &names);
-        self.waiting.push_back((job, names));
+        self.submitted += 1;
+        self.waiting.push_back(Entry {
+            number: self.submitted,
+            names,
+            timeout: job.deadline.saturating_duration_since(Instant::now()),
+            stalls: 0,
+            stalled_at: None,
+            job,
+        });
         is_free
     }
 
     /// Removes the first program that may run, together with the later ones that would have to wait for it.
-    pub(super) fn take(&mut self) -> Option<(Vec<Job>, Claim)> {
+    pub(super) fn take(&mut self, group_of: impl Fn(&[u8]) -> GroupId) -> Option<(Vec<Entry>, Claim)> {
         let (mut jobs, mut claim) = (Vec::new(), Claim::new());
         let (mut passed, mut passed_claim) = (Vec::new(), Claim::new());
         while jobs.len() < BATCH_PROGRAMS_MAX && (jobs.is_empty() || passed.len() < PROGRAMS_EXAMINED_MAX) {
-            let Some((job, names)) = self.waiting.pop_front() else {
+            let Some(entry) = self.waiting.pop_front() else {
                 break;
             };
-            let must_wait = overlaps(&self.running, &names) || overlaps(&passed_claim, &names);
-            if !must_wait && (jobs.is_empty() || overlaps(&claim, &names)) {
-                claim.extend(names);
-                jobs.push(job);
+            let must_wait = overlaps(&self.running, &entry.names) || overlaps(&passed_claim, &entry.names);
+            if self.must_park(&entry, &group_of) {
+                let first = self.first_parked.entry(entry.job.client).or_insert(entry.number);
+                *first = entry.number.min(*first);
+                self.parked.push(entry);
+            } else if !must_wait && (jobs.is_empty() || overlaps(&claim, &entry.names)) {
+                claim.extend(&entry.names);
+                jobs.push(entry);
             } else {
-                passed_claim.extend(&names);
-                passed.push((job, names));
+                passed_claim.extend(&entry.names);
+                passed.push(entry);
             }
         }
-        passed
-            .into_iter()
-            .rev()
-            .for_each(|entry| self.waiting.push_front(entry));
+        self.put_back(passed);
         self.running.extend(&claim);
         (!jobs.is_empty()).then_some((jobs, claim))
     }
 
-    /// Ends the batch that has `claim`. Its `deferred` programs go before all others.
-    pub(super) fn finish(&mut self, claim: &Claim, deferred: Vec<Job>) {
-        self.running.retain(|name| !claim.contains(name));
-        deferred
+    fn must_park(&self, entry: &Entry, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
+        let mut keys = entry.job.keys.iter().chain(&entry.stalled_at);
+        !self.silent.is_empty()
+            && (self
+                .first_parked
+                .get(&entry.job.client)
+                .is_some_and(|first| *first < entry.number)
+                || keys.any(|key| self.silent.contains_key(&group_of(key))))
+    }
+
+    fn put_back(&mut self, entries: Vec<Entry>) {
+        entries
             .into_iter()
             .rev()
-            .for_each(|job| self.waiting.push_front(with_names(job)));
+            .for_each(|entry| self.waiting.push_front(entry));
+    }
+
+    /// Ends the batch that has `claim`. Its `deferred` programs go before all others.
+    pub(super) fn finish(&mut self, claim: &Claim, deferred: Vec<Entry>) {
+        self.running.retain(|name| !claim.contains(name));
+        self.put_back(deferred);
+    }
+
+    /// Notes that `group`, which holds `key`, does not answer.
+    pub(super) fn note_silent(&mut self, group: GroupId, key: Bytes) {
+        self.silent.insert(group, Some(key));
+    }
+
+    /// Returns the silent ranges that need a probe, each with a key. The caller must report the result to `on_probe`.
+    pub(super) fn take_probes(&mut self) -> Vec<(GroupId, Bytes)> {
+        let silent = self.silent.iter_mut();
+        silent
+            .filter_map(|(group, key)| Some((*group, key.take()?)))
+            .collect()
+    }
+
+    /// Handles the result of a probe. A range for which no program waits is not probed again.
+    pub(super) fn on_probe(&mut self, group: GroupId, key: Bytes, is_answered: bool) {
+        if is_answered || self.parked.is_empty() {
+            self.silent.remove(&group);
+            self.unpark();
+        } else {
+            self.note_silent(group, key);
+        }
+    }
+
+    /// Makes all parked programs wait again in their old order. `take` parks those that still need a silent range.
+    fn unpark(&mut self) {
+        self.first_parked.clear();
+        if !self.parked.is_empty() {
+            self.waiting.extend(self.parked.drain(..));
+            self.waiting.make_contiguous().sort_by_key(|entry| entry.number);
+        }
+    }
+
+    /// Removes the programs whose deadline has passed, and returns each with its outcome.
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<(Job, Outcome)> {
+        let is_due = |entry: &Entry| entry.job.deadline <= now;
+        let parked = self.parked.extract_if(.., |entry| is_due(entry));
+        let mut expired: Vec<_> = parked
+            .map(|entry| (entry.job, Outcome::Refused(Refusal::NotLeader(None))))
+            .collect();
+        if !expired.is_empty() {
+            self.unpark();
+        }
+        if self.waiting.iter().any(is_due) {
+            let (due, left): (VecDeque<_>, _) = self.waiting.drain(..).partition(is_due);
+            self.waiting = left;
+            expired.extend(
+                due.into_iter()
+                    .map(|entry| (entry.job, Outcome::Refused(Refusal::Overloaded))),
+            );
+        }
+        expired
     }
 }

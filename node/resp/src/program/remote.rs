@@ -2,74 +2,36 @@
 //!
 //! **No deadlock.** A batch waits for reservations only while it takes its first keys, which it does in key order. If
 //! another batch holds a key that it finds later, it releases everything and starts again with that key included.
+//!
+//! **Unavailable ranges.** If a request takes long, a probe shows whether its range answers at all. If not, the attempt ends,
+//! and the batch gives up its thread and its keys (`queue.rs`).
 
 use super::memory::{Charge, Memory};
+use super::pending::{Pending, probe};
+use super::reservations::Reservations;
 use crate::limits::{FETCHED_KEYS_MAX, PROGRAM_FETCHED_BYTES_MAX};
-use crate::once::{now_ms, random};
+use crate::once::now_ms;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
-use flotilla_kv::program::{FetchedHead, Source};
+use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, Query, Slice};
-use flotilla_service::{Kind, Request, Service, Target, discarding_ticket, oneshot_ticket};
-use multiraft::{GroupId, Outcome, Refusal, Ticket};
+use flotilla_service::{Kind, Request, Service, Target};
+use multiraft::{Outcome, Refusal};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// The difference between two clocks, in addition to the duration of the read, up to which they count as equal.
 const SKEW_IGNORED: Duration = Duration::from_millis(50);
-/// The timeout for releasing a reservation, which otherwise expires by itself.
-const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A request that fails with less time than this does not show that its range is unavailable.
 const TELLING_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The running time after which a program first checks whether its keys have changed.
+const FIRST_CHECK_AFTER: Duration = Duration::from_millis(30);
 /// The memory that a fetched row uses in addition to its key and its value, in bytes.
 const ROW_BYTES: usize = 128;
-
-/// Calls `submit` with a ticket, and blocks the thread until the ticket is answered.
-pub(crate) fn wait_for(submit: impl FnOnce(Ticket)) -> Outcome {
-    let (ticket, outcome) = oneshot_ticket();
-    submit(ticket);
-    outcome.blocking_recv().unwrap_or(Outcome::Unknown)
-}
-
-/// The reservations of one batch. Dropping them releases them.
-pub(super) struct Reservations<'s> {
-    service: &'s dyn Service,
-    holder: u64,
-    /// One reserved key of each group.
-    groups: RefCell<BTreeMap<GroupId, Bytes>>,
-}
-
-impl<'s> Reservations<'s> {
-    pub(super) fn new(service: &'s dyn Service) -> Self {
-        Reservations {
-            service,
-            holder: random(),
-            groups: RefCell::default(),
-        }
-    }
-}
-
-impl Drop for Reservations<'_> {
-    fn drop(&mut self) {
-        for key in self.groups.take().into_values() {
-            let release = Request {
-                payload: Query::Release {
-                    key: Slice(&key),
-                    holder: self.holder,
-                }
-                .encode(),
-                target: Target::Key(key),
-                kind: Kind::Read,
-                timeout: RELEASE_TIMEOUT,
-            };
-            self.service.submit(release, discarding_ticket());
-        }
-    }
-}
 
 /// The reason why an attempt cannot continue.
 pub(super) enum Fault {
@@ -81,17 +43,45 @@ pub(super) enum Fault {
     TooMuch,
     /// The attempt has used up its time while its ranges were answering.
     TimedOut,
+    /// The range of this key does not answer.
+    Stalled(Bytes),
     /// A request has failed with this outcome.
     Failed(Outcome),
+}
+
+/// The time limits of an attempt.
+#[derive(Clone, Copy)]
+pub(super) struct Timing {
+    pub(super) deadline: Instant,
+    /// The time that the first program had when it was submitted.
+    pub(super) timeout: Duration,
+    /// The time for which a request waits before its range is probed.
+    pub(super) patience: Duration,
+}
+
+/// The first reading of a range's clock in an attempt.
+#[derive(Clone, Copy)]
+struct FirstClock {
+    time: u64,
+    received: Instant,
+    /// The duration of the read.
+    uncertainty: Duration,
 }
 
 /// The source of one attempt's rows.
 pub(super) struct RemoteRows<'s> {
     service: &'s dyn Service,
     reservations: Option<&'s Reservations<'s>>,
-    deadline: Instant,
-    /// The attempt's time, which is that of the first range that it reads, and the moment at which it was read.
-    time: OnceCell<(u64, Instant)>,
+    timing: Timing,
+    first_clock: OnceCell<FirstClock>,
+    /// The time of the latest read of heads, by the clock of the first range.
+    latest_time: Cell<Option<u64>>,
+    /// The programs' time, which is fixed when their first keys have all arrived.
+    time: OnceCell<u64>,
+    /// The moment at which the programs began to run.
+    running_since: OnceCell<Instant>,
+    /// The value of `head_reads` at the last check of the versions, and the running time before the next one.
+    checked: Cell<(usize, Duration)>,
     pub(super) fault: RefCell<Option<Fault>>,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
@@ -99,8 +89,6 @@ pub(super) struct RemoteRows<'s> {
     pub(super) head_reads: Cell<usize>,
     /// The time spent waiting for responses.
     pub(super) waited: Cell<Duration>,
-    /// The time after which one request fails, if that is before the deadline.
-    pub(super) timeout: Cell<Duration>,
     bytes: Cell<usize>,
     pub(super) memory: &'s Memory,
     /// The charge for `bytes`.
@@ -112,18 +100,21 @@ impl<'s> RemoteRows<'s> {
         service: &'s dyn Service,
         reservations: Option<&'s Reservations<'s>>,
         memory: &'s Memory,
-        deadline: Instant,
+        timing: Timing,
     ) -> Self {
         RemoteRows {
             service,
             reservations,
-            deadline,
+            timing,
+            first_clock: OnceCell::new(),
+            latest_time: Cell::new(None),
             time: OnceCell::new(),
+            running_since: OnceCell::new(),
+            checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
             keys: RefCell::default(),
             head_reads: Cell::new(0),
             waited: Cell::default(),
-            timeout: Cell::new(Duration::MAX),
             bytes: Cell::new(0),
             memory,
             charge: Cell::default(),
@@ -139,28 +130,37 @@ impl<'s> RemoteRows<'s> {
         None
     }
 
+    /// Notes that the declared keys have arrived, and that the programs begin to run.
+    pub(super) fn begin_running(&self) {
+        self.running_since.get_or_init(Instant::now);
+        self.waited.take();
+    }
+
+    /// Returns `true` if the programs themselves had used most of their time at `moment`. Otherwise they have mostly waited
+    /// for others, and may succeed when they are sent again.
+    pub(super) fn was_slow_at(&self, moment: Instant) -> bool {
+        self.running_since
+            .get()
+            .is_some_and(|since| moment - *since >= self.timing.timeout / 2)
+    }
+
     /// Sends a query that names its keys, and returns its answer unless the request or an earlier one has failed.
     pub(super) fn read(&self, query: &Query<'_>) -> Option<Answer> {
-        let timeout = self
-            .deadline
-            .saturating_duration_since(Instant::now())
-            .min(self.timeout.get());
-        let is_late =
-            timeout < TELLING_TIMEOUT_MIN && self.bytes.get() > 0 && self.timeout.get() == Duration::MAX;
-        if is_late && timeout.is_zero() {
-            return self.fail(Fault::TimedOut);
-        } else if self.has_failed() || timeout.is_zero() {
-            return self.fail(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
-        }
-        let request = Request {
-            target: Target::Keys(Bytes::copy_from_slice(query.routing_key()?)),
-            kind: Kind::Read,
-            payload: query.encode(),
-            timeout,
-        };
+        let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
+        let send = || self.request(target, query.encode());
+        let is_in_order = matches!(
+            query,
+            Query::Heads {
+                reservation: Some(Reservation { waits: true, .. }),
+                ..
+            }
+        );
         let sent = Instant::now();
-        let outcome = wait_for(|ticket| self.service.submit(request, ticket));
-        self.waited.set(self.waited.get() + sent.elapsed());
+        let outcome = match self.reservations {
+            Some(reservations) if !is_in_order => reservations.blocked(send),
+            _ => send(),
+        }?;
+        let is_late = self.timing.deadline < sent + TELLING_TIMEOUT_MIN && self.was_slow_at(sent);
         match &outcome {
             Outcome::Answered(bytes) => match Answer::decode(bytes.clone()) {
                 Some(Answer::Failed(_)) | None => self.fail(Fault::Failed(outcome)),
@@ -169,6 +169,97 @@ impl<'s> RemoteRows<'s> {
             _ if is_late => self.fail(Fault::TimedOut),
             Outcome::Refused(_) => self.fail(Fault::Failed(outcome)),
             Outcome::Unknown => self.fail(Fault::Failed(Outcome::Refused(Refusal::NotLeader(None)))),
+        }
+    }
+
+    /// Sends a read, and returns its outcome unless its range does not answer or an earlier request has failed.
+    pub(super) fn request(&self, target: Target, payload: Bytes) -> Option<Outcome> {
+        let Timing {
+            deadline, patience, ..
+        } = self.timing;
+        let sent = Instant::now();
+        if self.has_failed() {
+            return None;
+        } else if sent >= deadline {
+            return Some(Outcome::Refused(Refusal::Overloaded));
+        }
+        let request = Request {
+            target: target.clone(),
+            kind: Kind::Read,
+            payload,
+            timeout: deadline - sent,
+        };
+        let pending = Pending::new(None, |ticket| self.service.submit(request, ticket));
+        let mut outcome = pending.wait_for(patience);
+        while outcome.is_none() {
+            let key = self.key_of(&target);
+            let probe = probe(key.clone(), patience / 2);
+            let is_alive = matches!(
+                Pending::new(None, |ticket| self.service.submit(probe, ticket)).wait(),
+                Outcome::Answered(_)
+            );
+            outcome = pending.wait_for(if is_alive { patience } else { Duration::ZERO });
+            if outcome.is_none() && !is_alive {
+                return self.fail(Fault::Stalled(key));
+            }
+        }
+        self.waited.set(self.waited.get() + sent.elapsed());
+        outcome
+    }
+
+    /// Returns a key in the range of `target`.
+    fn key_of(&self, target: &Target) -> Bytes {
+        match target {
+            Target::Key(key) | Target::Keys(key) => key.clone(),
+            Target::Group(group) => {
+                let range = self
+                    .service
+                    .ranges()
+                    .into_iter()
+                    .find(|range| range.group == *group);
+                range.map(|range| range.start).unwrap_or_default()
+            }
+        }
+    }
+
+    /// Checks the versions of the fetched keys from time to time while the programs run.
+    ///
+    /// Keys that were fetched at different times can form a state that never existed, on which a script may loop. And a
+    /// reservation can be granted just behind a write that its read does not show yet.
+    pub(super) fn check_if_due(&self, workspace: &Workspace<'_>) {
+        let (reads, due) = self.checked.get();
+        let running = self.running_since.get().map_or(Duration::ZERO, Instant::elapsed);
+        if running >= due && reads < self.head_reads.get() {
+            self.checked.set((reads, 2 * running));
+            self.check_versions(workspace);
+        }
+    }
+
+    /// Ends the attempt if a fetched key has changed. The ranges are read one after the other, so success proves nothing.
+    pub(super) fn check_versions(&self, workspace: &Workspace<'_>) {
+        let ((checked, due), reads) = (self.checked.get(), self.head_reads.get());
+        if checked == reads || (reads == 1 && self.reservations.is_none()) {
+            return;
+        }
+        self.checked.set((reads, due));
+        let versions = workspace.versions();
+        let by_range = versions
+            .chunk_by(|(one, _), (next, _)| self.service.group_of(one) == self.service.group_of(next));
+        for versions in by_range.flat_map(|versions| versions.chunks(FETCHED_KEYS_MAX)) {
+            if !self.has_versions(versions) {
+                return;
+            }
+        }
+    }
+
+    /// Returns `true` if the keys have these versions at one moment, and ends the attempt otherwise.
+    pub(super) fn has_versions(&self, versions: &[(Bytes, Option<u64>)]) -> bool {
+        let keys = versions.iter().map(|(key, _)| Slice(key)).collect();
+        let encode = |version: u64| Bytes::copy_from_slice(&version.to_le_bytes());
+        let expected = versions.iter().map(|(_, version)| version.map(encode));
+        match self.read(&Query::Versions { keys }) {
+            Some(Answer::Values(found)) if expected.eq(found.iter().cloned()) => true,
+            _ => self.fail::<()>(Fault::Changed).is_some(),
         }
     }
 
@@ -193,7 +284,7 @@ impl<'s> RemoteRows<'s> {
             .take(FETCHED_KEYS_MAX)
             .take_while(|key| self.service.group_of(key) == group);
         let reservation = self.reservations.map(|reservations| {
-            reservations.groups.borrow_mut().insert(group, keys[0].clone());
+            reservations.add(group, keys[0].clone());
             Reservation {
                 holder: reservations.holder,
                 waits,
@@ -219,24 +310,37 @@ impl<'s> RemoteRows<'s> {
         Some(rows.into_iter().map(head).collect())
     }
 
+    /// Returns the first clock that the attempt has read, which is `time` from a read `sent` at that moment unless there
+    /// was an earlier one.
+    fn first_clock(&self, time: u64, sent: Instant) -> FirstClock {
+        *self.first_clock.get_or_init(|| FirstClock {
+            time,
+            received: Instant::now(),
+            uncertainty: sent.elapsed(),
+        })
+    }
+
     /// Returns by how much a range that showed `time` is ahead of the attempt's clock, or 0 if they may agree.
     fn skew_ms(&self, time: u64, sent: Instant) -> i64 {
-        let (first, at) = *self.time.get_or_init(|| (time, Instant::now()));
+        let first = self.first_clock(time, sent);
         let skew = time
-            .wrapping_sub(first + at.elapsed().as_millis() as u64)
+            .wrapping_sub(first.time + first.received.elapsed().as_millis() as u64)
             .cast_signed();
-        match u128::from(skew.unsigned_abs()) > (sent.elapsed() + SKEW_IGNORED).as_millis() {
-            true => skew,
-            false => 0,
-        }
+        let noise = sent.elapsed().max(first.uncertainty) + SKEW_IGNORED;
+        let skew = if u128::from(skew.unsigned_abs()) > noise.as_millis() {
+            skew
+        } else {
+            0
+        };
+        let latest = time.saturating_add_signed(skew.saturating_neg());
+        self.latest_time.set(self.latest_time.get().max(Some(latest)));
+        skew
     }
 }
 
 impl Source for RemoteRows<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
-        let waits = self
-            .reservations
-            .is_some_and(|reservations| reservations.groups.borrow().is_empty());
+        let waits = self.reservations.is_some_and(Reservations::is_empty);
         self.keys.borrow_mut().extend(keys.iter().cloned());
         let mut heads = Vec::with_capacity(keys.len());
         while heads.len() < keys.len() {
@@ -255,6 +359,10 @@ impl Source for RemoteRows<'_> {
     }
 
     fn time(&self) -> u64 {
-        self.time.get_or_init(|| (now_ms(), Instant::now())).0
+        *self.time.get_or_init(|| {
+            self.latest_time
+                .get()
+                .unwrap_or_else(|| self.first_clock(now_ms(), Instant::now()).time)
+        })
     }
 }

@@ -141,6 +141,32 @@ async fn a_client_that_disconnects_or_is_unblocked_takes_nothing() {
 }
 
 #[tokio::test]
+async fn a_client_that_disconnects_during_a_stall_takes_nothing() {
+    for stalled in [Kind::Read, Kind::Write] {
+        let (_node, [mut closed, mut other]) = clients();
+        other.expect(&[("RPUSH q a", ":1")]);
+        other.service.hold();
+        closed.block("BLPOP q 0").await;
+        if stalled == Kind::Write {
+            other.service.release(0);
+            settle().await;
+        }
+        assert!(other.service.held()[0].1 == stalled && other.service.peek(0).1);
+        closed.session.end();
+        // pace: The connection's own timer advances the session at this time.
+        tokio::time::sleep_until(closed.session.delayed_until().unwrap()).await;
+        closed.turn();
+        if stalled == Kind::Write {
+            assert!(!other.service.peek(0).1, "the attempt is withdrawn");
+            other.service.refuse(0, Outcome::Unknown);
+        }
+        assert!(!other.release_all().await.contains(&Kind::Write));
+        closed.turn();
+        assert!(closed.session.is_finished());
+    }
+}
+
+#[tokio::test]
 async fn a_waiter_that_loses_its_right_gets_an_error() {
     let (_node, [mut waiter, mut admin]) = clients();
     admin.expect(&[("ACL SETUSER u on >p +@all ~q", "+OK")]);

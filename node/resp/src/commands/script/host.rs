@@ -9,7 +9,7 @@ use crate::dispatch::step_of;
 use crate::fanout::gather::Gather;
 use crate::fanout::part::{NextAction, Part};
 use crate::node::Node;
-use crate::program::{Environment, Limit, wait_for};
+use crate::program::{Environment, Limit};
 use crate::protocol::reply::{Protocol, Refused};
 use crate::protocol::shape::write_outcome;
 use crate::protocol::spec::Spec;
@@ -18,9 +18,7 @@ use crate::routine::Publications;
 use bytes::BytesMut;
 use flotilla_access::CommandId;
 use flotilla_script::{Host, Interrupted, Value};
-use flotilla_service::Request;
 use multiraft::Outcome;
-use std::time::Instant;
 
 /// The function that finds a command by its name.
 pub(crate) type Lookup = fn(&[u8]) -> Option<(&'static Handler, CommandId)>;
@@ -93,7 +91,7 @@ impl ScriptHost<'_, '_, '_> {
             Ok(Some(Work::Many(parts, mut gather))) => {
                 match &parts[..] {
                     [part] if spec.has_keys() => drop(gather.take(0, run(part)?, &*node.service)),
-                    _ => read_ranges(node, parts, &mut gather, self.environment.deadline)?,
+                    _ => read_ranges(node, parts, &mut gather, self.environment)?,
                 }
                 gather.write(&mut call.reply(), spec);
             }
@@ -113,20 +111,16 @@ impl ScriptHost<'_, '_, '_> {
 }
 
 /// Sends the requests of a command such as KEYS to the ranges. It does not see the script's own changes.
-fn read_ranges(node: &Node, parts: Vec<Part>, gather: &mut Gather, deadline: Instant) -> Result<(), Limit> {
+fn read_ranges(
+    node: &Node,
+    parts: Vec<Part>,
+    gather: &mut Gather,
+    environment: &Environment<'_, '_>,
+) -> Result<(), Limit> {
     for (at, part) in parts.into_iter().enumerate() {
         let mut next = NextAction::More(part);
         while let NextAction::More(part) = next {
-            let request = Request {
-                target: part.target,
-                kind: part.kind,
-                payload: part.payload,
-                timeout: deadline.saturating_duration_since(Instant::now()),
-            };
-            let outcome = wait_for(|ticket| node.service.submit(request, ticket));
-            if Instant::now() >= deadline {
-                return Err(Limit::Time);
-            }
+            let outcome = environment.read_range(part.target, part.payload)?;
             next = gather.take(at, outcome, &*node.service);
         }
     }
@@ -150,6 +144,11 @@ impl Host for ScriptHost<'_, '_, '_> {
             None => Ok(read_value(&mut &out[..]).unwrap_or_else(|| Value::Error(NOT_ALLOWED.into()))),
             Some(_) => Err(Interrupted),
         }
+    }
+
+    fn poll(&mut self) -> Result<(), Interrupted> {
+        self.limit = self.environment.poll().err();
+        self.limit.map_or(Ok(()), |_| Err(Interrupted))
     }
 
     fn may_call(&mut self, arguments: &[&[u8]]) -> Result<bool, Vec<u8>> {

@@ -1,0 +1,80 @@
+//! A request that a program has sent, and for whose outcome its thread waits.
+
+use bytes::Bytes;
+use flotilla_service::{Kind, Request, Target};
+use multiraft::{AnswerSink, Outcome, Term, Ticket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A request in flight. Dropping the value withdraws the request, so that the service does not retry it.
+pub(super) struct Pending(Arc<Slot>);
+
+#[derive(Default)]
+struct Slot {
+    outcome: Mutex<Option<Outcome>>,
+    answered: Condvar,
+    is_dropped: AtomicBool,
+    wanted_until: Option<Instant>,
+}
+
+impl AnswerSink for Slot {
+    fn answer(&self, _number: u64, outcome: Outcome) {
+        *self.outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(outcome);
+        self.answered.notify_one();
+    }
+
+    fn may_propose(&self, _number: u64, _term: Term) -> bool {
+        !self.is_dropped.load(Ordering::Relaxed)
+            && self.wanted_until.is_none_or(|until| Instant::now() < until)
+    }
+}
+
+impl Pending {
+    /// Calls `submit` with a ticket, whose request is withdrawn at `wanted_until`.
+    pub(super) fn new(wanted_until: Option<Instant>, submit: impl FnOnce(Ticket)) -> Pending {
+        let slot = Arc::new(Slot {
+            wanted_until,
+            ..Slot::default()
+        });
+        let sink = slot.clone();
+        submit(Ticket { sink, number: 0 });
+        Pending(slot)
+    }
+
+    /// Blocks the thread for at most `timeout`, and returns the outcome if it has arrived.
+    pub(super) fn wait_for(&self, timeout: Duration) -> Option<Outcome> {
+        let outcome = self.0.outcome.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = (self.0.answered).wait_timeout_while(outcome, timeout, |outcome| outcome.is_none());
+        waited.unwrap_or_else(PoisonError::into_inner).0.take()
+    }
+
+    /// Blocks the thread until the outcome arrives.
+    pub(super) fn wait(self) -> Outcome {
+        loop {
+            if let Some(outcome) = self.wait_for(Duration::from_secs(1)) {
+                return outcome;
+            }
+            // A service that stops can drop a ticket without an answer.
+            if Arc::strong_count(&self.0) == 1 {
+                return self.wait_for(Duration::ZERO).unwrap_or(Outcome::Unknown);
+            }
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.0.is_dropped.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Returns an empty read, which the leader of the range of `key` answers without waiting for any lock.
+pub(super) fn probe(key: Bytes, timeout: Duration) -> Request {
+    Request {
+        target: Target::Key(key),
+        kind: Kind::Read,
+        payload: Bytes::new(),
+        timeout,
+    }
+}
