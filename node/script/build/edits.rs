@@ -23,6 +23,8 @@ pub(crate) const EDITS: &[Edit] = &[
     edit("lvm.c", "--L->hookcount == 0", "++steps >= (size_t)L->basehookcount"),
     edit("lvm.c", " && L->hookcount == 0", ""),
     edit("lvm.c", "luaD_callhook(L, LUA_HOOKCOUNT, -1);", "call_hook(L);"),
+    // The hook can run the collector, which must not shrink the stack below the end of the running function's frame.
+    edit("ldo.c", "L->ci->top = L->top + LUA_MINSTACK;", "if (L->ci->top < L->top + LUA_MINSTACK) @"),
 
     // Count the work whose amount depends on the data.
     edit("lmem.c", "g->totalbytes = (", "steps += nsize / STEP_BYTES; @"),

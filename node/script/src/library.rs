@@ -21,9 +21,9 @@ use crate::errors;
 pub(crate) fn create(lua: &Lua, context: &Rc<Context>) -> Result<Table> {
     let native = Library::new(lua, context)?;
     native.add("caught", |call| {
+        let error = errors::caught(call.lua, call.context, call.value(1).clone())?;
         // To name a variable in an error, Lua inspects the whole function and counts no steps.
-        call.context.check()?;
-        errors::caught(call.lua, call.context, call.value(1).clone())
+        call.context.check().map(|()| error)
     })?;
     native.add("uncaught", |call| {
         let (text, line) = errors::uncaught(call.lua, call.context, call.value(1).clone())?;
