@@ -173,7 +173,8 @@ impl Session {
             true => CommandMemory::Exhausted,
             false => CommandMemory::Available,
         };
-        if self.memory == CommandMemory::Exhausted && (self.turn.is_some() || self.needs_turn()) {
+        let continues_transaction = self.turn.is_some() && self.transaction_bytes() >= CONNECTION_BYTES_MIN;
+        if self.memory == CommandMemory::Exhausted && (continues_transaction || self.needs_turn()) {
             self.take_turn();
         } else if self.turn.take().is_some() {
             // Buffered commands may have been waiting for the turn.
