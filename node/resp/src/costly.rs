@@ -1,7 +1,7 @@
 //! Runs a request as a program if it would hold the worker of its range for too long (`flotilla_kv::cost`).
 //!
-//! A program has limits that a single log entry lacks. A request that exceeds them is sent to its range after all, so
-//! no request is rejected for its cost.
+//! A program has limits that a single log entry lacks. A request that exceeds them is sent to its range after all if
+//! it has time left.
 
 use crate::dispatch::{self, Origin, step_of};
 use crate::limits::JOINED_BYTES_MAX;
@@ -67,6 +67,7 @@ impl Program for CostlyProgram {
         let too_large = [
             Limit::Changes.outcome(),
             Limit::Fetched.outcome(),
+            Limit::Overloaded.outcome(),
             Outcome::Refused(Refusal::TooLarge),
         ];
         let timeout = self.deadline.saturating_duration_since(Instant::now());
