@@ -227,10 +227,8 @@ impl Batch<'_> {
         }
         let versions = workspace.versions();
         // A write that ended as unknown must not take effect after a later one, even if that finds nothing to change.
-        let must_settle = self.jobs.iter().any(|entry| !entry.job.is_read)
-            && versions
-                .iter()
-                .any(|(key, _)| self.service.has_unsettled_write(key));
+        let must_settle =
+            self.jobs.iter().any(|entry| !entry.job.is_read) && remote.has_unsettled_write.get();
         // One read of heads shows one moment, and each read of members has checked its key's version.
         let is_one_moment = remote.head_reads.get() <= 1;
         // A read that needs locks would wait for the batch's own reservations, which only an `Install` passes.

@@ -14,6 +14,10 @@ use flotilla_service::Target;
 use multiraft::{Outcome, Refusal};
 use std::time::{Duration, Instant};
 
+/// The time after which a program releases its reservations while it waits for a command such as KEYS. That command may be
+/// waiting for a transaction that waits for the program.
+const RANGE_READ_YIELDS_AFTER: Duration = Duration::from_millis(50);
+
 /// The work of one command that runs as a program.
 pub(crate) trait Program: Send {
     /// Runs the program, and keeps its reply. It may be called again, and must then start afresh. After an error, the
@@ -149,7 +153,10 @@ impl Environment<'_, '_> {
 
     /// Sends a read to a range. The read does not see the program's changes, and its keys are not checked.
     pub(crate) fn read_range(&self, target: Target, payload: Bytes) -> Result<Outcome, Limit> {
-        let outcome = self.remote.request(target, payload).ok_or(Limit::Interrupted)?;
+        let outcome = self
+            .remote
+            .request(target, payload, RANGE_READ_YIELDS_AFTER)
+            .ok_or(Limit::Interrupted)?;
         (Instant::now() < self.deadline)
             .then_some(outcome)
             .ok_or(Limit::Time)

@@ -85,6 +85,8 @@ pub(super) struct RemoteRows<'s> {
     pub(super) fault: RefCell<Option<Fault>>,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
+    /// Whether a key was fetched while its range had an unsettled write (`Service::has_unsettled_write`).
+    pub(super) has_unsettled_write: Cell<bool>,
     /// The number of requests for heads.
     pub(super) head_reads: Cell<usize>,
     /// The time spent waiting for responses.
@@ -113,6 +115,7 @@ impl<'s> RemoteRows<'s> {
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
             keys: RefCell::default(),
+            has_unsettled_write: Cell::new(false),
             head_reads: Cell::new(0),
             waited: Cell::default(),
             bytes: Cell::new(0),
@@ -147,19 +150,8 @@ impl<'s> RemoteRows<'s> {
     /// Sends a query that names its keys, and returns its answer unless the request or an earlier one has failed.
     pub(super) fn read(&self, query: &Query<'_>) -> Option<Answer> {
         let target = Target::Keys(Bytes::copy_from_slice(query.routing_key()?));
-        let send = || self.request(target, query.encode());
-        let is_in_order = matches!(
-            query,
-            Query::Heads {
-                reservation: Some(Reservation { waits: true, .. }),
-                ..
-            }
-        );
         let sent = Instant::now();
-        let outcome = match self.reservations {
-            Some(reservations) if !is_in_order => reservations.blocked(send),
-            _ => send(),
-        }?;
+        let outcome = self.request(target, query.encode(), Duration::MAX)?;
         let is_late = self.timing.deadline < sent + TELLING_TIMEOUT_MIN && self.was_slow_at(sent);
         match &outcome {
             Outcome::Answered(bytes) => match Answer::decode(bytes.clone()) {
@@ -173,7 +165,15 @@ impl<'s> RemoteRows<'s> {
     }
 
     /// Sends a read, and returns its outcome unless its range does not answer or an earlier request has failed.
-    pub(super) fn request(&self, target: Target, payload: Bytes) -> Option<Outcome> {
+    /// The batch releases its reservations if the read takes longer than `yields_after`.
+    pub(super) fn request(&self, target: Target, payload: Bytes, yields_after: Duration) -> Option<Outcome> {
+        match self.reservations {
+            Some(reservations) => reservations.blocked(|| self.wait_for_read(target, payload, yields_after)),
+            None => self.wait_for_read(target, payload, yields_after),
+        }
+    }
+
+    fn wait_for_read(&self, target: Target, payload: Bytes, yields_after: Duration) -> Option<Outcome> {
         let Timing {
             deadline, patience, ..
         } = self.timing;
@@ -190,7 +190,11 @@ impl<'s> RemoteRows<'s> {
             timeout: deadline - sent,
         };
         let pending = Pending::new(None, |ticket| self.service.submit(request, ticket));
-        let mut outcome = pending.wait_for(patience);
+        let mut outcome = pending.wait_for(patience.min(yields_after));
+        if outcome.is_none() && yields_after < patience {
+            self.reservations.inspect(|reservations| reservations.release());
+            outcome = pending.wait_for(patience - yields_after);
+        }
         while outcome.is_none() {
             let key = self.key_of(&target);
             let probe = probe(key.clone(), patience / 2);
@@ -295,6 +299,9 @@ impl<'s> RemoteRows<'s> {
             return self.fail(Fault::Changed);
         }
         self.head_reads.set(self.head_reads.get() + 1);
+        if self.service.has_unsettled_write(keys[0].0) {
+            self.has_unsettled_write.set(true);
+        }
         let Answer::Values(mut rows) = self.read(&Query::Heads { keys, reservation })? else {
             return self.fail(Fault::Reserved);
         };

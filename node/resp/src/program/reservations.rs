@@ -23,15 +23,15 @@ struct Holding {
     /// One reserved key of each group.
     groups: BTreeMap<GroupId, Bytes>,
     renewed: Instant,
-    /// The time since which the batch waits for a request outside the order of its keys.
+    /// The time since which the batch waits for a request.
     blocked_since: Option<Instant>,
 }
 
 impl Holders {
     /// Renews the reservations that are due.
     ///
-    /// It leaves out a batch that has been blocked for a while. After a leader has lost one of its reservations, such a batch
-    /// may wait for a transaction that waits for another one.
+    /// It leaves out a batch that has been blocked for a while. Such a batch may wait for a lock whose
+    /// transaction is stuck, or that waits for one of the batch's own reservations.
     pub(super) fn renew(&self, service: &dyn Service, now: Instant) {
         let mut due = Vec::new();
         for (holder, holding) in self.lock().iter_mut() {
@@ -103,7 +103,21 @@ impl<'s> Reservations<'s> {
         holding.groups.insert(group, key);
     }
 
-    /// Runs `wait`, which waits for a request that is not in the order of the batch's keys.
+    pub(super) fn release(&self) {
+        let (holder, holding) = (self.holder, self.holders.lock().remove(&self.holder));
+        for key in holding.iter().flat_map(|holding| holding.groups.values()) {
+            send(
+                self.service,
+                key,
+                &Query::Release {
+                    key: Slice(key),
+                    holder,
+                },
+            );
+        }
+    }
+
+    /// Runs `wait`, which waits for a request.
     pub(super) fn blocked<T>(&self, wait: impl FnOnce() -> T) -> T {
         let note = |since| {
             if let Some(holding) = self.holders.lock().get_mut(&self.holder) {
@@ -119,16 +133,6 @@ impl<'s> Reservations<'s> {
 
 impl Drop for Reservations<'_> {
     fn drop(&mut self) {
-        let (holder, holding) = (self.holder, self.holders.lock().remove(&self.holder));
-        for key in holding.iter().flat_map(|holding| holding.groups.values()) {
-            send(
-                self.service,
-                key,
-                &Query::Release {
-                    key: Slice(key),
-                    holder,
-                },
-            );
-        }
+        self.release();
     }
 }

@@ -123,6 +123,8 @@ fn a_script_without_changes_writes_only_if_an_earlier_write_is_unsettled() {
         rig.service.is_unsettled.store(is_unsettled, Ordering::Relaxed);
         rig.service.hold();
         rig.send("EVAL \"return redis.call('del', 'a')\" 1 a\n");
+        // Another connection's write may settle the range after the read, which is too late for this script.
+        rig.service.is_unsettled.store(false, Ordering::Relaxed);
         let early = rig.release(0);
         assert_eq!(rig.service.held()[0].1 == Kind::Write, is_unsettled);
         assert!(!is_unsettled || early.is_empty(), "the reply waits for the write");
@@ -141,6 +143,18 @@ fn a_script_that_loops_on_a_state_that_never_existed_runs_again() {
     rig.release(0);
     rig.service.write_atomically(&[("a", "2"), ("z", "2")]);
     assert_eq!(rig.serve(None), "$1 2");
+}
+
+#[test]
+fn a_script_releases_its_keys_while_it_waits_for_all_ranges() {
+    let mut rig = rig();
+    rig.service.hold();
+    rig.send("EVAL \"return redis.call('dbsize')\" 1 z\n");
+    rig.release(0);
+    wait_until(|| rig.service.held().len() > 1);
+    let release = rig.service.peek(1).0.payload;
+    assert!(matches!(reserving(&release), Some(ReservationEffect::Release(_))));
+    assert_eq!(rig.serve(None), ":0");
 }
 
 /// Starts a script that sets the key `a` for 500 ms, with the clock frozen at the current time. Returns that time when the
