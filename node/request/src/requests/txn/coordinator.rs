@@ -392,11 +392,17 @@ impl<'t> Coordinator<'t> {
     }
 
     fn commit_message<'m>(&'m self, effects: &'m Effects) -> Message<'m> {
+        let last = self.branches[self.branches.len() - 1].last();
+        let mut changes = effects
+            .changes(self.branches[0].first(), last)
+            .into_iter()
+            .peekable();
         let resolve = |branch: &Branch<'t>| Resolve {
             attempt: self.attempt,
             key: Slice(branch.first()),
             number: branch.grant.as_ref().map(|grant| grant.number),
-            changes: effects.changes(branch.first(), branch.last()),
+            changes: std::iter::from_fn(|| changes.next_if(|change| *change.key.0 <= branch.last()[..]))
+                .collect(),
         };
         let mut others: Vec<_> = self.branches.iter().map(resolve).collect();
         Message::Commit(Commit {
