@@ -14,6 +14,7 @@ mod clocks;
 mod collections;
 mod command_line;
 mod commands;
+mod costs;
 mod dashboards;
 mod decoders;
 mod disks;

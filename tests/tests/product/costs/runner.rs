@@ -1,0 +1,268 @@
+//! Sends forms to a real node, and finds the largest count with which it accepts each.
+
+use super::forms::{Form, Kind, Table};
+use super::native::{self, NativeClient};
+use super::probe::{Hold, PROBE_TIMEOUT, Probe};
+use super::resp::{Connection, first_error};
+use flotilla_client::blocking;
+use flotilla_tests::cluster::Cluster;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+/// The hold above which a form fails. It is the default of `raft.election_timeout_max`, so every follower starts an
+/// election if its leader's worker is held for longer.
+pub(super) const HOLD_MAX: Duration = Duration::from_millis(600);
+/// The number of times that a form is sent before it fails for its hold. A probe that the kernel does not run in time
+/// takes several short holds for a long one.
+const ATTEMPTS_MAX: usize = 3;
+/// The value of `%` in a small fixture.
+const SMALL_COUNT: usize = 2;
+
+/// The flags of the node. Its only worker runs on the network thread. The ranges keep their bounds, so that the forms
+/// decide which keys share a range. The long timeout lets programs finish on a busy machine.
+const FLAGS: &str = "--split-keys n,z --split-bytes 0 --split-requests 0 --workers 1 --threads-gateway 1 \
+    --threads-network 1 --storage-ring-bytes 256MiB --storage-memtable-bytes 128MiB --storage-cache-bytes 256MiB \
+    --limits-request-timeout 20s";
+
+type Failure = Box<dyn Error>;
+
+/// The holds of the two probed threads.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Holds {
+    pub(super) gateway: Hold,
+    pub(super) worker: Hold,
+}
+
+impl Holds {
+    pub(super) fn longest(&self) -> Duration {
+        self.gateway.cpu.max(self.worker.cpu)
+    }
+
+    pub(super) fn longest_wait(&self) -> Duration {
+        self.gateway.wait.max(self.worker.wait)
+    }
+}
+
+/// The result of one form.
+#[derive(Default)]
+pub(super) struct Measurement {
+    /// The longest holds with any count, including those that were rejected.
+    pub(super) holds: Holds,
+    /// The largest count that was accepted.
+    pub(super) accepted: usize,
+    /// The time that the form has added to the run, including its fixtures.
+    pub(super) elapsed: Duration,
+    pub(super) failure: Option<String>,
+}
+
+/// The error for a form, and the count with which to send it next.
+struct Rejection {
+    error: String,
+    next_count: usize,
+}
+
+/// A node with its probes and fixtures.
+pub(super) struct Runner<'a> {
+    table: &'a Table,
+    gateway: Probe,
+    worker: Probe,
+    cluster: Cluster,
+    /// The count of each fixture that no form has changed since it was built.
+    built: BTreeMap<String, usize>,
+    /// The previous form's values of `is_small` and of whether it was native.
+    phase: Option<(bool, bool)>,
+}
+
+impl<'a> Runner<'a> {
+    pub(super) fn start(table: &'a Table) -> Runner<'a> {
+        let cluster = Cluster::start_prepared(1, 1, |node| {
+            node.forget("--ranges");
+            node.add_flags(&FLAGS.split(' ').collect::<Vec<_>>());
+            node.add_flags(&["--resp-allow-flush=true"]);
+        });
+        let pid = cluster.nodes[0].pid().expect("the node runs");
+        let client = blocking::Client::connect(native::options(&cluster)).expect("the node accepts a client");
+        let client = client.with_timeout(PROBE_TIMEOUT);
+        Runner {
+            table,
+            gateway: Probe::start(pid, "gateway-1", pinger(cluster.nodes[0].resp_port)),
+            worker: Probe::start(pid, "network-1", move || client.get(b"z").is_ok()),
+            cluster,
+            built: BTreeMap::new(),
+            phase: None,
+        }
+    }
+
+    /// Measures one form. The node is replaced by an empty one after it has ended, and between the phases of the run.
+    pub(super) fn measure(&mut self, form: &Form) -> Measurement {
+        let (started, mut measurement) = (Instant::now(), Measurement::default());
+        let phase = (form.is_small, form.kind == Kind::Native);
+        if self.phase.is_some_and(|previous| previous != phase) || self.take_holds().is_err() {
+            if !self.cluster.nodes[0].has_ended() {
+                self.cluster.nodes[0].send_kill();
+            }
+            *self = Runner::start(self.table);
+        }
+        self.phase = Some(phase);
+        measurement.failure = self
+            .search(form, &mut measurement)
+            .err()
+            .map(|why| why.to_string());
+        measurement.elapsed = started.elapsed();
+        measurement
+    }
+
+    /// Sends the form with rising counts. After a rejection, it lowers the count until the form is accepted.
+    fn search(&mut self, form: &Form, measurement: &mut Measurement) -> Result<(), Failure> {
+        let mut rejection = None;
+        for count in form.counts() {
+            rejection = self.attempt(form, count, measurement)?;
+            if rejection.is_some() {
+                break;
+            }
+        }
+        while let Some(Rejection { error, next_count }) = rejection {
+            rejection = match measurement.accepted {
+                accepted if next_count > accepted => self.attempt(form, next_count, measurement)?,
+                0 => return Err(format!("it was never accepted: {error}").into()),
+                _ => None,
+            };
+        }
+        Ok(())
+    }
+
+    /// Sends the form with one count, and records the result. Fails if every attempt exceeds `HOLD_MAX`.
+    fn attempt(
+        &mut self,
+        form: &Form,
+        count: usize,
+        measurement: &mut Measurement,
+    ) -> Result<Option<Rejection>, Failure> {
+        let mut attempts = Vec::new();
+        while attempts.len() < ATTEMPTS_MAX {
+            let sent = self.send(form, count);
+            // If the node was killed, the probes know the cause and the client does not.
+            let holds = self
+                .take_holds()
+                .map_err(|why| format!("{why}, at the count {count}"))?;
+            attempts.push((holds, sent?));
+            if holds.longest() <= HOLD_MAX {
+                break;
+            }
+        }
+        let best = attempts.into_iter().min_by_key(|(holds, _)| holds.longest());
+        let (holds, rejection) = best.expect("the form was sent");
+        measurement.holds.gateway.raise(holds.gateway);
+        measurement.holds.worker.raise(holds.worker);
+        if rejection.is_none() {
+            measurement.accepted = count;
+        }
+        match holds.longest() > HOLD_MAX {
+            true => Err(format!("it exceeded the limit {ATTEMPTS_MAX} times at the count {count}").into()),
+            false => Ok(rejection),
+        }
+    }
+
+    fn take_holds(&mut self) -> Result<Holds, String> {
+        match (self.gateway.take(), self.worker.take()) {
+            (Ok(gateway), Ok(worker)) => Ok(Holds { gateway, worker }),
+            (Err(one), Err(other)) => Err(format!("{one}, and {other}")),
+            (Err(why), _) | (_, Err(why)) => Err(why),
+        }
+    }
+
+    /// Prepares the form, resets the probes, and sends it.
+    fn send(&mut self, form: &Form, count: usize) -> Result<Option<Rejection>, Failure> {
+        self.build_fixtures(form)?;
+        let (preparation, request) = form.encode(count);
+        let next_count = count / 2;
+        let halved = |error: String| Rejection { error, next_count };
+        if form.kind == Kind::Native {
+            let mut client = NativeClient::connect(&self.cluster)?;
+            client.send(&preparation)?;
+            self.take_holds()?;
+            return Ok(client.send(&request).err().map(|error| halved(error.to_string())));
+        }
+        let mut preparer = self.connect()?;
+        if let Some((_, error)) = first_error(&preparer.send(&preparation, false)?, usize::MAX) {
+            return Ok(Some(halved(error)));
+        }
+        self.take_holds()?;
+        let replies = self.connect()?.send(&request, form.words[0] == "QUIT")?;
+        // A transaction must be executed, and its first command must succeed. Later ones may find their data gone.
+        let queued = if form.kind == Kind::Multi {
+            count * form.commands()
+        } else {
+            0
+        };
+        let checked = if form.kind == Kind::Multi {
+            queued + 3
+        } else {
+            usize::MAX
+        };
+        Ok(match (first_error(&replies, checked), &form.error) {
+            (None, None) => None,
+            (None, Some(expected)) => return Err(format!("it did not fail with {expected:?}").into()),
+            (Some((_, error)), Some(expected)) if error.contains(expected) => None,
+            // The queue was full, so the number of queued commands is the longest length.
+            (Some((at, error)), _) if (1..=queued).contains(&at) => Some(Rejection {
+                error,
+                next_count: (at - 1) / form.commands(),
+            }),
+            (Some((_, error)), _) => Some(halved(error)),
+        })
+    }
+
+    fn connect(&self) -> std::io::Result<Connection> {
+        Connection::open(self.cluster.nodes[0].resp_port)
+    }
+
+    /// Builds the fixtures that `form` uses, unless they are intact, and forgets those that it will change.
+    fn build_fixtures(&mut self, form: &Form) -> Result<(), Failure> {
+        for (name, _) in form.fixtures() {
+            let fixture = self
+                .table
+                .fixtures
+                .get(&name)
+                .ok_or_else(|| format!("{name} is not defined"))?;
+            let count = if form.is_small {
+                SMALL_COUNT
+            } else {
+                fixture.count.unwrap_or(1)
+            };
+            if self.built.get(&name) == Some(&count) {
+                continue;
+            }
+            let delete = format!("*2\r\n$3\r\nDEL\r\n${}\r\n{name}\r\n", name.len());
+            let request = [delete.into_bytes(), fixture.encode(count).1].concat();
+            if let Some((_, error)) = first_error(&self.connect()?.send(&request, false)?, usize::MAX) {
+                return Err(format!("cannot build {name}: {error}").into());
+            }
+            self.built.insert(name, count);
+        }
+        for (name, _) in form.fixtures().filter(|(_, is_changed)| *is_changed) {
+            self.built.remove(&name);
+        }
+        if form.names().iter().any(|name| name.starts_with("flush")) {
+            self.built.clear();
+        }
+        Ok(())
+    }
+}
+
+/// Returns a function that sends PING unless one is in flight, and returns `true` if the reply arrives in time.
+fn pinger(port: u16) -> impl FnMut() -> bool {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node accepts a client");
+    stream
+        .set_read_timeout(Some(PROBE_TIMEOUT))
+        .expect("the timeout is not zero");
+    let mut is_answered = true;
+    move || {
+        let is_in_flight = !is_answered || stream.write_all(b"PING\r\n").is_ok();
+        is_answered = is_in_flight && stream.read(&mut [0; 64]).is_ok_and(|length| length > 0);
+        is_answered
+    }
+}
