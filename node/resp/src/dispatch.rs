@@ -8,8 +8,10 @@ use crate::node::Node;
 use crate::program::{Environment, Job, Limit, Program};
 use crate::protocol::reply::Protocol;
 use crate::protocol::shape::prerendered;
+use crate::quiet_read;
 use bytes::Bytes;
 use flotilla_kv::program::{Involvement, involvement};
+use flotilla_kv::query::multi_get::is_dated;
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::{Slice, Step, answer};
 use flotilla_service::{Kind, Request, Source, Target, is_wanted};
@@ -46,6 +48,9 @@ pub(crate) fn keys_of(kind: Kind, payload: &[u8]) -> Vec<Bytes> {
 /// Submits a request. The ticket is answered exactly once, and never with `NeedsProgram` unless the request is
 /// addressed to a group.
 pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut ticket: Ticket) {
+    if request.kind == Kind::Read && matches!(request.target, Target::Keys(_)) && is_dated(&request.payload) {
+        return quiet_read::submit(node.service.clone(), origin.source, request, ticket);
+    }
     let involvement = involvement(step_of(request.kind, &request.payload));
     // A transaction is a write even if it only reads collections.
     let is_typed_write = request.kind == Kind::Write && involvement >= Involvement::Reads;

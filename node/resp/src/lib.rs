@@ -45,6 +45,7 @@ mod port;
 mod program;
 mod protocol;
 mod pubsub;
+mod quiet_read;
 mod room;
 mod routine;
 mod scripts;

@@ -27,7 +27,21 @@ impl Reservation {
 
     /// Returns the ID of a new holder, given a random number.
     pub fn new_holder(random: u64) -> u64 {
-        random >> Self::ZERO_BITS
+        random >> (Self::ZERO_BITS + 1)
+    }
+
+    /// Returns the reservation of a read that only delays new transactions across ranges, given a random number.
+    /// A leader of 0.1.2 takes it for a program's reservation, which also delays other writes.
+    pub fn of_reader(random: u64) -> Reservation {
+        Reservation {
+            holder: Self::new_holder(random) | 1 << (u64::BITS - Self::ZERO_BITS - 1),
+            waits: false,
+        }
+    }
+
+    /// Returns `true` if the reservation comes from [`Self::of_reader`].
+    pub fn is_of_reader(&self) -> bool {
+        self.holder.leading_zeros() == Self::ZERO_BITS
     }
 
     /// Returns `true` if transactions across ranges must wait for the reservations of `holder`. A node of 0.1.2 draws

@@ -109,6 +109,10 @@ pub const SKEW_IGNORED: Duration = Duration::from_millis(50);
 
 /// The time after which a program's reservations in a range expire unless the program renews them.
 pub const RESERVATION_LIFE: Duration = Duration::from_secs(1);
+/// The longest time for which a read of several ranges delays the transactions that begin after it.
+pub const READER_PAUSE_MAX: Duration = Duration::from_millis(150);
+/// The maximum number of reads that delay the transactions of one range at once.
+pub const PAUSING_READERS_MAX: usize = 64;
 /// The maximum number of requests that wait for the reservations of one range. Further ones are refused as overloaded.
 pub const RESERVATION_WAITERS_MAX: usize = 4096;
 

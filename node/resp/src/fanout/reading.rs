@@ -17,8 +17,8 @@
 //!
 //! A command that needs several requests could see half of a transaction. Its requests are therefore *dated*:
 //! each answer says how long ago a transaction across ranges may have changed its keys. If that happened while
-//! the command was reading several ranges, the command is *repeated* as a transaction, unless it exceeds the
-//! limits of one. It is also repeated if keys kept changing, because a transaction within one range leaves no
+//! the command was reading several ranges, the command is *repeated*, unless it exceeds the limits of a
+//! transaction. A short one is repeated without locks (`quiet_read.rs`), and any other as a transaction. It is also repeated if keys kept changing, because a transaction within one range leaves no
 //! date.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
@@ -252,7 +252,17 @@ impl MultiKeyRead {
         let fits = keys.len() <= TRANSACTION_KEYS_MAX
             && self.courses.len() <= TRANSACTION_RANGES_MAX
             && self.kept_bytes <= GET_AT_ONCE_BYTES_MAX;
-        let payload = fits.then(|| whole(keys, self.values));
+        // Only a read that needs one request for each range can be repeated in passes.
+        let is_short =
+            self.kept_bytes <= LOOK_BYTES_MAX && self.courses.iter().all(|course| course.looks == 1);
+        let payload = fits.then(|| match is_short {
+            true => MultiGet {
+                keys,
+                values: self.values,
+            }
+            .encode_dated(),
+            false => whole(keys, self.values),
+        });
         let payload = payload.filter(|payload| payload.len() <= PAYLOAD_BYTES_MAX)?;
         self.transactions = Transactions::Repeated;
         Some(Part {

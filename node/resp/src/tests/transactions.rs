@@ -4,6 +4,7 @@
 use super::*;
 use crate::limits::EXEC_SEPARATE_MAX;
 use flotilla_kv::{Answer, Failure};
+use flotilla_service::Target;
 
 fn rig() -> Rig {
     Rig::new(RespOptions {
@@ -200,8 +201,33 @@ fn a_read_that_saw_half_a_transaction_is_repeated_in_its_place() {
 fn a_read_that_is_too_large_to_repeat_keeps_its_values() {
     let mut rig = interrupted("");
     assert_eq!(rig.release(0), "");
-    rig.service.refuse(0, failed(Failure::TooManyRanges));
+    while !rig.service.held().is_empty() {
+        rig.service.refuse(0, failed(Failure::TooManyRanges));
+    }
     assert_eq!(words(&rig.turn()), "*2 $1 1 $1 2");
+}
+
+#[test]
+fn a_repeated_read_takes_locks_only_if_transactions_keep_disturbing_it() {
+    for is_disturbed in [false, true] {
+        let mut rig = interrupted("");
+        let (mut reply, mut has_locked, mut value) = (rig.release(0), false, 2);
+        while reply.is_empty() {
+            has_locked |= matches!(rig.service.peek(0).0.target, Target::Keys(_));
+            if is_disturbed {
+                value += 1;
+                let text = value.to_string();
+                rig.service.write_atomically(&[("a", &text), ("z", &text)]);
+            } else {
+                // pace: A pass is quiet only if it begins clearly after the last transaction.
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            reply = rig.release(0);
+        }
+        let bulk = format!("${} {value}", value.to_string().len());
+        assert_eq!(words(&reply), format!("*2 {bulk} {bulk}"));
+        assert_eq!(has_locked, is_disturbed);
+    }
 }
 
 #[test]

@@ -105,6 +105,8 @@ struct Waiter {
     need: Need,
     position: Position,
     role: Role,
+    /// Whether the request is a `Lock` whose transaction waits for it without holding another one.
+    is_pausable: bool,
     since: Instant,
     until: Instant,
     /// Whether the request has been in the queue, and counts in the metrics.
@@ -112,6 +114,13 @@ struct Waiter {
 }
 
 impl Holdings {
+    /// Returns `true` if a request is a `Lock` that waits for a reader. It then claims nothing, because the reader may
+    /// be waiting for a transaction behind it.
+    fn is_paused(&self, waiter: &Waiter) -> bool {
+        let began = waiter.position.began.filter(|_| waiter.is_pausable);
+        began.is_some_and(|began| self.reservations.is_paused(&waiter.footprint, began))
+    }
+
     /// Records what a request takes when it goes to the worker.
     fn note_sent(&mut self, waiter: &Arc<Waiter>, now: Instant) {
         match waiter.role {
@@ -148,7 +157,8 @@ impl Queue {
     /// Returns `true` if a request that goes before `new` claims one of its keys.
     fn is_claimed(&self, new: &Waiter) -> bool {
         self.entries.iter().any(|(position, entry)| {
-            (entry.is_sent || *position < new.position) && entry.waiter.footprint.overlaps(&new.footprint)
+            let goes_first = *position < new.position && !self.holdings.is_paused(&entry.waiter);
+            (entry.is_sent || goes_first) && entry.waiter.footprint.overlaps(&new.footprint)
         })
     }
 
@@ -158,6 +168,9 @@ impl Queue {
         let (mut claims, mut ready) = (Claims::default(), Vec::new());
         sent.iter().for_each(|entry| claims.add(&entry.waiter.footprint));
         for Entry { waiter, .. } in waiting {
+            if self.holdings.is_paused(waiter) {
+                continue;
+            }
             let rivals = Rivals {
                 is_claimed: &|| claims.overlap(&waiter.footprint),
                 is_draining: &|| is_draining(&self.entries),
@@ -265,7 +278,19 @@ impl Shared {
         let is_checked = match kind {
             _ if group == GroupId::META => false,
             Kind::Write => self.is_reserved(group, &payload),
-            Kind::Read => reserving(&payload).is_some_and(|effect| self.on_reserving(group, &effect)),
+            Kind::Read => match reserving(&payload) {
+                Some(ReservationEffect::Take(reader, _))
+                    if reader.is_of_reader() && self.view.leads(group).is_some() =>
+                {
+                    let (keys, now) = (Footprint::of_read(&payload), (self.now)());
+                    self.change_queue(group, |queue| {
+                        queue.holdings.reservations.pause(reader.holder, keys, now)
+                    });
+                    self.deadline_timer.opened();
+                    return ticket.answer(taken());
+                }
+                effect => effect.is_some_and(|effect| self.on_reserving(group, &effect)),
+            },
         };
         if !is_checked {
             return (self.push)(group, event(group, kind, payload, ticket));
@@ -322,7 +347,8 @@ impl Shared {
                 is_claimed: &|| queue.is_claimed(waiter),
                 is_draining: &|| is_draining(&queue.entries),
             };
-            let may_go = !self.must_wait(waiter, &queue.holdings, &rivals);
+            let may_go =
+                !queue.holdings.is_paused(waiter) && !self.must_wait(waiter, &queue.holdings, &rivals);
             if may_go {
                 queue.holdings.note_sent(waiter, (self.now)());
             }
@@ -377,6 +403,9 @@ impl Shared {
             need,
             position: Position { began, arrival },
             role,
+            is_pausable: message.is_some_and(|lock| {
+                !lock.waits || lock.keys.first().is_some_and(|(key, _)| *key == lock.extent.0)
+            }),
             since: now,
             until: deadline.map_or(now + wait, |deadline| deadline.min(now + wait)),
             has_waited: AtomicBool::new(false),
@@ -600,7 +629,7 @@ fn role_of(kind: Kind, need: Need, payload: &[u8], message: Option<&Lock<'_>>) -
     }
 }
 
-/// Returns the outcome of a read that may not wait for the keys that it wants to reserve.
+/// Returns the outcome of a read that gets no reservation, and therefore no rows.
 fn taken() -> Outcome {
     Outcome::Answered(Answer::Nil.encode())
 }

@@ -3,8 +3,12 @@
 //! A program checks the versions of its keys when it installs its changes, so safety never depends on reservations
 //! (`node/kv/src/program.rs`). They only keep a busy key from changing before every such check. They are in no log,
 //! and a change of leader or a split simply loses them. `queue.rs` grants them, and holds back other writers.
+//!
+//! A read of several ranges that transactions keep disturbing can *pause* its keys instead. Transactions that begin later
+//! then take no first lock on those keys, so the running ones finish and the read finds a quiet moment. A paused transaction
+//! holds nothing, so there is no deadlock, and later reads do not prolong its wait.
 
-use crate::requests::limits::RESERVATION_LIFE;
+use crate::requests::limits::{PAUSING_READERS_MAX, READER_PAUSE_MAX, RESERVATION_LIFE};
 use bytes::Bytes;
 use flotilla_kv::txn::footprint::Footprint;
 use std::collections::BTreeMap;
@@ -16,6 +20,8 @@ pub(super) struct Reservations {
     holder_of: BTreeMap<Bytes, u64>,
     /// The programs that hold keys or wait for them.
     holders: BTreeMap<u64, Holder>,
+    /// The keys that each reader has paused, and the time at which it did so.
+    pauses: BTreeMap<u64, (Footprint, Instant)>,
 }
 
 struct Holder {
@@ -27,7 +33,20 @@ struct Holder {
 
 impl Reservations {
     pub(super) fn is_empty(&self) -> bool {
-        self.holders.is_empty()
+        self.holders.is_empty() && self.pauses.is_empty()
+    }
+
+    pub(super) fn pause(&mut self, reader: u64, keys: Footprint, now: Instant) {
+        if self.pauses.len() < PAUSING_READERS_MAX {
+            self.pauses.insert(reader, (keys, now));
+        }
+    }
+
+    /// Returns `true` if a reader has paused one of `keys` before the time `began`.
+    pub(super) fn is_paused(&self, keys: &Footprint, began: Instant) -> bool {
+        self.pauses
+            .values()
+            .any(|(paused, since)| *since < began && paused.overlaps(keys))
     }
 
     /// Notes a request of `holder`, and returns the time of its first one.
@@ -59,6 +78,7 @@ impl Reservations {
     }
 
     pub(super) fn release(&mut self, holder: u64) {
+        self.pauses.remove(&holder);
         if self.holders.remove(&holder).is_some_and(|found| found.has_keys) {
             self.holder_of.retain(|_, other| *other != holder);
         }
@@ -66,6 +86,8 @@ impl Reservations {
 
     /// Ends the reservations that were not renewed in time.
     pub(super) fn expire(&mut self, now: Instant) {
+        self.pauses
+            .retain(|_, (_, since)| now < *since + READER_PAUSE_MAX);
         let expired = self.holders.iter().filter(|(_, found)| found.expires <= now);
         let expired: Vec<u64> = expired.map(|(holder, _)| *holder).collect();
         expired.into_iter().for_each(|holder| self.release(holder));

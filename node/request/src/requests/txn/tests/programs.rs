@@ -103,6 +103,26 @@ fn a_transaction_passes_the_reservation_of_a_node_of_the_previous_release() {
     cluster.settle();
 }
 
+#[test]
+fn a_reader_pauses_only_the_transactions_that_begin_after_it() {
+    let mut cluster = Cluster::new(&["m"]);
+    let reader = |number: u64| Reservation::of_reader(number << 40).holder;
+    assert_eq!(
+        cluster.run(GATEWAY, Read, &reserve("a", reader(1), false)),
+        Answer::Nil
+    );
+    let mut paused = cluster.submit(GATEWAY, Write, &transfer("a", "z"));
+    cluster.pass(15 * STEP);
+    cluster.run(GATEWAY, Write, &add("a", 5));
+    cluster.run(GATEWAY, Read, &reserve("a", reader(2), false));
+    assert!(paused.try_recv().is_err());
+    cluster.run(GATEWAY, Read, &release("a", reader(1)));
+    answer(cluster.wait(paused));
+    assert!(cluster.elapsed() < crate::requests::limits::READER_PAUSE_MAX);
+    assert_eq!(cluster.values(&["a", "z"]), ["4", "1"]);
+    cluster.settle();
+}
+
 /// The sink of a request that its caller has withdrawn.
 struct Withdrawn(OnceLock<Outcome>);
 
