@@ -106,7 +106,10 @@ fn a_script_that_waits_behind_another_fails_at_its_deadline() {
     first.service.hold();
     first.send("EVAL \"return 1\" 1 a\n");
     second.send("EVAL \"return 2\" 1 a\n");
-    first.node.runner.tick(Instant::now() + Duration::from_millis(250));
+    first
+        .node
+        .runner
+        .tick(Instant::now() + Duration::from_millis(250));
     first
         .node
         .runner
