@@ -40,7 +40,7 @@ impl KeyFormat {
     /// Encodes `bytes` as text in this format.
     pub(crate) fn show(self, bytes: &[u8]) -> String {
         match self {
-            KeyFormat::Escaped => escape(bytes),
+            KeyFormat::Escaped => escape_direction_marks(&escape(bytes)),
             KeyFormat::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
             KeyFormat::Hex => hex(bytes),
         }
@@ -64,7 +64,7 @@ impl KeyFormat {
     /// `\dbN:`.
     pub(crate) fn show_stored(self, stored: &[u8]) -> String {
         match self {
-            KeyFormat::Escaped => escape_key(stored),
+            KeyFormat::Escaped => escape_direction_marks(&escape_key(stored)),
             KeyFormat::Utf8 | KeyFormat::Hex => self.show(stored),
         }
     }
@@ -81,6 +81,21 @@ impl KeyFormat {
             parts.ok_or_else(|| format!("invalid database in `{text}`: expected \\dbN:KEY"))?;
         Ok(database::key(number, &unescape(key)?).into_owned())
     }
+}
+
+/// Returns `text` with Unicode's direction marks escaped as `\xNN`, because they make a terminal reorder the rest of a
+/// line.
+pub(crate) fn escape_direction_marks(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                escaped += &c.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii().to_string();
+            }
+            _ => escaped.push(c),
+        }
+    }
+    escaped
 }
 
 fn unescape(text: &str) -> Result<Vec<u8>, String> {
@@ -238,6 +253,15 @@ mod tests {
         for bad in ["\\", "\\q", "\\x", "\\x1", "\\xgg", "\\x\u{e9}"] {
             assert!(KeyFormat::Escaped.read(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn direction_marks_are_escaped_except_in_json() {
+        let (key, text) = ("א\u{202e}b\u{2066}\u{61c}", r"א\xe2\x80\xaeb\xe2\x81\xa6\xd8\x9c");
+        assert_eq!(KeyFormat::Escaped.show(key.as_bytes()), text);
+        assert_eq!(KeyFormat::Escaped.show_stored(key.as_bytes()), text);
+        assert_eq!(KeyFormat::Escaped.read(text).as_deref(), Ok(key.as_bytes()));
+        assert_eq!(json_bytes(key.as_bytes())["utf8"], key);
     }
 
     #[test]

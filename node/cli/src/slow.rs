@@ -3,7 +3,7 @@
 use super::connect::ConnectArguments;
 use super::inquire;
 use super::meta::{age, now};
-use super::output::{self, Align, Format, json_list, table};
+use super::output::{self, Align, Format, escape_direction_marks, json_list, table};
 use super::watch::WatchArguments;
 use clap::Args;
 use flotilla_config::exit::Failure;
@@ -76,12 +76,12 @@ fn render(all: &[&Slow], now: u64, output: Format) -> String {
             age(slow.at, now),
             milliseconds(slow.micros),
             slow.command.clone(),
-            slow.key.clone().unwrap_or_default(),
+            escape_direction_marks(slow.key.as_deref().unwrap_or_default()),
             slow.outcome.clone(),
             slow.range.to_string(),
             slow.node.to_string(),
             slow.leader.map_or("none".to_owned(), |leader| leader.to_string()),
-            client.into_iter().flatten().collect::<Vec<_>>().join(" "),
+            escape_direction_marks(&client.into_iter().flatten().collect::<Vec<_>>().join(" ")),
             slow.stages_text(),
         ]
     };

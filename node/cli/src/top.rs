@@ -2,7 +2,7 @@
 
 use super::connect::ConnectArguments;
 use super::inquire;
-use super::output::{self, Align, Format, json_list, table};
+use super::output::{self, Align, Format, escape_direction_marks, json_list, table};
 use super::watch::WatchArguments;
 use clap::Args;
 use flotilla_config::exit::Failure;
@@ -72,7 +72,10 @@ fn render(hottest: &Hottest, output: Format) -> String {
                 format!("{:.1}", hot.reads),
                 format!("{:.1}", hot.writes),
             ];
-            figures.into_iter().chain([hot.name.clone()]).collect()
+            figures
+                .into_iter()
+                .chain([escape_direction_marks(&hot.name)])
+                .collect()
         };
         match all.is_empty() {
             true => format!("no {} stands out", kind.to_lowercase()),

@@ -3,7 +3,7 @@
 use crate::access;
 use crate::access_client::{self, warn_if_stale};
 use crate::connect::{ConnectArguments, with_client};
-use crate::output::{self, Align, Column, Format, json_list};
+use crate::output::{self, Align, Column, Format, escape_direction_marks, json_list};
 use flotilla_access::protocol::Identity;
 use flotilla_access::{DEFAULT_USER, Role, Table, User};
 use flotilla_config::exit::{Code, Failure};
@@ -72,12 +72,12 @@ fn row(name: &str, user: &User) -> Vec<String> {
         user.passwords.len().to_string()
     };
     vec![
-        name.to_owned(),
+        escape_direction_marks(name),
         if user.enabled { "on" } else { "off" }.to_owned(),
         passwords,
         user.role.map_or("-", Role::name).to_owned(),
-        user.certificate.as_deref().unwrap_or("-").to_owned(),
-        user.rights.to_string(),
+        escape_direction_marks(user.certificate.as_deref().unwrap_or("-")),
+        escape_direction_marks(&user.rights.to_string()),
     ]
 }
 
@@ -117,7 +117,7 @@ fn render_identity(identity: &Identity, format: Format) -> String {
     ];
     lines.extend(identity.rules.iter().map(|rules| format!("rules        {rules}")));
     lines.push(format!("access       {}", access::mode(identity.strict)));
-    lines.join("\n")
+    escape_direction_marks(&lines.join("\n"))
 }
 
 #[cfg(test)]
@@ -125,6 +125,20 @@ mod tests {
     use super::*;
     use crate::tests::golden;
     use crate::user::rules;
+
+    #[test]
+    fn direction_marks_are_escaped_except_in_json() {
+        let (name, mut user) = ("a\u{202e}b", User::default());
+        rules::apply(&mut user, &["~\u{202e}*"]).unwrap();
+        let table = Table {
+            users: [(name.to_owned(), user.into())].into(),
+            ..Table::default()
+        };
+        let text = render_list(&table, Format::Table);
+        assert!(text.is_ascii() && text.contains(r"a\xe2\x80\xaeb"), "{text}");
+        let json: Value = serde_json::from_str(&render_list(&table, Format::Json)).unwrap();
+        assert_eq!(json["items"][0]["name"], name);
+    }
 
     #[test]
     fn output_matches_the_golden_file() {
