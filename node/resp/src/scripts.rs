@@ -77,15 +77,17 @@ impl Scripts {
         locked(&self.cache).len()
     }
 
-    /// Returns the script with this SHA-1 if any live node has it. It may block.
-    pub(crate) fn find(&self, sha: &[u8]) -> Option<Arc<Script>> {
+    /// Returns the script with this SHA-1 if any live node has it. It may block, but not beyond `deadline`. From then
+    /// on, only this node's cache is searched.
+    pub(crate) fn find(&self, sha: &[u8], deadline: Option<Instant>) -> Option<Arc<Script>> {
         let sha = str::from_utf8(sha)
             .ok()
             .filter(|sha| sha.len() == 40)?
             .to_ascii_lowercase();
         let cached = locked(&self.cache).get(&sha);
         cached.or_else(|| {
-            let responses = self.ask_peers(&Request::Find(sha.clone().into()));
+            let left = deadline.map_or(Some(PEER_TIMEOUT), |at| at.checked_duration_since(Instant::now()))?;
+            let responses = self.ask_peers(&Request::Find(sha.clone().into()), left.min(PEER_TIMEOUT));
             let mut found = responses.filter_map(|source| Script::new(&source).ok());
             let script = Arc::new(found.find(|script| script.sha() == sha)?);
             self.keep(&script, true);
@@ -111,14 +113,15 @@ impl Scripts {
     pub(crate) fn load(&self, source: Bytes) -> Result<Arc<Script>, Vec<u8>> {
         let script = self.compile(&source)?;
         self.keep(&script, true);
-        self.ask_peers(&Request::Load(source)).for_each(drop);
+        self.ask_peers(&Request::Load(source), PEER_TIMEOUT)
+            .for_each(drop);
         Ok(script)
     }
 
     /// Empties the caches of all live nodes. It blocks.
     pub(crate) fn flush(&self) {
         self.clear();
-        self.ask_peers(&Request::Flush).for_each(drop);
+        self.ask_peers(&Request::Flush, PEER_TIMEOUT).for_each(drop);
     }
 
     fn keep(&self, script: &Arc<Script>, is_wanted: bool) {
@@ -139,8 +142,8 @@ impl Scripts {
         removed.shas().for_each(|sha| files.remove(sha));
     }
 
-    /// Sends `request` to all other nodes, and yields the responses that arrive within `PEER_TIMEOUT`.
-    fn ask_peers(&self, request: &Request) -> impl Iterator<Item = Bytes> + use<> {
+    /// Sends `request` to all other nodes, and yields the responses that arrive within `timeout`.
+    fn ask_peers(&self, request: &Request, timeout: Duration) -> impl Iterator<Item = Bytes> + use<> {
         // The channel holds at most one response for each node.
         let ((sender, arriving), message) = (mpsc::channel(), request.encode());
         for peer in self.service.peers() {
@@ -148,7 +151,7 @@ impl Scripts {
             let done = Box::new(move |response| drop(sender.send(response)));
             self.service.call_peer(peer, message.clone(), done);
         }
-        let deadline = Instant::now() + PEER_TIMEOUT;
+        let deadline = Instant::now() + timeout;
         let next = move || {
             arriving
                 .recv_timeout(deadline.saturating_duration_since(Instant::now()))

@@ -21,6 +21,7 @@ pub(crate) use host::Lookup;
 use host::ScriptHost;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 const NOSCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 
@@ -73,7 +74,7 @@ impl Invocation {
     fn script(&mut self, node: &Node) -> Result<Arc<Script>, Vec<u8>> {
         let given = self.command.arguments().get(1);
         let find = || match self.command.handler.spec.name.starts_with("evalsha") {
-            true => node.scripts.find(given).ok_or_else(|| NOSCRIPT.to_vec()),
+            true => node.scripts.find(given, None).ok_or_else(|| NOSCRIPT.to_vec()),
             false => node.scripts.compile(given),
         };
         let script = self.script.get_or_insert_with(find).clone()?;
@@ -158,8 +159,11 @@ pub(crate) fn script(call: &mut Call<'_>) -> Outcome {
         "debug" if call.is(2, "no") => call.reply().ok(),
         "debug" => return Err("ERR the Lua debugger is not supported".into()),
         "exists" => {
+            // The other half of the timeout is left for the rest of a transaction.
+            let deadline = Instant::now() + call.node.options.request_timeout / 2;
             return chore(call, move |node| {
-                let exists = |sha: &Bytes| Value::Integer(node.scripts.find(sha).is_some().into());
+                let exists =
+                    |sha: &Bytes| Value::Integer(node.scripts.find(sha, Some(deadline)).is_some().into());
                 Value::Array(arguments.iter().map(exists).collect())
             });
         }

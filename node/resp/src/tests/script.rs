@@ -4,8 +4,9 @@ use super::list::{expect_values, values};
 use super::{Rig, words};
 use crate::RespOptions;
 use crate::testing::MemoryService;
+use flotilla_service::Service;
 use multiraft::NodeId;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The SHA-1 of `return 1`.
@@ -131,6 +132,22 @@ fn a_script_that_one_node_knows_runs_on_all_until_it_is_flushed() {
     assert_eq!(second.node.scripts.len(), 1);
     assert!(values(&mut first, "SCRIPT LOAD \"return (\"").starts_with("-ERR Error compiling script"));
     assert_eq!(first.node.scripts.len(), 1);
+}
+
+#[test]
+fn script_exists_stops_asking_a_silent_node_at_its_deadline() {
+    let mut rig = Rig::new(RespOptions {
+        request_timeout: Duration::from_secs(2),
+        ..RespOptions::default()
+    });
+    rig.expect(&[("EVAL \"return 1\" 0", ":1")]);
+    let unanswered = Arc::new(Mutex::new(Vec::new()));
+    let (silent, kept) = (rig.service.peer(NodeId(2)), unanswered.clone());
+    silent.listen(Box::new(move |_, respond| kept.lock().unwrap().push(respond)));
+    let unknown: Vec<String> = (0..20).map(|number| format!("{number:040}")).collect();
+    let command = format!("SCRIPT EXISTS {} {ONE}", unknown.join(" "));
+    rig.expect(&[(&command, &format!("*21 {}:1", ":0 ".repeat(20)))]);
+    assert!(unanswered.lock().unwrap().len() <= 1);
 }
 
 #[test]
