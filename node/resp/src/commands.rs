@@ -15,6 +15,7 @@ pub(crate) mod help;
 pub(crate) mod hyperloglog;
 pub(crate) mod keys;
 pub(crate) mod list;
+pub(crate) mod listed;
 pub(crate) mod members;
 pub(crate) mod permission;
 pub(crate) mod plan;

@@ -44,6 +44,18 @@ pub(crate) const NODE_BYTES_MAX: usize = 512 << 20;
 /// The memory for replies, and separately for commands, that a connection may use even if the node has
 /// reached `NODE_BYTES_MAX`, in bytes.
 pub(crate) const CONNECTION_BYTES_MIN: usize = 1 << 20;
+/// The size of the replies, in addition to one value, up to which a connection is never closed to free memory, in bytes.
+/// A connection that waits for a turn holds less.
+pub(crate) const REPLY_ALLOWANCE_BYTES: usize = 3 << 20;
+/// The total size of the replies above the allowances of their connections at which the slowest connections are closed,
+/// in bytes.
+pub(crate) const BACKLOG_BYTES_SOFT: usize = 1 << 30;
+/// The limit on that total including the connections that are being closed, in bytes.
+pub(crate) const BACKLOG_BYTES_MAX: usize = BACKLOG_BYTES_SOFT + (256 << 20);
+/// The time within which a client must read `CONNECTION_BYTES_MIN` in order to keep its turn for a large reply.
+pub(crate) const REPLY_TURN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The capacity in bytes above which an empty output buffer is freed.
+pub(crate) const KEPT_OUTPUT_BYTES: usize = 512 << 10;
 /// The time after which a client is disconnected if its command buffer is full and it reads no replies. Such
 /// a client is deadlocked, because it will not read until it has written its whole pipeline.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,8 +75,8 @@ pub(crate) const EXEC_BYTES_MAX: usize = GET_MANY_BYTES_MAX;
 /// The maximum number of commands in one transaction that involve all ranges, such as KEYS. Each holds one
 /// request for every range until it runs.
 pub(crate) const EXEC_SEPARATE_MAX: usize = 256;
-/// The maximum size of a reply that combines several answers (MGET, KEYS), in bytes. The error text
-/// `reading::TOO_LONG` repeats this value.
+/// The maximum size of a reply that combines several answers (MGET, KEYS), or that the gateway builds itself, in bytes.
+/// The error text `reading::TOO_LONG` repeats this value.
 pub(crate) const GATHERED_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of requests into which one command is divided. A command usually has one request for
 /// each group that it touches.
@@ -185,20 +197,23 @@ pub(crate) const FETCH_PATIENCE: Duration = Duration::from_millis(500);
 pub(crate) const OPERATION_KEYS_MAX: usize = 16 << 10;
 /// The number of steps for each byte of a pattern and a channel within which matching them must end.
 pub(crate) const PATTERN_STEPS_PER_BYTE: usize = 16;
-/// The maximum number of steps for matching the pattern of SCAN or KEYS against one key, for matching the pattern of
-/// PUBSUB against a node's channels, and for checking the keys and channels of one command against a user's rules.
+/// The maximum number of steps for matching the pattern of SCAN or KEYS against one key, for matching the patterns of
+/// PUBSUB or CONFIG GET against all names, and for checking the keys and channels of one command against a user's rules.
 pub(crate) const PATTERN_STEPS_MAX: usize = 16 << 20;
 /// The maximum number of steps for finding the patterns that match one message, and for queuing it for them.
 pub(crate) const MESSAGE_STEPS_MAX: usize = 8 << 20;
 /// The number of steps after which the delivery of a batch of messages lets other tasks run.
 pub(crate) const DELIVERY_STEPS_SOFT: usize = 1 << 20;
-/// The maximum length of the pattern of COMMAND LIST, in bytes.
-pub(crate) const COMMAND_PATTERN_BYTES_MAX: usize = 1 << 10;
-/// The maximum total length of the patterns of CONFIG GET, in bytes.
-pub(crate) const CONFIG_PATTERNS_BYTES_MAX: usize = 16 << 10;
-/// The maximum number of arguments of a command that lists names for the gateway to look up, such as COMMAND INFO. It
-/// bounds the time on the gateway's thread and the size of the reply.
-pub(crate) const LISTED_ARGUMENTS_MAX: usize = 16 << 10;
+/// The length of the longest key that any setting of `limits.key_bytes_max` permits, in bytes.
+pub(crate) const LONGEST_KEY_BYTES: usize = 64 << 10;
+/// The number of steps that preparing a pattern of CONFIG GET counts for, in addition to two for each of its bytes.
+pub(crate) const CONFIG_PATTERN_STEPS: usize = 64;
+/// The maximum number of names that one command looks up among the commands or the users.
+pub(crate) const LISTED_NAMES_MAX: usize = 256 << 10;
+/// The maximum number of rules of ACL SETUSER, and of logins of HELLO. Each takes about a microsecond.
+pub(crate) const LISTED_ACTIONS_MAX: usize = 16 << 10;
+/// The maximum size of the descriptions of the commands or the clients that one command names, in bytes.
+pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of messages that the scripts of a node log in one second.
 pub(crate) const SCRIPT_LOG_RATE_MAX: u32 = 100;
 /// The maximum size of the rows that one batch changes, in bytes. They must fit into one log entry.
@@ -225,6 +240,7 @@ const _: () = assert!(RETAINED_BYTES_MAX < OUTBOX_BYTES_SOFT && OUTBOX_BYTES_SOF
 const _: () = assert!(COMMAND_BYTES_MAX > BULK_BYTES_MAX && PAYLOAD_BYTES_MAX >= BULK_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX >= PAYLOAD_BYTES_MAX && PIPELINE_BYTES_MAX >= PAYLOAD_BYTES_MAX);
 const _: () = assert!(CONNECTION_BYTES_MAX > GATHERED_BYTES_MAX && NODE_BYTES_MAX > CONNECTION_BYTES_MAX);
+const _: () = assert!(NODE_BYTES_MAX + 4 * GATHERED_BYTES_MAX < BACKLOG_BYTES_SOFT);
 const _: () = assert!(INPUT_BYTES_MAX > COMMAND_BYTES_MAX && OUTPUT_BYTES_SOFT <= CONNECTION_BYTES_MIN);
 const _: () = assert!(GATHERED_BYTES_MAX > BULK_BYTES_MAX && OUTPUT_BYTES_SOFT < GATHERED_BYTES_MAX);
 const _: () =

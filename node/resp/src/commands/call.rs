@@ -9,7 +9,7 @@ use crate::fanout::exec::Exec;
 use crate::fanout::gather::Gather;
 use crate::fanout::part::{Keys, Part, answer_bytes};
 use crate::fanout::watch::Watch;
-use crate::limits::{LISTED_ARGUMENTS_MAX, PAYLOAD_BYTES_MAX};
+use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::login::Login;
 use crate::node::{Client, Node};
 use crate::protocol::codec::Arguments;
@@ -129,17 +129,6 @@ impl<'a> Call<'a> {
     /// Returns an error if `key` exceeds the configured maximum length.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Refused> {
         check_length("key", key.len(), self.node.options.key_bytes_max)
-    }
-
-    /// Returns an error if the command has more arguments than the gateway looks up for one reply.
-    pub(crate) fn check_listed(&self) -> Result<(), Refused> {
-        match self.arguments.len() {
-            ..=LISTED_ARGUMENTS_MAX => Ok(()),
-            count => Err(format!(
-                "ERR too many arguments: {count}, but the limit for this command is {LISTED_ARGUMENTS_MAX}"
-            )
-            .into()),
-        }
     }
 
     pub(crate) fn reply(&mut self) -> Reply<'_> {

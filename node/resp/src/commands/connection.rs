@@ -1,9 +1,10 @@
 //! The commands that manage the connection, such as HELLO, AUTH, CLIENT and QUIT.
 
 use super::call::{Call, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
+use super::listed::{check_count, descriptions};
 use super::permission::{self, UNSYNCHRONIZED};
 use crate::database::Database;
-use crate::limits::CLIENT_NAME_BYTES_MAX;
+use crate::limits::{CLIENT_NAME_BYTES_MAX, LISTED_ACTIONS_MAX};
 use crate::node::{COMPATIBLE_VERSION, Client};
 use crate::protocol::reply::{Protocol, Refused};
 use crate::waiters::Interruption;
@@ -118,7 +119,6 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<
 }
 
 fn hello(call: &mut Call<'_>) -> Outcome {
-    call.check_listed()?;
     let protocol = match call.arguments.len() {
         1 => call.session.protocol,
         _ => match number::parse(call.argument(1)) {
@@ -147,6 +147,11 @@ const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client
 /// Processes the options of HELLO. Authenticates the client if AUTH is given, and returns the index of
 /// SETNAME's argument, if any.
 fn hello_options(call: &mut Call<'_>) -> Result<Option<usize>, Refused> {
+    let logins = call
+        .arguments
+        .iter()
+        .filter(|word| word.eq_ignore_ascii_case(b"auth"));
+    check_count("logins", logins.count(), LISTED_ACTIONS_MAX)?;
     let (mut at, mut name_at) = (2, None);
     while at < call.arguments.len() {
         let left = call.arguments.len() - 1 - at;
@@ -264,7 +269,6 @@ fn client_setinfo(call: &mut Call<'_>) -> Result<(), Refused> {
 }
 
 fn client_list(call: &mut Call<'_>) -> Result<(), Refused> {
-    call.check_listed()?;
     let clients = call.node.clients();
     let chosen: Vec<&Arc<Client>> = match call.arguments.len() {
         2 => clients.values().collect(),
@@ -275,10 +279,12 @@ fn client_list(call: &mut Call<'_>) -> Result<(), Refused> {
         4.. if call.is(2, "id") => {
             let ids = call.arguments.iter().skip(3).map(number::parse);
             let ids: Option<Vec<i64>> = ids.collect();
-            let ids = ids.ok_or(Refused::from("ERR Invalid client ID"))?;
-            ids.iter()
-                .filter_map(|id| clients.get(&id.cast_unsigned()))
-                .collect()
+            let mut ids = ids.ok_or(Refused::from("ERR Invalid client ID"))?;
+            ids.retain(|id| clients.contains_key(&id.cast_unsigned()));
+            let lines = descriptions(&ids, |id| (clients[&id.cast_unsigned()].describe() + "\n").into())?;
+            drop(clients);
+            call.reply().verbatim_in(b"txt", &lines);
+            return Ok(());
         }
         _ => return Err(SYNTAX.into()),
     };

@@ -9,10 +9,14 @@ use crate::fanout::cursors::ScanStep;
 use crate::fanout::draw::Draw;
 use crate::fanout::gather::{Gather, Join, Walk};
 use crate::fanout::part::{Filter, keys_part};
-use crate::limits::{PATTERN_STEPS_MAX, SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT, WALK_KEYS_MAX};
+use crate::limits::{
+    GATHERED_BYTES_MAX, LONGEST_KEY_BYTES, PATTERN_STEPS_MAX, SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT,
+    WALK_KEYS_MAX,
+};
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use bytes::Bytes;
+use flotilla_kv::glob;
 use flotilla_kv::head::Kind;
 use flotilla_kv::limits::{LOOKED_KEYS_MAX, SCAN_EXAMINED_MAX};
 use flotilla_kv::{ExpireCondition, KeyCommand, Lifetime, Query, Slice};
@@ -270,23 +274,26 @@ fn ask_deadline(call: &Call<'_>, shape: Shape) -> Outcome {
 }
 
 /// Returns the argument at index `at` as a pattern for stored keys, or an error if matching it against one key could hold
-/// up a worker. Only the part after the first `*` is tried at several positions of a key.
+/// up a worker. The gateway must decide this without the keys, because a leader of 0.1.2 does not limit its steps.
 fn key_pattern(call: &Call<'_>, at: usize) -> Result<Bytes, Refused> {
-    let (pattern, key_bytes_max) = (call.argument(at), call.node.options.key_bytes_max);
-    // Every key can be written as a pattern by escaping each of its bytes, which doubles its length.
-    check_length("pattern", pattern.len(), 4 * key_bytes_max.max(1024))?;
-    let repeated = pattern.iter().skip_while(|byte| **byte != b'*').skip(1).count();
-    check_length(
-        "pattern after its first *",
-        repeated,
-        PATTERN_STEPS_MAX / key_bytes_max,
-    )?;
-    Ok(call.database().pattern(pattern))
+    let key_bytes_max = call.node.options.key_bytes_max;
+    // Longer keys may remain from a time when the option was higher.
+    let pattern = glob::simplify(call.argument(at), key_bytes_max.max(LONGEST_KEY_BYTES));
+    match glob::worst_steps(&pattern, key_bytes_max) {
+        ..=PATTERN_STEPS_MAX => Ok(call.database().pattern(&pattern)),
+        steps => Err(format!(
+            "ERR pattern too costly: one key could take {steps} comparisons, but the limit is {PATTERN_STEPS_MAX}: \
+             shorten the longest part that follows a *"
+        )
+        .into()),
+    }
 }
 
 fn keys(call: &mut Call<'_>) -> Outcome {
     let pattern = key_pattern(call, 1)?;
     let ranges = call.database().pieces(&call.node.service.ranges());
+    // The request to each range has its own copy of the pattern.
+    check_length("pattern", pattern.len(), GATHERED_BYTES_MAX / ranges.len().max(1))?;
     let parts = ranges
         .iter()
         .map(|range| keys_part(range, &range.start, &pattern))
@@ -304,16 +311,17 @@ fn keys(call: &mut Call<'_>) -> Outcome {
 
 fn scan(call: &mut Call<'_>) -> Outcome {
     let cursor = call.cursor(1)?;
-    let (mut pattern, mut examine, mut type_at) = (None, SCAN_COUNT_DEFAULT, None);
+    let (mut pattern_at, mut examine, mut type_at) = (None, SCAN_COUNT_DEFAULT, None);
     for at in (2..call.arguments.len()).step_by(2) {
         let has_value = at + 1 < call.arguments.len();
         match () {
             () if has_value && call.is(at, "count") => examine = scan_count(call, at + 1)?,
-            () if has_value && call.is(at, "match") => pattern = Some(key_pattern(call, at + 1)?),
+            () if has_value && call.is(at, "match") => pattern_at = Some(at + 1),
             () if has_value && call.is(at, "type") => type_at = Some(at + 1),
             () => return Err(SYNTAX.into()),
         }
     }
+    let pattern = pattern_at.map(|at| key_pattern(call, at)).transpose()?;
     let kind = match type_at.map(|at| (at, Kind::ALL.into_iter().find(|kind| call.is(at, kind.name())))) {
         None => None,
         Some((at, None)) if !call.is(at, "string") => return empty_scan(call),

@@ -1,12 +1,12 @@
 //! The commands that concern the node or the whole database, such as INFO, CONFIG, DBSIZE and FLUSHALL.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, Work, check_length, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use crate::bus::wire;
 use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
 use crate::fanout::keyspace::Info;
-use crate::limits::CONFIG_PATTERNS_BYTES_MAX;
+use crate::limits::{CONFIG_PATTERN_STEPS, PATTERN_STEPS_MAX};
 use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::Refused;
 use flotilla_access::EventKind;
@@ -70,12 +70,6 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
 }
 
 fn info(call: &mut Call<'_>) -> Outcome {
-    call.check_listed()?;
-    let wanted = |section: &str| {
-        let names = ["all", "everything", "default", section];
-        call.arguments.len() == 1
-            || (1..call.arguments.len()).any(|at| names.iter().any(|name| call.is(at, name)))
-    };
     let sections: [(&str, Section); 7] = [
         ("Server", server),
         ("Clients", clients),
@@ -91,18 +85,35 @@ fn info(call: &mut Call<'_>) -> Outcome {
         ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
         ("Cluster", |_| "cluster_enabled:0\r\n".into()),
     ];
-    let wanted_ones = sections.iter().filter(|(name, _)| wanted(&name.to_lowercase()));
+    let asked = asked_sections(call, &sections);
+    let is_asked = |names: &[&str]| names.iter().any(|name| asked.contains(name));
+    let wanted_ones = sections
+        .iter()
+        .filter(|(name, _)| call.arguments.len() == 1 || is_asked(&["all", "everything", "default", name]));
     let texts = wanted_ones.map(|(name, text)| format!("# {name}\r\n{}", text(call)));
     let text = texts.collect::<Vec<_>>().join("\r\n");
     // The keyspace section needs an answer from every range. A plain INFO omits it, so that clients that send
     // INFO when they connect do not have to wait.
-    let counts = ["all", "everything", "keyspace"];
-    if !(1..call.arguments.len()).any(|at| counts.iter().any(|name| call.is(at, name))) {
+    if !is_asked(&["all", "everything", "keyspace"]) {
         call.reply().verbatim(&text);
         return Ok(None);
     }
     let (info, parts) = Info::new(text, call.node.service.ranges());
     Ok(Some(Work::Many(parts, Gather::new(Join::Info(Box::new(info))))))
+}
+
+/// Returns the names of sections and of groups of sections that are among the arguments of INFO, each once.
+fn asked_sections(call: &Call<'_>, sections: &[(&'static str, Section)]) -> Vec<&'static str> {
+    let mut others = vec!["all", "everything", "default", "keyspace"];
+    others.extend(sections.iter().map(|(name, _)| *name));
+    let mut asked = Vec::new();
+    for argument in call.arguments.iter().skip(1) {
+        let found = others
+            .iter()
+            .position(|name| argument.eq_ignore_ascii_case(name.as_bytes()));
+        asked.extend(found.map(|at| others.swap_remove(at)));
+    }
+    asked
 }
 
 /// A function that returns the text of one section of INFO.
@@ -227,10 +238,9 @@ fn config(call: &mut Call<'_>) -> Outcome {
         "set" => return config_set(call, &settings),
         other => unreachable!("{other} is in the table"),
     }
-    call.check_listed()?;
-    let bytes = call.arguments.iter().skip(2).map(<[u8]>::len).sum();
-    check_length("list of patterns", bytes, CONFIG_PATTERNS_BYTES_MAX)?;
-    let found: Vec<_> = settings.iter().filter(|(name, _)| is_asked(call, name)).collect();
+    let too_costly = "ERR list of patterns too costly: send fewer or shorter patterns in one command";
+    let asked = asked_settings(call, &settings).ok_or(too_costly)?;
+    let found: Vec<_> = settings.iter().filter(|(name, _)| asked.contains(name)).collect();
     let mut reply = call.reply();
     reply.map(found.len());
     for (name, value) in found {
@@ -240,10 +250,25 @@ fn config(call: &mut Call<'_>) -> Outcome {
     Ok(None)
 }
 
-/// Returns `true` if an argument of CONFIG is a pattern that matches the parameter `name`.
-fn is_asked(call: &Call<'_>, name: &str) -> bool {
-    let mut patterns = call.arguments.iter().skip(2);
-    patterns.any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+/// Returns the names of the parameters that the patterns of CONFIG GET match, or `None` if finding them would take more
+/// than `PATTERN_STEPS_MAX`.
+fn asked_settings<'n>(call: &Call<'_>, settings: &[(&'n str, String)]) -> Option<Vec<&'n str>> {
+    let mut others: Vec<&str> = settings.iter().map(|(name, _)| *name).collect();
+    let longest = others.iter().map(|name| name.len()).max().unwrap_or(0);
+    let (mut asked, mut steps, mut previous) = (Vec::new(), PATTERN_STEPS_MAX, None);
+    for pattern in call.arguments.iter().skip(2) {
+        if others.is_empty() || previous.replace(pattern) == Some(pattern) {
+            continue;
+        }
+        steps = steps.checked_sub(CONFIG_PATTERN_STEPS + 2 * pattern.len())?;
+        let pattern = glob::simplify(&pattern.to_ascii_lowercase(), longest);
+        for at in (0..others.len()).rev() {
+            if glob::matches_within(&pattern, others[at].as_bytes(), &mut steps)? {
+                asked.push(others.swap_remove(at));
+            }
+        }
+    }
+    Some(asked)
 }
 
 /// Executes CONFIG SET, which never changes a setting. It succeeds only if every given parameter already has

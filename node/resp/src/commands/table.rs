@@ -4,15 +4,17 @@
 //! errors, for the replies of COMMAND, and for the command list in docs/reference/redis-commands.md. This
 //! file also implements COMMAND, ACL CAT and ACL DRYRUN, which report on the table.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, check_length, commands, wrong_arity};
+use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
+use super::listed::{check_count, descriptions};
 use super::{
     bitfield, bitmap, connection, hash, hyperloglog, keys, list, permission, script, server, set, sort,
     sorted_set, stream, string, tools, transaction, users,
 };
-use crate::limits::COMMAND_PATTERN_BYTES_MAX;
+use crate::limits::LISTED_NAMES_MAX;
 use crate::node::RespCounters;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
+use bytes::BytesMut;
 use flotilla_access::CommandId;
 use flotilla_access::catalog::Category;
 use flotilla_kv::glob;
@@ -97,36 +99,58 @@ pub(crate) fn specs() -> impl Iterator<Item = &'static Spec> {
 }
 
 fn command(call: &mut Call<'_>) -> Outcome {
-    if call.arguments.len() == 1 {
-        let all: Vec<_> = specs().map(Some).collect();
-        write_infos(&mut call.reply(), &all);
-        return Ok(None);
-    }
-    let subcommand = call.subcommand()?;
-    if subcommand == "getkeys" {
-        return command_getkeys(call).map(|()| None);
-    }
-    call.check_listed()?;
-    let named: Vec<Option<&'static Spec>> = call
-        .arguments
-        .iter()
-        .skip(2)
-        .map(|name| find(name).map(|at| &COMMANDS[at].spec))
-        .collect();
-    let chosen = if named.is_empty() {
-        specs().map(Some).collect()
+    let subcommand = if call.arguments.len() == 1 {
+        "info"
     } else {
-        named
+        call.subcommand()?
     };
     match subcommand {
         "count" => call.reply().integer(COMMANDS.len() as i64),
-        "info" => write_infos(&mut call.reply(), &chosen),
-        "docs" => write_docs(&mut call.reply(), &chosen),
+        "info" => command_info(call)?,
+        "docs" => command_docs(call)?,
+        "getkeys" => command_getkeys(call)?,
         "help" => call.help(),
         "list" => command_list(call)?,
         other => unreachable!("{other} is in the table"),
     }
     Ok(None)
+}
+
+/// Returns the result of `find` for each name after the subcommand. Without names, it returns all indexes of `COMMANDS`.
+fn named_commands(call: &Call<'_>) -> Result<Vec<Option<usize>>, Refused> {
+    if call.arguments.len() <= 2 {
+        return Ok((0..COMMANDS.len()).map(Some).collect());
+    }
+    check_count("names", call.arguments.len() - 2, LISTED_NAMES_MAX)?;
+    Ok(call.arguments.iter().skip(2).map(find).collect())
+}
+
+/// Returns the bytes that `write` produces in the protocol of the connection.
+fn encoded(call: &Call<'_>, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
+    let (out, protocol) = (&mut BytesMut::new(), call.session.protocol);
+    write(&mut Reply { out, protocol });
+    out.to_vec()
+}
+
+fn command_info(call: &mut Call<'_>) -> Result<(), Refused> {
+    let named = named_commands(call)?;
+    let infos = descriptions(&named, |found| match found {
+        None => encoded(call, |reply| reply.null_array()),
+        Some(at) => encoded(call, |reply| write_info(reply, &COMMANDS[at].spec)),
+    })?;
+    call.reply().array(named.len());
+    call.out.extend_from_slice(&infos);
+    Ok(())
+}
+
+fn command_docs(call: &mut Call<'_>) -> Result<(), Refused> {
+    let known: Vec<usize> = named_commands(call)?.into_iter().flatten().collect();
+    let docs = descriptions(&known, |at| {
+        encoded(call, |reply| write_docs(reply, &COMMANDS[at].spec))
+    })?;
+    call.reply().map(known.len());
+    call.out.extend_from_slice(&docs);
+    Ok(())
 }
 
 fn command_getkeys(call: &mut Call<'_>) -> Result<(), Refused> {
@@ -153,8 +177,7 @@ fn command_list(call: &mut Call<'_>) -> Result<(), Refused> {
             Box::new(|spec| spec.id().categories().any(|category| call.is(4, category.name())))
         }
         5 if call.is(2, "filterby") && call.is(3, "pattern") => {
-            check_length("pattern", call.argument(4).len(), COMMAND_PATTERN_BYTES_MAX)?;
-            let pattern = call.argument(4).to_ascii_lowercase();
+            let pattern = glob::simplify(&call.argument(4).to_ascii_lowercase(), LONGEST_NAME);
             Box::new(move |spec| glob::matches(&pattern, spec.name.as_bytes()))
         }
         _ => return Err(SYNTAX.into()),
@@ -164,16 +187,6 @@ fn command_list(call: &mut Call<'_>) -> Result<(), Refused> {
     drop(is_chosen);
     call.reply().texts(&names);
     Ok(())
-}
-
-fn write_infos(reply: &mut Reply<'_>, specs: &[Option<&'static Spec>]) {
-    reply.array(specs.len());
-    for spec in specs {
-        match spec {
-            None => reply.null_array(),
-            Some(spec) => write_info(reply, spec),
-        }
-    }
 }
 
 fn write_info(reply: &mut Reply<'_>, spec: &Spec) {
@@ -195,17 +208,13 @@ fn write_info(reply: &mut Reply<'_>, spec: &Spec) {
     (0..3).for_each(|_| reply.set(0));
 }
 
-fn write_docs(reply: &mut Reply<'_>, specs: &[Option<&'static Spec>]) {
-    let known: Vec<_> = specs.iter().flatten().collect();
-    reply.map(known.len());
-    for spec in known {
-        reply.bulk(spec.name.as_bytes());
-        reply.map(2);
-        reply.bulk(b"summary");
-        reply.bulk(spec.summary.as_bytes());
-        reply.bulk(b"group");
-        reply.bulk(spec.group.replace('_', "-").as_bytes());
-    }
+fn write_docs(reply: &mut Reply<'_>, spec: &Spec) {
+    reply.bulk(spec.name.as_bytes());
+    reply.map(2);
+    reply.bulk(b"summary");
+    reply.bulk(spec.summary.as_bytes());
+    reply.bulk(b"group");
+    reply.bulk(spec.group.replace('_', "-").as_bytes());
 }
 
 fn acl(call: &mut Call<'_>) -> Outcome {

@@ -1,7 +1,9 @@
 //! The subcommands of ACL that show and change users. `table.rs` has those that need the table of commands.
 
 use super::call::{Call, Outcome, PendingEdit};
+use super::listed::check_count;
 use crate::denials::Entry;
+use crate::limits::{LISTED_ACTIONS_MAX, LISTED_NAMES_MAX};
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
@@ -24,10 +26,9 @@ pub(crate) fn is_edit(spec: &Spec, arguments: &Arguments<'_>) -> bool {
 
 /// Executes a subcommand of ACL.
 pub(crate) fn run(call: &mut Call<'_>, subcommand: &str) -> Outcome {
-    call.check_listed()?;
     let policy = call.node.options.guard.policy();
     match subcommand {
-        "deluser" => delete_users(call),
+        "deluser" => delete_users(call)?,
         "genpass" => generate_password(call)?,
         "getuser" => match text_at(call, 2).and_then(|name| policy.user(name)) {
             Some(user) => write_user(&mut call.reply(), &shown(user)),
@@ -84,6 +85,7 @@ fn set_user(call: &mut Call<'_>) -> Result<(), Refused> {
     if name.contains([' ', '\0']) {
         return Err("ERR Usernames can't contain spaces or null characters".into());
     }
+    check_count("rules", call.arguments.len() - 3, LISTED_ACTIONS_MAX)?;
     let rules = call.arguments.iter().skip(3).zip(1..).map(|(rule, position)| {
         hide_password(rule)
             .map_err(|why| format!("ERR Error in ACL SETUSER modifier number {position}: {why}"))
@@ -97,10 +99,12 @@ fn set_user(call: &mut Call<'_>) -> Result<(), Refused> {
     Ok(())
 }
 
-fn delete_users(call: &mut Call<'_>) {
+fn delete_users(call: &mut Call<'_>) -> Result<(), Refused> {
+    check_count("names", call.arguments.len() - 2, LISTED_NAMES_MAX)?;
     let names = (2..call.arguments.len()).filter_map(|at| text_at(call, at));
     let edit = Edit::RemoveUsers(names.map(str::to_owned).collect());
     start_edit(call, edit, |reply, applied| reply.integer(applied.count as i64));
+    Ok(())
 }
 
 /// Sends `edit` to the cluster. The session waits for the result, and then calls `write_success` or

@@ -2,7 +2,7 @@
 
 use super::Rig;
 use crate::RespOptions;
-use crate::limits::{LISTED_ARGUMENTS_MAX, SUBSCRIPTIONS_MAX};
+use crate::limits::{LISTED_ACTIONS_MAX, LISTED_NAMES_MAX, SUBSCRIPTIONS_MAX};
 use crate::node::Client;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -23,22 +23,43 @@ fn connect(other: &Rig, id: u64) -> Rig {
 }
 
 #[test]
-fn a_costly_pattern_is_rejected_but_any_key_can_be_escaped() {
+fn a_long_pattern_is_accepted_if_it_is_cheap() {
     let (mut rig, key) = (Rig::new(RespOptions::default()), "a".repeat(4096));
     assert_eq!(send(&mut rig, "SET", [&key[..], "1"]), "+OK");
-    assert_eq!(send(&mut rig, "KEYS", [r"\a".repeat(4096) + "*"]), "*1");
-    for (start, bytes) in [
-        ("KEYS", 5000),
-        ("SCAN 0 MATCH", 5000),
-        ("COMMAND LIST FILTERBY PATTERN", 5000),
-        ("CONFIG GET", 20_000),
+    let (class, stars) = (format!("[{}]", "as".repeat(50_000)), "*".repeat(100_000));
+    for (start, pattern, expected) in [
+        ("KEYS", r"\a".repeat(4096) + "*", "*1"),
+        ("KEYS", format!("*{}", r"\a".repeat(4096)), "*1"),
+        ("KEYS", "a".repeat(100_000), "*0"),
+        ("KEYS", format!("*{}", "b".repeat(20_000)), "*0"),
+        ("KEYS", format!("{stars}{class}"), "*1"),
+        ("KEYS", "*[a-c]".repeat(4096), "*1"),
+        ("SCAN 0 MATCH", format!("{stars}{class}"), "*2"),
+        (
+            "COMMAND LIST FILTERBY PATTERN",
+            format!("{class}etra{stars}"),
+            "*1",
+        ),
+        ("CONFIG GET", format!("{class}ave{stars}"), "*2"),
     ] {
-        let reply = send(&mut rig, start, [format!("*[{}]", "b".repeat(bytes))]);
-        assert!(
-            reply.starts_with("-ERR") && reply.contains("too long"),
-            "{start}: {reply}"
+        assert_eq!(
+            send(&mut rig, start, [&pattern]),
+            expected,
+            "{start} {pattern:.20}"
         );
     }
+}
+
+#[test]
+fn a_pattern_is_rejected_if_it_is_costly() {
+    let mut rig = Rig::new(RespOptions::default());
+    for start in ["KEYS", "SCAN 0 MATCH"] {
+        let reply = send(&mut rig, start, [format!("*{}", "[a-c]".repeat(2000))]);
+        assert!(reply.starts_with("-ERR pattern too costly"), "{start}: {reply}");
+    }
+    let patterns = (0..5000).map(|number| format!("*[{number:030}]"));
+    let reply = send(&mut rig, "CONFIG GET", patterns);
+    assert!(reply.starts_with("-ERR list of patterns too costly"), "{reply}");
 }
 
 #[test]
@@ -54,19 +75,42 @@ fn a_page_ends_when_its_pattern_has_used_up_its_steps() {
 }
 
 #[test]
+fn a_long_list_of_names_is_accepted_if_its_reply_fits() {
+    let mut rig = Rig::new(RespOptions::default());
+    for (start, name, expected) in [
+        ("COMMAND INFO", "get", "*20000"),
+        ("COMMAND DOCS", "get", "*40000"),
+        ("CLIENT LIST ID", "7", "$0"),
+        ("CONFIG GET", "*only", "*2"),
+        ("INFO", "cluster", "$30"),
+        (
+            "HELLO 2 SETNAME",
+            "setname",
+            "-ERR Syntax error in HELLO option 'setname'",
+        ),
+        ("ACL DELUSER", "nobody", ":0"),
+    ] {
+        assert_eq!(send(&mut rig, start, vec![name; 20_000]), expected, "{start}");
+    }
+}
+
+#[test]
 fn the_names_that_the_gateway_looks_up_are_limited() {
     let mut rig = Rig::new(RespOptions::default());
-    for start in [
-        "COMMAND INFO",
-        "COMMAND DOCS",
-        "CLIENT LIST ID",
-        "CONFIG GET",
-        "INFO",
-        "HELLO",
-        "ACL DELUSER",
+    for (start, name, count, expected) in [
+        ("COMMAND INFO", "set", 200_000, "-ERR reply too long"),
+        ("COMMAND DOCS", "x", LISTED_NAMES_MAX + 1, "-ERR too many names"),
+        ("ACL DELUSER", "x", LISTED_NAMES_MAX + 1, "-ERR too many names"),
+        (
+            "ACL SETUSER u",
+            "on",
+            LISTED_ACTIONS_MAX + 1,
+            "-ERR too many rules",
+        ),
+        ("HELLO 2", "auth", LISTED_ACTIONS_MAX + 1, "-ERR too many logins"),
     ] {
-        let reply = send(&mut rig, start, vec!["7"; LISTED_ARGUMENTS_MAX]);
-        assert!(reply.starts_with("-ERR too many arguments"), "{start}: {reply}");
+        let reply = send(&mut rig, start, vec![name; count]);
+        assert!(reply.starts_with(expected), "{start}: {reply}");
     }
     assert_eq!(send(&mut rig, "COMMAND GETKEYS DEL", vec!["k"; 20_000]), "*20000");
     let reply = send(&mut rig, "UNSUBSCRIBE", vec!["c"; SUBSCRIPTIONS_MAX + 1]);
