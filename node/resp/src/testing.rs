@@ -4,6 +4,10 @@
 //! `submit`. A test can instead hold requests back and release them in any order. A transaction across
 //! ranges takes one step, so it needs no locks.
 
+pub(crate) mod replies;
+
+pub use replies::read_reply;
+
 use crate::{RespOptions, serve};
 use bytes::Bytes;
 use flotilla_kv::query::multi_get::{is_dated, with_age};

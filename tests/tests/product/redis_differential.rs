@@ -9,10 +9,10 @@ pub(crate) mod layouts;
 mod transactions;
 
 use flotilla_resp::RespOptions;
-use flotilla_resp::testing::{Gateway, MemoryService};
+use flotilla_resp::testing::{Gateway, MemoryService, read_reply};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -181,8 +181,8 @@ fn broken_input_ends_the_connection_as_in_redis() {
         b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\nQUIT\r\n",
     ];
     for input in inputs {
-        let replies = [redis.connect(), ours.connect()].map(|Client { mut stream, .. }| {
-            stream.write_all(input).expect("the server reads");
+        let replies = [redis.connect(), ours.connect()].map(|Client { mut stream }| {
+            stream.get_mut().write_all(input).expect("the server reads");
             let mut reply = Vec::new();
             match stream.read_to_end(&mut reply) {
                 Err(error) if error.kind() != ErrorKind::ConnectionReset => {
@@ -554,13 +554,16 @@ impl Pair {
             self.compare(command, &theirs, &ours);
             self.last = ours;
         }
+        self.ours.assert_no_more_bytes();
     }
 
     /// Returns the replies of both servers, without comparing them or applying exceptions.
     pub(crate) fn ask(&mut self, command: &Words) -> [Vec<u8>; 2] {
         [&mut self.redis, &mut self.ours].map(|client| {
             client.send(std::slice::from_ref(command));
-            client.reply()
+            let reply = client.reply();
+            client.assert_no_more_bytes();
+            reply
         })
     }
 
@@ -596,11 +599,10 @@ impl Pair {
     fn compare_steps(&mut self, theirs: &[u8], ours: &[u8]) {
         let mut rests = [theirs, ours].map(|reply| &reply[line_end(reply)..]);
         for command in std::mem::take(&mut self.queued) {
-            let [theirs, ours] = rests.each_mut().map(|rest| {
-                let end = reply_end(rest, 0).expect("each command has a reply");
-                rest.split_off(..end).expect("the reply is complete")
-            });
-            self.compare(&command, theirs, ours);
+            let [theirs, ours] = rests
+                .each_mut()
+                .map(|rest| read_reply(rest).expect("each command has a reply"));
+            self.compare(&command, &theirs, &ours);
         }
     }
 
@@ -690,8 +692,7 @@ fn line_end(bytes: &[u8]) -> usize {
 
 /// A raw client, which avoids a library's own interpretation of replies.
 struct Client {
-    stream: Box<dyn Stream>,
-    buffer: Vec<u8>,
+    stream: BufReader<Box<dyn Stream>>,
 }
 
 trait Stream: Read + Write {}
@@ -700,8 +701,7 @@ impl<S: Read + Write> Stream for S {}
 impl Client {
     fn on(stream: impl Stream + 'static) -> Client {
         Client {
-            stream: Box::new(stream),
-            buffer: Vec::new(),
+            stream: BufReader::new(Box::new(stream)),
         }
     }
 
@@ -715,22 +715,18 @@ impl Client {
                 bytes.extend_from_slice(b"\r\n");
             }
         }
-        self.stream.write_all(&bytes).expect("the server reads");
+        self.stream.get_mut().write_all(&bytes).expect("the server reads");
     }
 
-    /// Returns the bytes of the next reply.
+    /// Returns the bytes of the next reply. Panics unless it is well formed.
     fn reply(&mut self) -> Vec<u8> {
-        loop {
-            if let Some(end) = reply_end(&self.buffer, 0) {
-                return self.buffer.drain(..end).collect();
-            }
-            let mut bytes = [0; 16 << 10];
-            match self.stream.read(&mut bytes) {
-                Ok(0) => panic!("the server closed the connection after {}", escaped(&self.buffer)),
-                Ok(read) => self.buffer.extend_from_slice(&bytes[..read]),
-                Err(error) => panic!("no reply: {error}"),
-            }
-        }
+        read_reply(&mut self.stream).unwrap_or_else(|error| panic!("no valid reply: {error}"))
+    }
+
+    /// Panics if the client has received bytes after the last reply that it has read.
+    #[track_caller]
+    fn assert_no_more_bytes(&self) {
+        assert_eq!(escaped(self.stream.buffer()), "", "bytes follow the last reply");
     }
 
     /// Returns all keys that SCAN finds with `options`.
@@ -741,6 +737,7 @@ impl Client {
             command.extend(words(options));
             self.send(&[command]);
             let reply = self.reply();
+            self.assert_no_more_bytes();
             let page = reply
                 .strip_prefix(b"*2\r\n")
                 .unwrap_or_else(|| panic!("a page: {}", escaped(&reply)));
@@ -752,30 +749,6 @@ impl Client {
                 return keys;
             }
         }
-    }
-}
-
-/// Returns the end of the reply that begins at `start`, if it is complete.
-fn reply_end(bytes: &[u8], start: usize) -> Option<usize> {
-    let rest = &bytes[start..];
-    let length = rest.windows(2).position(|pair| pair == b"\r\n")?;
-    let after = start + length + 2;
-    let number = || {
-        String::from_utf8_lossy(&rest[1..length])
-            .parse::<i64>()
-            .expect("a length")
-    };
-    match rest[0] {
-        b'$' | b'=' | b'!' if number() >= 0 => {
-            let end = after + usize::try_from(number()).expect("not negative") + 2;
-            (bytes.len() >= end).then_some(end)
-        }
-        b'*' | b'~' | b'%' => {
-            let factor = if rest[0] == b'%' { 2 } else { 1 };
-            (0..number().max(0) * factor)
-                .try_fold(after, |at, _| (at < bytes.len()).then(|| reply_end(bytes, at))?)
-        }
-        _ => Some(after),
     }
 }
 

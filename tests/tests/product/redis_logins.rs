@@ -3,14 +3,14 @@
 
 use flotilla_access::{DefaultUser, Guard, PasswordHash, Table};
 use flotilla_resp::RespOptions;
-use flotilla_resp::testing::{Gateway, MemoryService};
+use flotilla_resp::testing::{Gateway, MemoryService, read_reply};
 use flotilla_tests::cluster::{Cluster, wait_until};
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A connection for commands whose replies have one line.
+/// A connection that returns replies as text.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
@@ -31,11 +31,13 @@ impl Client {
 
     /// Returns the next reply, or an empty string if the node has closed the connection.
     fn reply(&mut self) -> String {
-        let mut line = String::new();
-        if let Err(error) = self.0.read_line(&mut line) {
-            assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+        match self.0.fill_buf() {
+            Ok([]) => return String::new(),
+            Err(error) if error.kind() == ErrorKind::ConnectionReset => return String::new(),
+            received => received.map(drop).expect("the node replies"),
         }
-        line.trim_end().to_owned()
+        let reply = read_reply(&mut self.0).expect("the reply is well formed");
+        String::from_utf8_lossy(&reply).trim_end().to_owned()
     }
 }
 

@@ -3,10 +3,11 @@
 use super::dev::{Dev, run};
 use super::surface::{C145072, E9C6B76, R66AEA52, Release};
 use aws_lc_rs::digest::{SHA256, digest};
+use flotilla_resp::testing::read_reply;
 use flotilla_tests::cluster::wait_until;
 use redis::Commands;
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -88,18 +89,6 @@ pub(super) fn require_all(port: u16, rows: &[Row]) {
     );
 }
 
-/// Appends one reply in RESP2 to `reply`, byte for byte.
-fn read_reply(from: &mut impl BufRead, reply: &mut Vec<u8>) {
-    let mut line = String::new();
-    from.read_line(&mut line).expect("a reply");
-    reply.extend(line.as_bytes());
-    match (line.as_bytes()[0], line[1..].trim_end().parse::<u64>()) {
-        (b'$', Ok(length)) => drop(from.take(length + 2).read_to_end(reply).expect("a string")),
-        (b'*', Ok(count)) => (0..count).for_each(|_| read_reply(from, reply)),
-        _ => {}
-    }
-}
-
 /// Sends the commands in `replies.jsonl` that precede the command `until`, and compares their replies. They read
 /// collections and another database, and log in as a user.
 pub(super) fn require_replies(port: u16, folder: &Path, until: Option<&str>) {
@@ -113,12 +102,16 @@ pub(super) fn require_replies(port: u16, folder: &Path, until: Option<&str>) {
         for word in row["command"].as_array().expect("a list") {
             command.arg(word.as_str().map_or_else(|| word.to_string(), str::to_owned));
         }
-        let mut reply = Vec::new();
         stream
             .get_mut()
             .write_all(&command.get_packed_command())
             .expect("a request is taken");
-        read_reply(&mut stream, &mut reply);
+        let reply = read_reply(&mut stream).expect("the reply is well formed");
+        assert!(
+            stream.buffer().is_empty(),
+            "bytes follow the reply to {}",
+            row["command"]
+        );
         let is_same = digest(&SHA256, &reply).as_ref() == from_hex(row["sha256"].as_str().expect("text"));
         assert!(is_same, "{}: {}", row["command"], String::from_utf8_lossy(&reply));
     }

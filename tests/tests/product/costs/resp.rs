@@ -1,5 +1,6 @@
-//! A Redis client that sends encoded commands, and looks only for errors in their replies.
+//! A Redis client that sends encoded commands, checks the form of their replies, and looks only for errors in them.
 
+use flotilla_resp::testing::read_reply;
 use flotilla_tests::cluster::WAIT_TIMEOUT;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -65,6 +66,15 @@ impl Connection {
                 Ok(_) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Err(error) => return Err(error),
             }
+        }
+        // A node that closes the connection may do so in the middle of a reply.
+        let mut rest = if replies.ends_with(LAST_REPLY) {
+            &replies[..]
+        } else {
+            &[]
+        };
+        while !rest.is_empty() {
+            read_reply(&mut rest)?;
         }
         Ok(replies)
     }
