@@ -8,9 +8,12 @@
 
 use crate::command::{Command, DecodedStep};
 use crate::info::Keys;
+use crate::limits::PROGRAM_BUDGET_PARTS;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::types::hash::HashOperation;
+use crate::types::set::SetOperation;
+use crate::types::sorted_set::SortedSetOperation;
 use crate::types::string::StringCommand;
 use crate::types::typed::{Typed, TypedOperation};
 use postcard::ser_flavors::Flavor;
@@ -31,6 +34,9 @@ const FLOAT: u64 = 15_000;
 /// The cost of each number or string in the arguments of a data type's operation.
 const FIELD: u64 = 50;
 
+/// The memory that a repeated member takes while its answer is built, encoded and decoded, in bytes.
+const REPEATED_MEMBER_BYTES: usize = 192;
+
 /// The size up to which a request is never too costly. No byte costs more than the empty key of a HyperLogLog.
 const CHEAP_BYTES: usize = (COST_MAX / (KEY + HYPERLOGLOG + FIELD + STEP)) as usize;
 
@@ -47,6 +53,25 @@ pub fn cost(request: Step<'_>) -> u64 {
         Step::Write(command) => Command::decode(command.0).map(DecodedStep::Write),
     };
     decoded.map_or(STEP, |decoded| of_decoded(&decoded))
+}
+
+/// Returns the memory in bytes that a program needs for the answer to an encoded query that may repeat members, such as
+/// SRANDMEMBER with a negative count. Returns 0 for other requests, whose answers grow only with the rows that they read.
+pub fn repetition_bytes(request: Step<'_>) -> usize {
+    let Step::Read(query) = request else { return 0 };
+    let Ok(Query::Typed(typed)) = Query::decode(query.0) else {
+        return 0;
+    };
+    match typed.operation {
+        TypedOperation::Hash(HashOperation::RandomFields { count, .. })
+        | TypedOperation::Set(SetOperation::RandomMembers(count))
+        | TypedOperation::SortedSet(SortedSetOperation::Sample(count, _))
+            if count < 0 =>
+        {
+            count.unsigned_abs().min(PROGRAM_BUDGET_PARTS as u64) as usize * REPEATED_MEMBER_BYTES
+        }
+        _ => 0,
+    }
 }
 
 fn of_decoded(request: &DecodedStep<'_>) -> u64 {

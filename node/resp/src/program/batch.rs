@@ -195,6 +195,7 @@ impl Batch<'_> {
                 workspace,
                 remote,
                 deadline,
+                repetitions: Default::default(),
             });
             if let Some(Fault::Stalled(key)) = &*remote.fault.borrow() {
                 self.jobs[at].stalled_at = Some(key.clone());

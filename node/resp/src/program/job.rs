@@ -7,6 +7,7 @@ use crate::limits::{
     SCRIPT_BYTES_MAX,
 };
 use bytes::Bytes;
+use flotilla_kv::cost::repetition_bytes;
 use flotilla_kv::limits::{PROGRAM_CHANGED_ROWS_MAX, TRANSACTION_KEYS_MAX};
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Step, Tree};
@@ -134,6 +135,8 @@ pub(crate) struct Environment<'e, 's> {
     pub(super) remote: &'s RemoteRows<'s>,
     /// The time at which this run must end.
     pub(crate) deadline: Instant,
+    /// The charge for the members that the latest request has repeated. The program may still be converting them.
+    pub(super) repetitions: Charge,
 }
 
 impl Environment<'_, '_> {
@@ -164,6 +167,9 @@ impl Environment<'_, '_> {
 
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub(crate) fn run(&mut self, request: Step<'_>) -> Result<Bytes, Limit> {
+        // Release the previous charge first, so that two requests in a row do not need twice the memory.
+        self.repetitions = Charge::default();
+        self.repetitions = self.charge(repetition_bytes(request))?;
         let answer = self.workspace.run(request);
         let (rows, bytes) = self.workspace.changed();
         self.poll()?;
