@@ -16,7 +16,6 @@ use crate::connection::session::Session;
 use crate::connection::stream::Stream;
 use crate::limits::STALL_TIMEOUT;
 use crate::node::{Client, Node};
-use bytes::Buf;
 use multiraft::{AnswerSink, Outcome};
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
@@ -106,6 +105,10 @@ impl Connection {
         loop {
             self.advance();
             self.write()?;
+            if self.session.is_evicted() {
+                let (client, unread) = (self.session.address(), self.session.out.len());
+                tracing::warn!(target: LOG_TARGET, %client, unread, "disconnected a Redis client that reads its replies too slowly, because the memory for replies is full");
+            }
             if self.session.is_aborted() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
@@ -156,7 +159,7 @@ impl Connection {
             match self.stream.try_write(&self.session.out) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(written) => {
-                    self.session.out.advance(written);
+                    self.session.note_sent(written);
                     self.progressed = Instant::now();
                     self.node
                         .options
@@ -164,7 +167,6 @@ impl Connection {
                         .bytes_out
                         .fetch_add(written as u64, Ordering::Relaxed);
                     if self.session.out.is_empty() {
-                        self.session.sent();
                         self.advance();
                     }
                 }

@@ -24,6 +24,7 @@
 //! 7. `connection` serves a socket, and keeps the commands of a pipeline in order.
 //! 8. `port` accepts connections.
 
+mod backlog;
 mod blocking;
 mod bus;
 mod commands;

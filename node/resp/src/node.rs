@@ -1,5 +1,6 @@
 //! The state that all Redis connections of a node share: the options, the counters and the list of clients.
 
+use crate::backlog::Backlog;
 use crate::bus::Bus;
 use crate::bus::registry::PubSubCounters;
 use crate::denials::Denials;
@@ -153,6 +154,7 @@ pub(crate) struct Node {
     pub(crate) options: RespOptions,
     pub(crate) cursors: Arc<Cursors>,
     pub(crate) room: Arc<Room>,
+    pub(crate) backlog: Arc<Backlog>,
     pub(crate) workload: Arc<Workload>,
     pub(crate) runner: Arc<Runner>,
     pub(crate) scripts: Arc<Scripts>,
@@ -213,6 +215,7 @@ impl Node {
             options,
             cursors: Arc::default(),
             room: Arc::default(),
+            backlog: Arc::default(),
             workload: Arc::default(),
             clients: Mutex::default(),
             lobby: Arc::default(),

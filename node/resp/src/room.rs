@@ -3,38 +3,80 @@
 //! There are limits for each connection and for the whole node. A connection that has reached its limit for
 //! replies executes no more commands until its client reads.
 //!
-//! At the node's limit for commands, a connection that holds `CONNECTION_BYTES_MIN` is no longer read. If that applied to
-//! all, no large command could be completed, and no memory would be freed. A few connections therefore get a *turn* to
-//! continue, in the order in which they asked. A connection that stalls during its turn is closed.
+//! At the node's limit for commands, a connection that holds `CONNECTION_BYTES_MIN` is no longer read, and at the limit
+//! for replies, it sends no more reads. If that applied to all, no large command or reply could be completed, and no
+//! memory would be freed. A few connections therefore get a *turn* to continue, in the order in which they asked. A
+//! connection that stalls during its turn is closed if the turn is for a command, and otherwise loses the turn.
+//!
+//! Answers can be larger than expected, so `backlog` enforces a hard limit on replies.
 
-use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, NODE_BYTES_MAX, STALL_TIMEOUT};
+use crate::limits::{
+    CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, NODE_BYTES_MAX, REPLY_TURN_TIMEOUT, STALL_TIMEOUT,
+};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The number of connections that have a turn at the same time.
+/// The number of connections that have a turn for the same pool at the same time.
 pub(crate) const TURNS_MAX: usize = 4;
 
-/// The memory that all connections of a node use, in bytes. Buffered commands and replies are counted
-/// separately, so that clients that write a lot cannot block the reads of other clients.
-#[derive(Debug, Default)]
+/// The memory that all connections of a node use. Buffered commands and replies are counted separately, so that
+/// clients that write a lot cannot block the reads of other clients.
+#[derive(Debug)]
 pub(crate) struct Room {
-    replies: AtomicUsize,
-    input: AtomicUsize,
-    /// The connections that need a turn. The first `TURNS_MAX` have one.
-    queue: Mutex<VecDeque<Arc<Notify>>>,
+    pub(crate) replies: Arc<Pool>,
+    pub(crate) input: Arc<Pool>,
 }
 
-impl Room {
-    /// Returns `true` if the node has reached its limit for commands.
-    pub(crate) fn is_input_full(&self) -> bool {
-        self.input.load(Ordering::Relaxed) >= NODE_BYTES_MAX
+impl Default for Room {
+    fn default() -> Room {
+        Room {
+            replies: Pool::new(REPLY_TURN_TIMEOUT),
+            input: Pool::new(STALL_TIMEOUT),
+        }
+    }
+}
+
+/// The memory that all connections of a node use for one purpose.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    bytes: AtomicUsize,
+    /// The connections that need a turn. The first `TURNS_MAX` have one.
+    queue: Mutex<VecDeque<Arc<Notify>>>,
+    /// The time within which a client must transfer `CONNECTION_BYTES_MIN` during its turn.
+    turn_timeout: Duration,
+}
+
+impl Pool {
+    fn new(turn_timeout: Duration) -> Arc<Pool> {
+        Arc::new(Pool {
+            bytes: AtomicUsize::new(0),
+            queue: Mutex::default(),
+            turn_timeout,
+        })
+    }
+
+    /// Returns `true` if the node has reached its limit.
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= NODE_BYTES_MAX
     }
 
     fn queue(&self) -> MutexGuard<'_, VecDeque<Arc<Notify>>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes a connection's `usage` to `now`. Wakes the queue if that takes the node below its limit.
+    fn count(&self, usage: &mut usize, now: usize) {
+        let old = std::mem::replace(usage, now);
+        // If the connection's usage has decreased, the subtraction wraps around. The addition then wraps too, so
+        // the node's total is correct.
+        let before = self.bytes.fetch_add(now.wrapping_sub(old), Ordering::Relaxed);
+        if before >= NODE_BYTES_MAX && before - old + now < NODE_BYTES_MAX {
+            self.queue().iter().for_each(|wake| wake.notify_one());
+        }
     }
 }
 
@@ -55,31 +97,17 @@ impl Share {
 
     /// Records how many bytes of replies and of buffered commands the connection currently holds.
     pub(crate) fn set(&mut self, replies: usize, input: usize) {
-        count(&self.room.replies, &mut self.replies, replies);
-        let freed = self.input.saturating_sub(input);
-        let before = count(&self.room.input, &mut self.input, input);
-        if before >= NODE_BYTES_MAX && before - freed < NODE_BYTES_MAX {
-            self.room.queue().iter().for_each(|wake| wake.notify_one());
-        }
+        self.room.replies.count(&mut self.replies, replies);
+        self.room.input.count(&mut self.input, input);
     }
 
     /// Returns how many bytes of replies the connection may hold.
     pub(crate) fn replies_max(&self) -> usize {
-        match self.room.replies.load(Ordering::Relaxed) < NODE_BYTES_MAX {
-            true => CONNECTION_BYTES_MAX,
-            false => CONNECTION_BYTES_MIN,
+        match self.room.replies.is_full() {
+            false => CONNECTION_BYTES_MAX,
+            true => CONNECTION_BYTES_MIN,
         }
     }
-}
-
-/// Changes a connection's usage from `before` to `now`, and returns the previous value of the node's total `all`.
-fn count(all: &AtomicUsize, before: &mut usize, now: usize) -> usize {
-    // If the connection's usage has decreased, the subtraction wraps around. The addition then wraps too, so
-    // the node's total is correct.
-    all.fetch_add(
-        now.wrapping_sub(std::mem::replace(before, now)),
-        Ordering::Relaxed,
-    )
 }
 
 impl Drop for Share {
@@ -90,56 +118,59 @@ impl Drop for Share {
 
 /// A connection's place in the queue for a turn. Dropping it leaves the queue.
 pub(crate) struct Turn {
-    room: Arc<Room>,
+    pool: Arc<Pool>,
     wake: Arc<Notify>,
-    /// The time by which the client must have sent `CONNECTION_BYTES_MIN` more, or `None` until the turn has begun.
+    /// The time by which the client must have transferred `CONNECTION_BYTES_MIN` more, or `None` until the turn has begun.
     deadline: Option<Instant>,
-    /// The number of bytes that the client has sent since the deadline was set.
-    received: usize,
+    /// The number of bytes that the client has transferred since the deadline was set.
+    transferred: usize,
 }
 
 impl Turn {
     /// Joins the queue. `wake` is notified when the turn can begin, or when the node is below its limit again.
-    pub(crate) fn request(room: &Arc<Room>, wake: &Arc<Notify>) -> Turn {
-        room.queue().push_back(wake.clone());
+    pub(crate) fn request(pool: &Arc<Pool>, wake: &Arc<Notify>) -> Turn {
+        pool.queue().push_back(wake.clone());
         Turn {
-            room: room.clone(),
+            pool: pool.clone(),
             wake: wake.clone(),
             deadline: None,
-            received: 0,
+            transferred: 0,
         }
     }
 
     /// Begins the turn if it is due. Returns `true` if the connection has its turn.
     pub(crate) fn poll(&mut self) -> bool {
         let is_own = |wake: &Arc<Notify>| Arc::ptr_eq(wake, &self.wake);
-        if self.deadline.is_none() && self.room.queue().iter().take(TURNS_MAX).any(is_own) {
-            self.deadline = Some(Instant::now() + STALL_TIMEOUT);
+        if self.deadline.is_none() && self.pool.queue().iter().take(TURNS_MAX).any(is_own) {
+            self.deadline = Some(Instant::now() + self.pool.turn_timeout);
         }
         self.deadline.is_some()
     }
 
-    /// Returns the time at which the connection must be closed, or `None` while it waits for its turn.
+    /// Returns the time at which the connection counts as stalled, or `None` while it waits for its turn.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// Records that the client has sent `bytes`, which may extend the deadline.
-    pub(crate) fn note_received(&mut self, bytes: usize) {
-        self.received += bytes;
-        if let Some(deadline) = self
-            .deadline
-            .as_mut()
-            .filter(|_| self.received >= CONNECTION_BYTES_MIN)
-        {
-            (*deadline, self.received) = (Instant::now() + STALL_TIMEOUT, 0);
+    /// Records that the client has sent or read `bytes`, which may extend the deadline.
+    pub(crate) fn note_transferred(&mut self, bytes: usize) {
+        self.transferred += bytes;
+        if self.transferred >= CONNECTION_BYTES_MIN {
+            self.extend();
+        }
+    }
+
+    /// Restarts the timeout if the turn has begun.
+    pub(crate) fn extend(&mut self) {
+        if let Some(deadline) = &mut self.deadline {
+            (*deadline, self.transferred) = (Instant::now() + self.pool.turn_timeout, 0);
         }
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut queue = self.room.queue();
+        let mut queue = self.pool.queue();
         queue.retain(|wake| !Arc::ptr_eq(wake, &self.wake));
         if let Some(next) = queue.get(TURNS_MAX - 1) {
             next.notify_one();

@@ -148,6 +148,12 @@ impl GroupOrder {
         }
     }
 
+    /// Returns the request of the outstanding read `number`.
+    pub(crate) fn request_of(&self, number: u64) -> Request {
+        let read = self.reads.iter().find(|read| read.number == number);
+        read.expect("the read is outstanding").request.clone()
+    }
+
     /// Returns `true` if no request is outstanding.
     pub(crate) fn is_idle(&self) -> bool {
         self.reads.is_empty() && self.writes.is_empty() && !self.several
@@ -226,6 +232,18 @@ impl GroupOrder {
     /// Returns `true` if the answer to some read is parked.
     pub(crate) fn has_parked(&self) -> bool {
         self.parked > 0
+    }
+
+    /// Returns the total size of the parked answers, in bytes.
+    pub(crate) fn parked_bytes(&self) -> usize {
+        if self.parked == 0 {
+            return 0;
+        }
+        let bytes = |read: &Read| match &read.progress {
+            Progress::Parked(Outcome::Answered(answer)) => answer.len(),
+            _ => 0,
+        };
+        self.reads.iter().map(bytes).sum()
     }
 
     /// Removes and returns the first parked answer that no earlier read can invalidate, with the number of

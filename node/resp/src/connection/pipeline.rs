@@ -35,7 +35,8 @@
 //! Replies use memory until the client reads them, and requests in flight will need memory for their answers.
 //! A read therefore waits until there is space for its largest possible answer, and earlier commands go
 //! first. If no request is in flight and the next reply is still incomplete, the first waiting request is
-//! sent anyway, because the connection would otherwise deadlock.
+//! sent anyway, because the connection would otherwise deadlock. At the node's limit, a large reply continues in that
+//! way only during a turn (see `room`). A read whose answer was discarded for lack of memory waits again (see `backlog`).
 
 use super::group_order::{
     Arrival, Claim, GroupOrder, JoinLimit, JoinedRequests, QueuedRequest, ReadyRequests,
@@ -43,15 +44,17 @@ use super::group_order::{
 use super::lane::Lane;
 use super::slot::{FollowUp, ReplyFormat, Slot, Start, payload_bytes};
 use super::window::{Cost, REQUEST_WEIGHT, Windows};
+use crate::backlog::{ReplyMemory, is_discarded};
 use crate::commands::call::Work;
 use crate::costly;
 use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
 use crate::limits::{
-    JOINED_STRING_WRITES_MAX, OUTPUT_BYTES_SOFT, PARTS_BITS, PIPELINE_BYTES_MAX, PIPELINE_COMMANDS_MAX,
+    CONNECTION_BYTES_MIN, JOINED_STRING_WRITES_MAX, OUTPUT_BYTES_SOFT, PARTS_BITS, PIPELINE_BYTES_MAX,
+    PIPELINE_COMMANDS_MAX, REPLY_ALLOWANCE_BYTES,
 };
 use crate::node::{Client, Node};
-use crate::room::Share;
+use crate::room::{Share, Turn};
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
 use bytes::{Bytes, BytesMut};
@@ -69,6 +72,8 @@ pub(crate) struct Pipeline {
     service: Arc<dyn Service>,
     client: Arc<Client>,
     sink: Arc<dyn AnswerSink>,
+    /// The sink for the reads whose answers may be discarded.
+    discarding_sink: Arc<dyn AnswerSink>,
     timeout: Duration,
     /// Whether commands on different keys keep their order (`resp.strict`).
     is_strict: bool,
@@ -101,6 +106,9 @@ pub(crate) struct Pipeline {
     /// The requests that are not sent yet because there is no memory for their answers, keyed by request
     /// number. Each is paired with the maximum size of its answer.
     waiting: BTreeMap<u64, (Request, usize)>,
+    /// Whether `waiting` has had a read whose answer was discarded. Its requests are then sent one at a time until it is
+    /// empty, because further answers would be discarded too.
+    has_discarded: bool,
     /// The number of requests that were submitted to the service and are not answered yet.
     under_way: usize,
     /// The maximum total size of the answers to the requests in flight, in bytes.
@@ -114,6 +122,9 @@ pub(crate) struct Pipeline {
     /// The number of pending commands that still wait for answers.
     incomplete: usize,
     share: Share,
+    memory: ReplyMemory,
+    /// The connection's request to continue a large reply although the node has reached its limit.
+    turn: Option<Turn>,
     windows: Windows,
     join_limit: JoinLimit,
 }
@@ -129,11 +140,16 @@ struct HeldCommand {
 
 impl Pipeline {
     pub(crate) fn new(node: &Arc<Node>, client: Arc<Client>, sink: Arc<dyn AnswerSink>) -> Pipeline {
+        let allowance = REPLY_ALLOWANCE_BYTES + node.options.value_bytes_max;
+        let memory = ReplyMemory::new(node.backlog.clone(), allowance, client.wake.clone());
         Pipeline {
             node: node.clone(),
             service: node.service.clone(),
             client,
-            sink,
+            sink: memory.sink(sink.clone(), false),
+            discarding_sink: memory.sink(sink, true),
+            memory,
+            turn: None,
             timeout: node.options.request_timeout,
             is_strict: node.options.strict,
             slots: VecDeque::new(),
@@ -149,6 +165,7 @@ impl Pipeline {
             unblocked: Vec::new(),
             bytes: 0,
             waiting: BTreeMap::new(),
+            has_discarded: false,
             under_way: 0,
             expected: 0,
             usual: 0,
@@ -192,16 +209,66 @@ impl Pipeline {
         self.unsent = bytes;
     }
 
-    /// Updates the node's memory accounting for this connection, which holds `input` bytes of
-    /// commands, and begins to measure the commands in flight.
+    /// Records that the client has read `bytes` of its output.
+    pub(crate) fn note_read(&mut self, bytes: usize) {
+        self.memory.note_output(true, true);
+        if let Some(turn) = &mut self.turn {
+            turn.note_transferred(bytes);
+        }
+    }
+
+    /// Returns `true` if the connection must be closed, because the node holds too many unread replies.
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.memory.is_closed()
+    }
+
+    /// Returns the time at which the connection loses its turn unless its client reads.
+    pub(crate) fn turn_deadline(&self) -> Option<tokio::time::Instant> {
+        self.turn.as_ref().filter(|_| self.unsent > 0)?.deadline()
+    }
+
+    /// Updates the node's memory accounting for this connection, which holds `input` bytes of commands and an output
+    /// buffer of `output` bytes, and begins to measure the commands in flight.
     ///
     /// Requests in flight are counted at the size of recent answers. Few answers reach their maximum size, so
     /// counting the maximum would make other connections wait needlessly.
-    pub(crate) fn settle(&mut self, input: usize) {
+    pub(crate) fn settle(&mut self, input: usize, output: usize) {
         let coming = self.expected.min(self.under_way * self.usual);
-        self.share.set(self.kept + self.unsent + coming, input);
+        let parked: usize = self.orders.values().map(GroupOrder::parked_bytes).sum();
+        let held = self.kept + parked + output;
+        self.share.set(held + coming, input);
+        self.memory.set(held);
+        self.memory.note_output(self.unsent > 0, false);
+        self.settle_turn();
         self.windows
             .settle(self.first + self.slots.len() as u64, Instant::now);
+    }
+
+    /// Ends the connection's turn if it is no longer needed, or if the client does not read.
+    fn settle_turn(&mut self) {
+        let Some(turn) = &mut self.turn else { return };
+        turn.poll();
+        let now = tokio::time::Instant::now();
+        if !self.needs_turn() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
+            self.turn = None;
+            // A request may have been waiting for the turn.
+            self.client.wake.notify_one();
+        }
+    }
+
+    fn needs_turn(&self) -> bool {
+        self.kept + self.unsent >= CONNECTION_BYTES_MIN && self.node.room.replies.is_full()
+    }
+
+    /// Returns `true` if the connection may send a request for whose answer it has no room. Requests a turn if only that
+    /// can let the connection continue.
+    fn may_exceed_room(&mut self) -> bool {
+        let is_stuck = self.under_way == 0 && !self.slots.front().is_some_and(Slot::is_complete);
+        if !is_stuck || !self.needs_turn() {
+            return is_stuck;
+        }
+        let request = || Turn::request(&self.node.room.replies, &self.client.wake);
+        self.unsent == 0 && self.turn.get_or_insert_with(request).poll()
     }
 
     /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
@@ -340,6 +407,7 @@ impl Pipeline {
     /// Handles the outcome of request `number`, and sends the requests that were waiting for it.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
         self.under_way -= 1;
+        self.memory.receive(&outcome);
         match self.joined.remove(&number) {
             Some(joined) => self.on_joined(number, joined, outcome),
             None => self.on_single(number, outcome),
@@ -371,6 +439,13 @@ impl Pipeline {
         let claim = slot.claim(number);
         if claim.kind == Kind::Write || !matches!(outcome, Outcome::Answered(_)) {
             return self.on_usable(number, outcome);
+        }
+        if is_discarded(&outcome) {
+            self.expected -= claim.answer_bytes;
+            let request = self.order(claim.group).request_of(number);
+            self.waiting.insert(number, (request, claim.answer_bytes));
+            self.has_discarded = true;
+            return;
         }
         match self.order(claim.group).arrive(number, outcome) {
             Arrival::Usable(outcome) => self.on_usable(number, outcome),
@@ -476,6 +551,10 @@ impl Pipeline {
 
     /// Writes the completed replies to `out` in order, until `out` reaches `OUTPUT_BYTES_SOFT`.
     pub(crate) fn drain(&mut self, out: &mut BytesMut) {
+        if let Some(turn) = self.turn.as_mut().filter(|_| out.is_empty()) {
+            // The client has had nothing to read so far.
+            turn.extend();
+        }
         while out.len() < OUTPUT_BYTES_SOFT && self.slots.front().is_some_and(Slot::is_complete) {
             let slot = self.slots.pop_front().expect("there is a front");
             self.first += 1;
@@ -535,13 +614,23 @@ impl Pipeline {
     }
 
     fn hand_over(&mut self, number: u64, request: Request, answer_bytes: usize) {
-        self.under_way += 1;
-        self.expected += answer_bytes;
+        let slot = &self.slots[self.position(number)];
+        // The answer to a request that is sent on its own is kept, so that the connection makes progress.
+        let is_repeatable = self.under_way > 0
+            && answer_bytes > 0
+            && request.kind == Kind::Read
+            && slot.claim(number).kind == Kind::Read;
+        let sink = if is_repeatable {
+            &self.discarding_sink
+        } else {
+            &self.sink
+        };
         let ticket = Ticket {
-            sink: self.sink.clone(),
+            sink: sink.clone(),
             number,
         };
-        let slot = &self.slots[self.position(number)];
+        self.under_way += 1;
+        self.expected += answer_bytes;
         costly::submit(
             &self.node,
             self.origin(slot.format, slot.is_whole()),
@@ -551,17 +640,18 @@ impl Pipeline {
     }
 
     /// Submits the waiting requests whose answers fit into memory. If nothing is in flight and the next reply
-    /// is incomplete, submits a request regardless, to prevent a deadlock.
+    /// is incomplete, submits a request regardless or waits for a turn to do so, to prevent a deadlock.
     fn submit_waiting(&mut self) {
         while let Some((_, (_, answer_bytes))) = self.waiting.first_key_value() {
-            let is_stuck = self.under_way == 0 && !self.slots.front().is_some_and(Slot::is_complete);
-            if !is_stuck && !self.has_room(*answer_bytes) {
+            let fits = !self.has_discarded && self.has_room(*answer_bytes);
+            if !fits && !self.may_exceed_room() {
                 return;
             }
             if let Some((number, (request, answer_bytes))) = self.waiting.pop_first() {
                 self.hand_over(number, request, answer_bytes);
             }
         }
+        self.has_discarded = false;
     }
 
     /// Removes an answered request from the order of its group, and sends that group's requests that can

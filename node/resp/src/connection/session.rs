@@ -15,8 +15,8 @@ use crate::commands::table::{self, COMMANDS, IDS};
 use crate::commands::transaction::{is_done_at_once, queue};
 use crate::commands::{permission, pubsub, users};
 use crate::limits::{
-    CONNECTION_BYTES_MIN, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES, OUTPUT_BYTES_SOFT,
-    OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
+    CONNECTION_BYTES_MIN, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES, KEPT_OUTPUT_BYTES,
+    OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
 };
 use crate::login::Login;
 use crate::node::{Client, Node};
@@ -24,7 +24,7 @@ use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::room::Turn;
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId};
 use multiraft::{AnswerSink, Outcome};
 use std::net::SocketAddr;
@@ -56,8 +56,8 @@ pub(crate) struct Session {
     has_ended: bool,
     /// The encoded replies that have not been written to the socket yet.
     pub(crate) out: BytesMut,
-    /// Whether `out` has grown beyond `OUTPUT_BYTES_SOFT`, and should be freed once it is empty.
-    is_large: bool,
+    /// The number of bytes that were sent from the front of `out`, and may still be part of its allocation.
+    out_sent: usize,
     /// The buffer for encoding a reply that must wait for the replies to earlier commands.
     scratch: BytesMut,
     /// The progress of a command that changes users.
@@ -108,7 +108,7 @@ impl Session {
             turn: None,
             has_ended: false,
             out: BytesMut::new(),
-            is_large: false,
+            out_sent: 0,
             scratch: BytesMut::new(),
             edit: None,
             awaits_replies: false,
@@ -144,7 +144,7 @@ impl Session {
 
     /// Joins the queue for a turn unless the connection is in it. Returns `true` if the connection has its turn.
     fn take_turn(&mut self) -> bool {
-        let request = || Turn::request(&self.node.room, &self.state.client.wake);
+        let request = || Turn::request(&self.node.room.input, &self.state.client.wake);
         self.turn.get_or_insert_with(request).poll()
     }
 
@@ -156,7 +156,7 @@ impl Session {
     /// Returns `true` if the next command must wait for a turn, because it may enlarge a large transaction.
     fn awaits_turn(&mut self) -> bool {
         self.transaction_bytes() >= CONNECTION_BYTES_MIN
-            && self.node.room.is_input_full()
+            && self.node.room.input.is_full()
             && !self.take_turn()
     }
 
@@ -168,8 +168,8 @@ impl Session {
             + self.transaction_bytes()
             + watched.map(|key| key.len() + WATCHED_KEY_BYTES).sum::<usize>()
             + self.pipeline.request_bytes();
-        self.pipeline.settle(held);
-        self.memory = match held >= CONNECTION_BYTES_MIN && self.node.room.is_input_full() {
+        self.pipeline.settle(held, self.out_sent + self.out.len());
+        self.memory = match held >= CONNECTION_BYTES_MIN && self.node.room.input.is_full() {
             true => CommandMemory::Exhausted,
             false => CommandMemory::Available,
         };
@@ -221,7 +221,12 @@ impl Session {
 
     /// Returns `true` if the connection must be closed without sending its pending output.
     pub(crate) fn is_aborted(&self) -> bool {
-        self.state.subscriptions.has_missed()
+        self.state.subscriptions.has_missed() || self.is_evicted()
+    }
+
+    /// Returns `true` if the connection must be closed, because the node holds too many unread replies.
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.pipeline.is_evicted()
     }
 
     /// Returns `true` if all replies have been sent and no more commands will be executed.
@@ -234,16 +239,18 @@ impl Session {
         self.state.login.deadline()
     }
 
-    /// Returns the time at which the delay of a failed login ends, or the blocking command of a client that has closed its
-    /// side. The session must then be advanced.
+    /// Returns the time at which the delay of a failed login ends, the blocking command of a client that has closed its
+    /// side, or the turn for a large reply. The session must then be advanced.
     pub(crate) fn delayed_until(&self) -> Option<Instant> {
         let blocked = self
             .blocked
             .as_ref()
             .filter(|_| self.has_ended && !self.state.closing);
-        self.state
+        let delay = self
+            .state
             .delayed_until
-            .or(blocked.map(BlockedCommand::half_closed_until))
+            .or(blocked.map(BlockedCommand::half_closed_until));
+        delay.into_iter().chain(self.pipeline.turn_deadline()).min()
     }
 
     /// Records that the client has closed its side of the connection.
@@ -259,7 +266,7 @@ impl Session {
     /// Makes space in the input buffer, and returns how many bytes may be read into it. Returns 0 if the node has
     /// reached its limit while the connection waited for input, so that the connection must not be read now.
     pub(crate) fn prepare_read(&mut self) -> usize {
-        let is_node_full = self.node.room.is_input_full();
+        let is_node_full = self.node.room.input.is_full();
         if is_node_full {
             self.count_memory();
             if !self.takes_input() {
@@ -283,7 +290,7 @@ impl Session {
     /// Records that `bytes` have been read into the input buffer.
     pub(crate) fn note_received(&mut self, bytes: usize) {
         if let Some(turn) = &mut self.turn {
-            turn.note_received(bytes);
+            turn.note_transferred(bytes);
         }
     }
 
@@ -302,6 +309,9 @@ impl Session {
     /// Executes as many buffered commands as possible, sends their requests, and writes the completed replies
     /// to `out`.
     pub(crate) fn advance(&mut self) {
+        if self.is_evicted() {
+            return;
+        }
         self.state.settle_select();
         self.settle_edit();
         self.drain();
@@ -341,7 +351,10 @@ impl Session {
             self.move_input(left);
         }
         self.drain();
-        self.is_large |= self.out.len() > OUTPUT_BYTES_SOFT;
+        if self.out.is_empty() && self.out.capacity() > KEPT_OUTPUT_BYTES {
+            // A large reply was built and then discarded.
+            self.out = BytesMut::new();
+        }
         self.count_memory();
     }
 
@@ -385,18 +398,23 @@ impl Session {
                     Some(Err(error)) => reply.error(users::edit_error(error)),
                     None => return,
                 }
-                self.pipeline.reply(*format, self.scratch.split().freeze());
+                self.pipeline.reply(*format, take_reply(&mut self.scratch));
             }
             _ => return,
         }
         self.edit = None;
     }
 
-    /// Frees the output buffer if a large reply made it grow. Call this when the buffer has been sent
-    /// completely.
-    pub(crate) fn sent(&mut self) {
-        if std::mem::take(&mut self.is_large) {
-            self.out = BytesMut::new();
+    /// Removes `bytes` that have been written to the socket from `out`. Frees the space of large replies once most of it
+    /// has been sent.
+    pub(crate) fn note_sent(&mut self, bytes: usize) {
+        self.out.advance(bytes);
+        self.out_sent += bytes;
+        self.pipeline.note_read(bytes);
+        if self.out_sent + self.out.capacity() > KEPT_OUTPUT_BYTES && self.out.len() <= self.out_sent / 4 {
+            (self.out, self.out_sent) = (BytesMut::from(&self.out[..]), 0);
+        } else if self.out.is_empty() {
+            self.out_sent = 0;
         }
     }
 
@@ -429,7 +447,7 @@ impl Session {
             protocol: self.state.protocol,
             silent,
         };
-        self.pipeline.reply(format, self.scratch.split().freeze());
+        self.pipeline.reply(format, take_reply(&mut self.scratch));
     }
 
     /// Executes the command that the decoder has just parsed, or postpones it if it must wait for earlier commands.
@@ -499,8 +517,16 @@ impl Session {
                 self.pipeline.reply(format, self.out.split_off(start).freeze());
             }
             None if direct => {}
-            None => self.pipeline.reply(format, self.scratch.split().freeze()),
+            None => self.pipeline.reply(format, take_reply(&mut self.scratch)),
         }
+    }
+}
+
+/// Takes the reply out of `scratch`, which keeps its allocation only if that is small.
+fn take_reply(scratch: &mut BytesMut) -> Bytes {
+    match scratch.capacity() > KEPT_BUFFER_BYTES {
+        true => Bytes::copy_from_slice(&std::mem::take(scratch)),
+        false => scratch.split().freeze(),
     }
 }
 
@@ -538,6 +564,17 @@ fn dispatch(call: &mut Call<'_>, handler: &'static Handler, id: Option<CommandId
         true => queue(call, handler),
         false => call.run(handler),
     });
+    // A change of subscriptions has one short reply for each name.
+    let is_too_long =
+        call.out.len() - start > GATHERED_BYTES_MAX && !pubsub::changes_subscriptions(call.spec);
+    let outcome = match is_too_long {
+        true => Err(format!(
+            "ERR the reply would be too long: the limit is {} MiB",
+            GATHERED_BYTES_MAX >> 20
+        )
+        .into()),
+        false => outcome,
+    };
     outcome.unwrap_or_else(|refused| {
         call.node.options.counters.errors.fetch_add(1, Ordering::Relaxed);
         call.out.truncate(start);

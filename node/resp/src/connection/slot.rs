@@ -206,7 +206,7 @@ impl Slot {
             + match &self.state {
                 State::Ready(bytes) | State::Answered(_, Outcome::Answered(bytes)) => bytes.len(),
                 State::Many(many) => match &many.collector {
-                    Collector::Gather(gather) => gather.kept(),
+                    Collector::Gather(gather) => gather.kept() + gather.state_bytes(),
                     Collector::Exec(exec) => exec.kept(),
                 },
                 State::One(..) | State::Answered(..) | State::Task(_) | State::Program(..) => 0,

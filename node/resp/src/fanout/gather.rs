@@ -158,6 +158,15 @@ impl Gather {
         }
     }
 
+    /// Returns the memory that the command uses for its keys in addition to `kept`, in bytes.
+    pub(crate) fn state_bytes(&self) -> usize {
+        match &self.join {
+            Join::Reading(reading) => reading.state_bytes,
+            Join::Keys { keys, .. } => keys.len() * size_of::<Bytes>(),
+            _ => 0,
+        }
+    }
+
     /// Handles the outcome of the command's request with index `part`, and returns the follow-up request, if
     /// any.
     pub(crate) fn take(&mut self, part: usize, outcome: Outcome, service: &dyn Service) -> NextAction {

@@ -55,6 +55,8 @@ pub(crate) struct MultiKeyRead {
     reply_bytes: usize,
     /// The size of the values read so far in bytes, counting each value once.
     kept_bytes: usize,
+    /// The memory for the names of the keys and for their results without the values, in bytes.
+    pub(super) state_bytes: usize,
     /// The time before the command's first request.
     started: Instant,
     /// The version of the route table (`Service::layout`) before the keys were divided by range.
@@ -156,6 +158,7 @@ impl MultiKeyRead {
             value_bytes_max,
             reply_bytes: 0,
             kept_bytes: 0,
+            state_bytes: arguments.len() * size_of::<(u32, u32)>(),
             started: Instant::now(),
             layout,
             unfinished: groups.len(),
@@ -169,6 +172,7 @@ impl MultiKeyRead {
                 let place = course.add(arguments.get(at));
                 reading.places[at - 1] = (reading.courses.len() as u32, place);
             }
+            reading.state_bytes += course.names.len() + course.keys.len() * size_of::<KeyRead>();
             reading.courses.push(course);
         }
         reading

@@ -2,8 +2,11 @@
 //! client that does not read, and what happens at the limit.
 
 use super::*;
+use crate::backlog::{ReplyMemory, is_discarded};
+use crate::limits::{
+    BACKLOG_BYTES_MAX, BACKLOG_BYTES_SOFT, CONNECTION_BYTES_MIN, NODE_BYTES_MAX, REPLY_ALLOWANCE_BYTES,
+};
 use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, ROUNDS_MAX};
-use crate::limits::{CONNECTION_BYTES_MIN, NODE_BYTES_MAX};
 use crate::room::{Share, TURNS_MAX};
 use crate::testing::Gateway;
 use std::io::{Read, Write as _};
@@ -124,19 +127,8 @@ fn a_client_that_does_not_read_its_replies_holds_no_more_than_it_may() {
     rig.session
         .input
         .extend_from_slice(mget(16).repeat(commands).as_bytes());
-    let held = |rig: &mut Rig| {
-        loop {
-            rig.session.advance();
-            let answers = std::mem::take(&mut *rig.answers.0.lock().unwrap());
-            if answers.is_empty() {
-                return rig.session.held();
-            }
-            for (number, outcome) in answers {
-                rig.session.on_answer(number, outcome);
-            }
-        }
-    };
-    let bytes = held(&mut rig);
+    run_unread(&mut rig);
+    let bytes = rig.session.held();
     assert!(
         bytes > 16 * MIB && bytes <= CONNECTION_BYTES_MAX + GATHERED_BYTES_MAX,
         "{bytes}"
@@ -148,7 +140,7 @@ fn a_client_that_does_not_read_its_replies_holds_no_more_than_it_may() {
     let mut replies = 0;
     while !rig.session.out.is_empty() {
         replies += rig.session.out.split().len();
-        held(&mut rig);
+        run_unread(&mut rig);
     }
     assert_eq!(
         replies,
@@ -173,8 +165,7 @@ fn full_node(count: usize) -> (Share, Vec<Rig>) {
     let rig = Rig::new(RespOptions::default());
     let mut share = Share::new(rig.node.room.clone());
     share.set(0, NODE_BYTES_MAX);
-    let connect = |_| Rig::connect(rig.service.clone(), rig.node.clone(), Ipv4Addr::LOCALHOST, None);
-    (share, (0..count).map(connect).collect())
+    (share, (0..count).map(|_| connect(&rig)).collect())
 }
 
 #[test]
@@ -208,6 +199,124 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_command() {
         drop(share);
         assert_eq!(offer(last, rests[TURNS_MAX + 1]).0, "");
         assert!(offer(last, end).1.ends_with(reply));
+    }
+}
+
+/// Advances the session until no answer is left, without reading its output.
+fn run_unread(rig: &mut Rig) {
+    loop {
+        rig.session.advance();
+        let answers = std::mem::take(&mut *rig.answers.0.lock().unwrap());
+        if answers.is_empty() {
+            return;
+        }
+        for (number, outcome) in answers {
+            rig.session.on_answer(number, outcome);
+        }
+    }
+}
+
+fn connect(rig: &Rig) -> Rig {
+    Rig::connect(rig.service.clone(), rig.node.clone(), Ipv4Addr::LOCALHOST, None)
+}
+
+/// Returns the account of a connection that holds `excess` bytes above its allowance.
+fn holder(rig: &Rig, excess: usize) -> ReplyMemory {
+    let mut memory = ReplyMemory::new(rig.node.backlog.clone(), 0, Arc::default());
+    memory.set(excess);
+    memory
+}
+
+#[test]
+fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
+    let mut rig = filled(8, "v");
+    let mut share = Share::new(rig.node.room.clone());
+    share.set(NODE_BYTES_MAX, 0);
+    let mut rigs: Vec<Rig> = (0..TURNS_MAX + 2).map(|_| connect(&rig)).collect();
+    let length = 4 + 8 * (MIB + 12);
+    for (at, rig) in rigs.iter_mut().enumerate() {
+        rig.session.input.extend_from_slice(mget(8).as_bytes());
+        run_unread(rig);
+        assert_eq!(rig.session.out.len(), if at < TURNS_MAX { length } else { 0 });
+        assert_eq!(rig.session.delayed_until().is_some(), at < TURNS_MAX);
+        assert!(at < TURNS_MAX || rig.session.held() < REPLY_ALLOWANCE_BYTES);
+    }
+    assert_eq!(rig.send("GET {t}0\n").len(), MIB + 12, "one value needs no turn");
+
+    // A client that has read its reply passes the turn on.
+    rigs[0].session.note_sent(length);
+    run_unread(&mut rigs[0]);
+    run_unread(&mut rigs[TURNS_MAX]);
+    assert_eq!(rigs[TURNS_MAX].session.out.len(), length);
+    drop(share);
+    assert_eq!(rigs[TURNS_MAX + 1].turn().len(), length);
+}
+
+#[test]
+fn pipelined_reads_are_repeated_if_their_answers_find_no_memory() {
+    let mut rig = Rig::new(RespOptions::default());
+    let (mut commands, mut replies) = (String::new(), String::new());
+    for letter in 'a'..='l' {
+        let value = letter.to_string().repeat(MIB);
+        rig.send(&set(&format!("{letter}"), &value));
+        commands += &format!("GET {letter}\nGET a\n");
+        replies += &format!("${MIB}\r\n{value}\r\n${MIB}\r\n{}\r\n", "a".repeat(MIB));
+    }
+    let _other = holder(&rig, NODE_BYTES_MAX);
+    rig.session.input.extend_from_slice(commands.as_bytes());
+    rig.session.advance();
+    let answers = rig.answers.0.lock().unwrap();
+    let kept = answers.iter().filter(|(_, outcome)| !is_discarded(outcome));
+    assert_eq!((answers.len(), kept.count()), (24, 3));
+    drop(answers);
+    let mut received = String::new();
+    for _ in 0..100 {
+        received += &rig.turn();
+    }
+    assert!(received == replies, "{} bytes", received.len());
+}
+
+#[test]
+fn the_hard_limit_closes_the_connection_that_has_not_read_for_the_longest_time() {
+    let mut rig = filled(1, "v");
+    let large = format!("MGET{}\n", " {t}0".repeat(14));
+    let _other = holder(&rig, BACKLOG_BYTES_SOFT - 25 * MIB);
+    let mut rigs: Vec<Rig> = (0..3).map(|_| connect(&rig)).collect();
+    for at in 0..3 {
+        rigs[at].session.input.extend_from_slice(large.as_bytes());
+        run_unread(&mut rigs[at]);
+        rigs[0].session.note_sent(1);
+    }
+    let aborted: Vec<bool> = rigs.iter().map(|rig| rig.session.is_aborted()).collect();
+    assert_eq!(aborted, [false, true, false]);
+
+    // Closed connections count until they are dropped. A connection within its allowance is served regardless.
+    let closed = holder(&rig, BACKLOG_BYTES_MAX);
+    assert!(closed.is_closed());
+    assert_eq!(rig.send("GET {t}0\n").len(), MIB + 12);
+    assert!(!rig.session.is_aborted() && holder(&rig, 1).is_closed());
+    drop(closed);
+    assert!(!holder(&rig, 1).is_closed());
+}
+
+#[test]
+fn repeated_members_count_towards_the_memory_of_programs() {
+    let mut rig = filled(1, "v");
+    rig.send("SADD s a\nZADD z 1 a\nHSET h a 1\n");
+    // The unread replies of scripts take 288 MiB.
+    let mut readers: Vec<Rig> = (0..6).map(|_| connect(&rig)).collect();
+    for reader in &mut readers {
+        let script = "EVAL \"local v = redis.call('GET', KEYS[1]) local t = {} for i = 1, 48 do t[i] = v end return t\" 1 {t}0\n";
+        reader.session.input.extend_from_slice(script.as_bytes());
+        reader.session.advance();
+        while !rig.node.runner.is_idle() {
+            std::thread::yield_now();
+        }
+    }
+    for command in ["SRANDMEMBER s", "ZRANDMEMBER z", "HRANDFIELD h"] {
+        let reply = rig.send(&format!("{command} -4190000\n"));
+        assert!(reply.starts_with("-TRYAGAIN "), "{command}: {}", &reply[..20]);
+        assert!(rig.send(&format!("{command} -5000\n")).starts_with("*5000\r\n"));
     }
 }
 
