@@ -16,6 +16,7 @@ mod commands;
 mod connection;
 mod databases;
 mod limited_scan;
+mod memory;
 mod rights;
 mod session;
 pub mod spans;
@@ -41,6 +42,7 @@ use flotilla_meta as meta;
 use flotilla_service::top::Top;
 use flotilla_service::{self as service, Kind, Service, Source, Target};
 use limited_scan::LimitedScan;
+use memory::Usage;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, Ticket};
 use rights::Need;
 use slab::Slab;
@@ -116,6 +118,8 @@ struct Inner<R> {
     databases: u16,
     top: Arc<Top>,
     waiting: Mutex<Slab<PendingRequest<R>>>,
+    /// The memory that all connections hold.
+    usage: Usage,
 }
 
 /// A request whose outcome is not known yet.
@@ -182,6 +186,7 @@ impl<R: Reply> Native<R> {
             databases,
             top,
             waiting,
+            usage: Usage::default(),
         }))
     }
 
@@ -192,8 +197,13 @@ impl<R: Reply> Native<R> {
 
     /// Handles a request that has already used up `waited` of its timeout.
     fn call_after(&self, waited: Duration, session: &Arc<Session>, payload: &Bytes, reply: R) {
-        let (version, reply) = (Version::of(payload), CheckedReply::new(reply, session, payload));
-        match self.0.prepare(session, payload, waited) {
+        let version = Version::of(payload);
+        let mut reply = CheckedReply::new(reply, session, payload, &self.0.usage);
+        let prepared = match reply.admit() {
+            true => self.0.prepare(session, payload, waited),
+            false => Err(Rejection::Refused(Reason::Overloaded).into()),
+        };
+        match prepared {
             Ok((request, asked)) => {
                 if let (Target::Key(key) | Target::Keys(key), Some(_)) = (&request.target, self.0.top.draw())
                 {

@@ -1,9 +1,11 @@
-//! Checks the rights for a read again before its response is sent.
+//! Checks the rights for a read again before its response is sent, and charges for the request and the response (see
+//! `memory`).
 //!
 //! A read can wait for a change, a lock or a leader. If its user loses a right meanwhile, the response could hold
 //! values that were written afterwards. A write keeps its response, because a denial would hide that it took effect.
 
 use super::Reply;
+use super::memory::{Charge, NODE_BYTES_MAX, NODE_BYTES_SOFT, Usage};
 use super::rights::Need;
 use super::session::{Principal, Session};
 use bytes::Bytes;
@@ -17,17 +19,51 @@ pub(super) struct CheckedReply<R> {
     request: Bytes,
     /// The client's identity when the request arrived.
     principal: Arc<Principal>,
+    /// The memory that all connections hold.
+    usage: Usage,
+    /// The charge for `request`.
+    charge: Option<Charge>,
 }
 
 impl<R> CheckedReply<R> {
     /// Wraps the reply to the encoded `request`. It must be called before the request is first checked.
-    pub(super) fn new(inner: R, session: &Arc<Session>, request: &Bytes) -> CheckedReply<R> {
+    pub(super) fn new(inner: R, session: &Arc<Session>, request: &Bytes, usage: &Usage) -> CheckedReply<R> {
         CheckedReply {
             inner,
             session: session.clone(),
             request: request.clone(),
             principal: session.principal().clone(),
+            usage: usage.clone(),
+            charge: None,
         }
+    }
+
+    /// Charges for the request. Returns `false` if there is no memory for it.
+    pub(super) fn admit(&mut self) -> bool {
+        if !Charge::is_needed(self.request.len()) {
+            return true;
+        }
+        self.charge = self.charge_for(&self.request, NODE_BYTES_SOFT);
+        self.charge.is_some()
+    }
+
+    fn charge_for(&self, message: &Bytes, limit: usize) -> Option<Charge> {
+        Charge::new(&self.session.usage, &self.usage, message.len(), limit)
+    }
+
+    /// Returns `response` with its charge, or a rejection if there is no memory for it. Returns `None` if the response to
+    /// a write must be dropped.
+    fn charged(&self, response: Bytes) -> Option<Bytes> {
+        if !Charge::is_needed(response.len()) {
+            return Some(response);
+        }
+        if let Some(charge) = self.charge_for(&response, NODE_BYTES_SOFT) {
+            return Some(charge.attach(response));
+        }
+        if Envelope::read(&self.request).is_ok_and(|envelope| envelope.action.is_write()) {
+            return Some(self.charge_for(&response, NODE_BYTES_MAX)?.attach(response));
+        }
+        Some(Response::Rejected(Rejection::Refused(Reason::Overloaded)).encode_in(Version::of(&self.request)))
     }
 
     fn check(&self) -> Result<(), Rejection> {
@@ -59,11 +95,14 @@ impl<R> CheckedReply<R> {
 }
 
 impl<R: Reply> Reply for CheckedReply<R> {
-    fn send(self, payload: Bytes) {
+    fn send(mut self, payload: Bytes) {
         let payload = match self.check() {
             Ok(()) => payload,
             Err(rejection) => Response::Rejected(rejection).encode_in(Version::of(&self.request)),
         };
-        self.inner.send(payload);
+        self.charge = None;
+        if let Some(payload) = self.charged(payload) {
+            self.inner.send(payload);
+        }
     }
 }

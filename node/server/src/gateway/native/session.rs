@@ -1,5 +1,6 @@
 //! The identity of a native client, which follows the changes of the table while the client is connected.
 
+use super::memory::Usage;
 use arc_swap::ArcSwap;
 use flotilla_access::protocol::Identity;
 use flotilla_access::{
@@ -24,6 +25,8 @@ pub struct Session {
     certificate: Certificate,
     guard: Arc<Guard>,
     principal: ArcSwap<Principal>,
+    /// The memory that this connection holds.
+    pub(super) usage: Usage,
 }
 
 /// A native client's identity according to one version of the table.
@@ -55,6 +58,7 @@ impl Session {
             client,
             certificate,
             guard,
+            usage: Usage::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests the native gateway against a service with two in-memory ranges, which are split at the key `m`.
 
 mod databases;
+mod memory;
 mod rights;
 mod transactions;
 

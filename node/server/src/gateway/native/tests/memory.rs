@@ -1,0 +1,50 @@
+//! Tests the limits on the memory of all native clients.
+
+use super::super::memory::{Charge, NODE_BYTES_MAX, NODE_BYTES_SOFT};
+use super::*;
+
+const MIB: usize = 1 << 20;
+
+fn put(value: &[u8]) -> Request<'_> {
+    Request::Put {
+        key: Slice(b"k"),
+        value: Slice(value),
+    }
+}
+
+/// Sends a response of 1 MiB to `request`, and returns what the transport receives.
+fn respond(gateway: &Gateway, session: &Arc<Session>, request: Request<'_>) -> Option<Bytes> {
+    let (mut frame, (sender, receiver)) = (bytes::BytesMut::new(), mpsc::channel());
+    Envelope::new(1000, Action::Request(request)).encode_frame_in(Version::Two, 1, &mut frame);
+    let request = frame.freeze().slice(flotilla_client::protocol::HEAD_BYTES..);
+    CheckedReply::new(ReplySender(sender), session, &request, &gateway.native.0.usage)
+        .send(vec![1; MIB].into());
+    receiver.try_recv().ok()
+}
+
+#[test]
+fn at_the_limit_of_the_node_only_connections_that_hold_little_get_large_responses() {
+    let gateway = Gateway::new();
+    let (own, other) = (&gateway.session, &session(&gateway.guard, "other"));
+    let fill = |bytes| Charge::new(&Usage::default(), &gateway.native.0.usage, bytes, 0);
+    let length = |session, request| respond(&gateway, session, request).map(|response| response.len());
+    let _soft = fill(NODE_BYTES_SOFT);
+    let unread = respond(&gateway, own, get(b"k")).expect("a response");
+    assert_eq!(unread.len(), MIB);
+
+    let rejection = respond(&gateway, own, get(b"k")).expect("a response");
+    let overloaded = "Rejected(Refused(Overloaded))";
+    assert_eq!(
+        shown(&Response::read(&rejection).expect("a response")),
+        overloaded
+    );
+    assert_eq!(gateway.ask(put(&[1; 300])), overloaded);
+    assert_eq!(gateway.ask(put(b"small")), "Done");
+    assert_eq!(length(own, put(b"v")), Some(MIB));
+
+    let _hard = fill(NODE_BYTES_MAX - NODE_BYTES_SOFT);
+    assert_eq!(length(own, put(b"v")), None);
+    assert_eq!(length(other, get(b"k")), Some(MIB));
+    drop(unread);
+    assert_eq!(length(own, get(b"k")), Some(MIB));
+}
