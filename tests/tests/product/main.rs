@@ -9,6 +9,7 @@ mod backup_repositories;
 mod backups;
 mod bench;
 mod certificates;
+mod client_memory;
 mod clients;
 mod clocks;
 mod collections;
