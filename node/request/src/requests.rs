@@ -152,6 +152,9 @@ struct Shared {
     /// Set by [`Requests::disable_fences`].
     #[cfg(any(test, feature = "testing"))]
     without_fences: OnceLock<()>,
+    /// Set by [`Requests::keep_writes_on_silent_paths`].
+    #[cfg(feature = "testing")]
+    keeps_silent_writes: OnceLock<()>,
 }
 
 impl Requests {
@@ -196,6 +199,8 @@ impl Requests {
             level: OnceLock::new(),
             #[cfg(any(test, feature = "testing"))]
             without_fences: OnceLock::new(),
+            #[cfg(feature = "testing")]
+            keeps_silent_writes: OnceLock::new(),
         });
         shared.deliver_notifications();
         let hears = Arc::downgrade(&shared);
@@ -246,6 +251,12 @@ impl Requests {
     #[cfg(any(test, feature = "testing"))]
     pub fn disable_fences(&self) {
         self.shared.without_fences.get_or_init(|| ());
+    }
+
+    /// Lets every write wait on a silent path although a relay works. The simulator must find this as a seeded bug.
+    #[cfg(feature = "testing")]
+    pub fn keep_writes_on_silent_paths(&self) {
+        self.shared.keeps_silent_writes.get_or_init(|| ());
     }
 
     /// Installs the check that decides whether commands of a newer feature level may be sent (see

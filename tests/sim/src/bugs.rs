@@ -179,6 +179,16 @@ pub enum Bug {
     InstallIgnoresVersions,
     /// Deleting or replacing a large collection leaves no garbage row, so its members are never swept.
     DeleteOrphansMembers,
+    /// A transaction across ranges locks keys that a program has reserved.
+    LocksPassReservations,
+    /// A reservation ends after a second although its program renews it.
+    RenewalsAreIgnored,
+    /// A program that changes nothing sends no write, although its node has abandoned one to the same range.
+    ProgramSkipsSettling,
+    /// A marked write waits on a cut link until its timeout, although a relay reaches the leader.
+    WritesStayOnCutLinks,
+    /// A router retries and commits the writes that their callers have withdrawn.
+    WithdrawalsAreIgnored,
     /// A page of changes ends between two changes that have the same version after a merge.
     PageEndsWithinVersion,
     /// A reader whose changes were trimmed continues at the current position instead of getting `Compacted`.
@@ -205,7 +215,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 94] = [
+    pub const ALL: [Bug; 99] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -289,6 +299,11 @@ impl Bug {
         Bug::GatewayIgnoresAges,
         Bug::InstallIgnoresVersions,
         Bug::DeleteOrphansMembers,
+        Bug::LocksPassReservations,
+        Bug::RenewalsAreIgnored,
+        Bug::ProgramSkipsSettling,
+        Bug::WritesStayOnCutLinks,
+        Bug::WithdrawalsAreIgnored,
         Bug::PageEndsWithinVersion,
         Bug::FloorIsIgnored,
         Bug::MergeLosesHistory,
@@ -411,6 +426,11 @@ impl Bug {
                 | Bug::GatewayIgnoresAges
                 | Bug::InstallIgnoresVersions
                 | Bug::DeleteOrphansMembers
+                | Bug::LocksPassReservations
+                | Bug::RenewalsAreIgnored
+                | Bug::ProgramSkipsSettling
+                | Bug::WritesStayOnCutLinks
+                | Bug::WithdrawalsAreIgnored
         )
     }
 

@@ -113,6 +113,9 @@ impl Router {
         if bug == Some(Bug::ForwardsAreUnfenced) {
             requests.disable_fences();
         }
+        if bug == Some(Bug::WritesStayOnCutLinks) {
+            requests.keep_writes_on_silent_paths();
+        }
         Router {
             meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
             service: requests.service(Api::Native),
@@ -234,7 +237,8 @@ impl World {
     }
 
     fn call_node(&mut self, from: NodeId, to: NodeId, request: Bytes, done: CallCallback) {
-        if !self.is_linked(from, to) && self.network.is_noticed() {
+        self.checkers.on_forwarded((from, to), &request, self.now);
+        if !self.is_linked(from, to) && self.link_timeout().is_none() && self.network.is_noticed() {
             return done(Err(CallFailure::NoLink));
         }
         self.totals.forwarded += 1;
@@ -308,7 +312,11 @@ impl World {
         }
         match what {
             CallInTransit::Request(_) | CallInTransit::Reply(_) if !self.is_linked(from, to) => {
-                self.pass_later(number, CallInTransit::Loss);
+                let what = CallInTransit::Loss;
+                match self.link_timeout() {
+                    Some(at) => self.schedule.push(at, WorldEvent::Pass { number, what }),
+                    None => self.pass_later(number, what),
+                }
             }
             CallInTransit::Request(request) | CallInTransit::Straggler(_, request) => {
                 self.serve_call(number, to, request)

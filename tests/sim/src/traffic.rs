@@ -119,8 +119,10 @@ impl World {
                 outcome = Outcome::Refused(Refusal::Overloaded);
             }
             self.checkers.on_answered(number);
-            if outcome == Outcome::Unknown {
-                self.checkers.on_abandoned(number);
+            if outcome == Outcome::Unknown
+                && let Some(origin) = self.checkers.on_abandoned(number)
+            {
+                self.plan_cleanup(number, origin);
             }
             self.explain(number, &outcome);
             self.answer(number, outcome);

@@ -146,6 +146,7 @@ impl World {
         self.begin_calls();
         self.begin_feeds();
         self.plan_faults();
+        self.plan_cut_link();
         self.plan_wrong_clocks();
     }
 

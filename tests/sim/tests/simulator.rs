@@ -276,6 +276,51 @@ fn queues_keep_their_elements_and_every_case_happens() {
     panic!("some case did not happen in {RUNS} runs: {sum}");
 }
 
+/// Runs the faults that expose `bug` without the bug, until the events that `counts` selects have all happened.
+fn passes_with_faults_of<const N: usize>(bug: Bug, counts: impl Fn(&Totals) -> [u64; N]) {
+    let settings = Settings {
+        faults_of: Some(bug),
+        ..Settings::default()
+    };
+    let mut sum = Totals::default();
+    for seed in 1..=RUNS {
+        let report = run(seed, &settings);
+        assert_eq!(report.violation, None, "seed {seed}: {}", report.options);
+        sum += report.totals;
+        if seed >= 3 && !counts(&sum).contains(&0) {
+            return assert_eq!(report.hash, run(seed, &settings).hash, "seed {seed}");
+        }
+    }
+    panic!("some case did not happen in {RUNS} runs: {sum}");
+}
+
+#[test]
+fn renewed_reservations_keep_transactions_and_writes_away() {
+    passes_with_faults_of(Bug::RenewalsAreIgnored, |sum| {
+        [sum.reservations, sum.renewals, sum.lock_waits]
+    });
+}
+
+#[test]
+fn a_program_without_changes_settles_an_abandoned_write() {
+    passes_with_faults_of(Bug::ProgramSkipsSettling, |sum| [sum.settling_cleanups]);
+}
+
+#[test]
+fn marked_writes_leave_a_cut_link_in_time() {
+    passes_with_faults_of(Bug::WritesStayOnCutLinks, |sum| [sum.writes_off_cut_links]);
+}
+
+#[test]
+fn withdrawn_writes_are_refused() {
+    passes_with_faults_of(Bug::WithdrawalsAreIgnored, |sum| [sum.withdrawn_writes]);
+}
+
+#[test]
+fn an_ignored_withdrawal_breaks_withdrawn_not_sent() {
+    finds_alone(Bug::WithdrawalsAreIgnored, "withdrawn_not_sent", 5);
+}
+
 #[test]
 fn feeds_and_backups_are_whole_and_every_case_happens() {
     let settings = Settings {
@@ -325,10 +370,8 @@ fn finds(bug: Bug, checker: &str, usual_seeds: u64) {
     search(&settings, checker, usual_seeds);
 }
 
-/// Runs seeds with `bug` until the history of the transaction clients shows it without any other checker of
-/// transactions.
-fn history_finds(bug: Bug, usual_seeds: u64) {
-    let checker = "strict serializability";
+/// Runs seeds with `bug` until `checker` shows it without any other checker of transactions.
+fn finds_alone(bug: Bug, checker: &str, usual_seeds: u64) {
     let settings = Settings {
         bug: Some(bug),
         only: Some(checker.to_owned()),
@@ -475,6 +518,11 @@ finds! {
     a_read_that_ignores_ages_breaks_the_constant_sum: GatewayIgnoresAges, "constant_sum", 20;
     an_install_that_ignores_versions_breaks_members_exact: InstallIgnoresVersions, "members_exact", 5;
     members_without_a_garbage_row_break_no_orphans: DeleteOrphansMembers, "no_orphans", 5;
+    a_lock_that_passes_a_reservation_breaks_reservations_hold: LocksPassReservations, "reservations_hold", 5;
+    an_ignored_renewal_breaks_reservations_hold: RenewalsAreIgnored, "reservations_hold", 5;
+    a_program_that_settles_no_write_breaks_cleanup_is_final: ProgramSkipsSettling, "cleanup_is_final", 10;
+    a_write_that_stays_on_a_cut_link_breaks_writes_leave_cut_link: WritesStayOnCutLinks, "writes_leave_cut_link", 5;
+    an_ignored_withdrawal_breaks_withdrawn_not_committed: WithdrawalsAreIgnored, "withdrawn_not_committed", 5;
     a_page_that_ends_within_a_version_breaks_feed_whole: PageEndsWithinVersion, "feed_whole", 10;
     an_ignored_floor_breaks_feed_whole: FloorIsIgnored, "feed_whole", 5;
     a_merge_that_loses_history_breaks_feed_whole: MergeLosesHistory, "feed_whole", 10;
@@ -493,7 +541,7 @@ macro_rules! history_finds {
         $(
             #[test]
             fn $name() {
-                history_finds(Bug::$bug, $seeds);
+                finds_alone(Bug::$bug, "strict serializability", $seeds);
             }
         )*
     };

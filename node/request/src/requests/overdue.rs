@@ -85,7 +85,10 @@ impl Shared {
                 return false;
             };
             if !open.is_repeatable() {
-                return open.attempt.is_deposed || (replacement.is_some() && is_write_due(open, now));
+                let is_due = replacement.is_some() && is_write_due(open, now);
+                #[cfg(feature = "testing")]
+                let is_due = is_due && self.keeps_silent_writes.get().is_none();
+                return open.attempt.is_deposed || is_due;
             }
             // A long answer on a slow link also looks like silence, so a read is not repeated at once.
             let is_read_due = replacement.is_some() && open.dispatched + REROUTE_AFTER <= now;

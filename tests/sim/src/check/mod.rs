@@ -17,9 +17,11 @@ mod own_log;
 mod own_term;
 mod positions;
 mod ranges;
+mod reservations;
 mod spans;
 mod state_machine;
 mod transactions;
+mod withdrawals;
 mod write_order;
 
 use super::clock::Nanos;
@@ -148,6 +150,8 @@ pub(super) struct Checkers {
     write_order: write_order::WriteOrder,
     answers: answers::Answers,
     transactions: transactions::Transactions,
+    pub(super) reservations: reservations::Reservations,
+    pub(super) withdrawals: withdrawals::Withdrawals,
     history: history::History,
     spans: spans::Spans,
     /// The only invariant of transactions whose violations count. With `None`, all count.
@@ -174,6 +178,8 @@ impl Checkers {
             write_order: write_order::WriteOrder::default(),
             answers: answers::Answers::default(),
             transactions: transactions::Transactions::default(),
+            reservations: reservations::Reservations::default(),
+            withdrawals: withdrawals::Withdrawals::default(),
             history: history::History::default(),
             spans: spans::Spans::default(),
             only: None,
@@ -276,8 +282,12 @@ impl Checkers {
     pub(super) fn on_step(&mut self, node: NodeId, now: Nanos, step: &Step) {
         let verdict = self.check_step(node, now, step);
         self.keep(verdict);
+        self.reservations.on_step(now, step);
         let verdict = match step {
             Step::Executed(entry) if entry.id.index > self.last_applied(entry.group) => {
+                self.keep_selected(self.reservations.on_executed(now, entry));
+                let verdict = self.withdrawals.on_executed(now, entry);
+                self.keep_selected(verdict);
                 self.transactions.on_executed(entry)
             }
             Step::Reached(state) => self.transactions.on_state(state),
@@ -398,9 +408,20 @@ impl Checkers {
         self.write_order.on_routed(process, call);
     }
 
-    /// Records that a node reported the outcome of a request as unknown.
-    pub(super) fn on_abandoned(&mut self, number: u64) {
-        self.write_order.on_abandoned(number);
+    /// Records that a node reported the outcome of a request as unknown. Returns its origin if it is a routed write.
+    pub(super) fn on_abandoned(&mut self, number: u64) -> Option<Origin> {
+        self.write_order.on_abandoned(number)
+    }
+
+    /// Records that the process which abandoned this write has acknowledged a later program on the same key.
+    pub(super) fn on_cleaned_up(&mut self, number: u64) {
+        self.write_order.on_cleaned_up(number);
+    }
+
+    /// Checks a call that the first node of `link` sends to the second.
+    pub(super) fn on_forwarded(&mut self, link: (NodeId, NodeId), request: &[u8], now: Nanos) {
+        let verdict = self.withdrawals.on_forwarded(link, request, now);
+        self.keep_selected(verdict);
     }
 
     /// Records that a node answered a request, whether or not the client still waits.
@@ -498,6 +519,7 @@ impl Checkers {
 pub(super) use linearizable::{Call, Kind};
 pub(super) use spans::{Backup, Contents, FEED_WHOLE, FENCE_HOLDS, NO_HISTORY_LEFT, Page};
 pub(super) use transactions::NOTHING_LEFT;
+pub(super) use write_order::Origin;
 
 /// Formats the contents of a log position for a message.
 fn show(held: Option<LogContents>) -> String {

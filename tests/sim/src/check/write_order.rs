@@ -1,6 +1,9 @@
 //! The order of a node's writes: once a node has reported the outcome of a write as unknown, that write does not take effect after
 //! a later write that the same process routes to the same key. Linearizability alone allows this, because a write of unknown
 //! outcome may take effect at any later time.
+//!
+//! The later write may be a program that finds nothing to change. It has no entry of its own in a log, so it counts from the
+//! moment at which it is acknowledged.
 
 use super::{Call, Kind, Verdict, require};
 use crate::machine::AppliedEntry;
@@ -8,9 +11,10 @@ use multiraft::NodeId;
 use std::collections::BTreeMap;
 
 const NAME: &str = "an abandoned write does not follow a later one";
+const CLEANUP_IS_FINAL: &str = "cleanup_is_final";
 
 /// A process, as its node and incarnation, and a key.
-type Origin = ((NodeId, u64), u8);
+pub(crate) type Origin = ((NodeId, u64), u8);
 
 #[derive(Debug)]
 struct RoutedWrite {
@@ -19,6 +23,8 @@ struct RoutedWrite {
     position: usize,
     /// The number of writes that had been routed when this one was abandoned.
     abandoned: Option<usize>,
+    /// Whether the process has since acknowledged a program that may write the same key.
+    is_cleaned_up: bool,
 }
 
 /// The writes that nodes have routed for clients.
@@ -36,16 +42,26 @@ impl WriteOrder {
                 origin: (process, call.key),
                 position: self.routed.len(),
                 abandoned: None,
+                is_cleaned_up: false,
             };
             self.routed.insert(call.number, routed);
         }
     }
 
-    pub(super) fn on_abandoned(&mut self, number: u64) {
+    /// Returns the origin of the request, if it is a routed write.
+    pub(super) fn on_abandoned(&mut self, number: u64) -> Option<Origin> {
         let count = self.routed.len();
-        if let Some(routed) = self.routed.get_mut(&number) {
-            routed.abandoned = Some(count);
-        }
+        let routed = self.routed.get_mut(&number)?;
+        routed.abandoned = Some(count);
+        Some(routed.origin)
+    }
+
+    pub(super) fn on_cleaned_up(&mut self, number: u64) {
+        let routed = self
+            .routed
+            .get_mut(&number)
+            .expect("only routed writes are cleaned up");
+        routed.is_cleaned_up = true;
     }
 
     /// Checks an entry that was applied for the first time on any node.
@@ -57,6 +73,11 @@ impl WriteOrder {
         let latest = self.latest.entry(routed.origin).or_default();
         *latest = (routed.position, number).max(*latest);
         let ((position, later), ((node, _), key)) = (*latest, routed.origin);
+        require(!routed.is_cleaned_up, CLEANUP_IS_FINAL, || {
+            format!(
+                "key {key}: write {number} takes effect after {node} abandoned it and acknowledged a program"
+            )
+        })?;
         require(
             routed.abandoned.is_none_or(|count| position < count),
             NAME,

@@ -1,16 +1,18 @@
 //! The seeded bugs of transactions. Each rewrites the entries that the product's state machine applies, or its
 //! answers. The checkers see the original entry with the rewritten answer, as they would with a faulty machine.
 //!
-//! A rewrite depends only on the entry and the state, so the replicas of a range still agree.
+//! A rewrite depends only on the entry and the state, so the replicas of a range still agree. The bugs of reservations
+//! rewrite the reads of programs instead, on their way to a router.
 
 use super::operation::is_list;
 use crate::bugs::Bug;
 use bytes::Bytes;
 use flotilla_kv::answer::failed;
+use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::txn::protocol::{Message, Reply, Resolve};
-use flotilla_kv::{self as kv, Applier, Command, Failure, Slice};
+use flotilla_kv::{self as kv, Applier, Command, Failure, Query, Slice};
 use flotilla_request::apply::Machine;
 use flotilla_request::range_ops::split::is_split;
 use multiraft::{Entry, GroupId, Payload, Queried, Stamp, StateMachine};
@@ -145,6 +147,28 @@ impl FaultyRange<'_> {
         }
         answer
     }
+}
+
+/// Returns the read that a router with `bug` handles instead of `query`, if it differs.
+pub(super) fn rewrite_read(bug: Bug, query: &[u8]) -> Option<Bytes> {
+    let mut query = Query::decode(query).ok()?;
+    match (bug, &mut query) {
+        // A leader lets transactions pass a holder with such an ID, which it takes for a program of an old version.
+        (
+            Bug::LocksPassReservations,
+            Query::Heads {
+                reservation: Some(Reservation { holder, .. }),
+                ..
+            }
+            | Query::Members(Members {
+                holder: Some(holder), ..
+            })
+            | Query::Release { holder, .. },
+        ) => *holder |= 1 << 63,
+        (Bug::RenewalsAreIgnored, Query::Members(members)) => members.holder = None,
+        _ => return None,
+    }
+    Some(query.encode())
 }
 
 /// Returns the payload that a machine with `bug` applies instead of `payload`, if it differs.

@@ -4,9 +4,12 @@
 //! answered. Its client is often impatient, and retries while an earlier copy is still in flight. A program
 //! retries each of its requests in this way.
 
+use super::bugs::rewrite_read;
+use super::cleanups::Cleanup;
 use super::dated::Gateway;
 use super::operation::{Operation, Results};
-use super::program::{Program, ProgramStep};
+use super::program::ProgramStep;
+use super::renewals::{RENEW_AFTER, Renewal};
 use super::workload::Workload;
 use crate::bugs::Bug;
 use crate::clock::{MS, Nanos, NodeClock, US};
@@ -14,9 +17,10 @@ use crate::schedule::WorldEvent;
 use crate::world::World;
 use flotilla_history::rng::Rng;
 use flotilla_history::serializable::{Fate, Transaction};
+use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::{Answer, Mark};
-use flotilla_service::{Kind, Request, Target, discarding_ticket};
-use multiraft::{NodeId, Outcome, Refusal};
+use flotilla_service::{Kind, Request};
+use multiraft::{NodeId, Outcome, Refusal, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,37 +45,51 @@ pub(crate) enum ClientEvent {
     Arrive(u64, NodeId),
     /// A client stops waiting for the request with this number.
     Timeout(u64),
+    /// The program of the operation with this ID has computed its changes.
+    Computed(u64),
+    /// The program of the operation with this ID renews its reservations.
+    Renew(u64),
+    /// A client begins to clean up after a write of unknown outcome.
+    CleanUp(Cleanup),
 }
 
 /// The state of all transaction clients.
 #[derive(Debug)]
 pub(crate) struct TransactionClients {
-    rng: Rng,
-    workload: Workload,
+    pub(super) rng: Rng,
+    pub(super) workload: Workload,
     /// The number of clients that run or pause. The others have stopped for a quiet phase of the run.
     active: u64,
     /// The unfinished operations, by ID.
-    open: BTreeMap<u64, OpenOperation>,
+    pub(super) open: BTreeMap<u64, OpenOperation>,
     /// The ID of the operation of each request, by request number.
     requests: BTreeMap<u64, u64>,
+    /// The unanswered renewals, by request number.
+    pub(super) renewals: BTreeMap<u64, Renewal>,
+    /// The cleanups that wait for an answer, by request number.
+    pub(super) cleanups: BTreeMap<u64, Cleanup>,
+    /// The deadlines of the writes that must leave a cut link in time, by request number.
+    pub(super) deadlines: BTreeMap<u64, Nanos>,
     /// The start of the latest operation that wrote several keys and was answered.
     pub(super) served: Nanos,
 }
 
 /// An unfinished operation.
 #[derive(Debug)]
-struct OpenOperation {
-    operation: Operation,
+pub(super) struct OpenOperation {
+    pub(super) operation: Operation,
     mark: Option<Mark>,
     began: Nanos,
+    /// The time at which the first copy of the latest request was sent.
+    pub(super) sent: Nanos,
     /// The number of the last copy of a program's previous request. The outcomes up to it are ignored.
     fetched: u64,
     /// The number of copies that were sent.
-    copies: u64,
+    pub(super) copies: u64,
     /// The number of copies that were rejected without effect.
     rejected: u64,
     /// The request number and the node of the latest copy.
-    latest: Option<(u64, NodeId)>,
+    pub(super) latest: Option<(u64, NodeId)>,
 }
 
 impl OpenOperation {
@@ -97,6 +115,9 @@ impl TransactionClients {
             active: 0,
             open: BTreeMap::new(),
             requests: BTreeMap::new(),
+            renewals: BTreeMap::new(),
+            cleanups: BTreeMap::new(),
+            deadlines: BTreeMap::new(),
             served: 0,
         }
     }
@@ -104,6 +125,8 @@ impl TransactionClients {
     /// Returns `true` if one of these clients sent the request with this number.
     pub(crate) fn has_sent(&self, number: u64) -> bool {
         self.requests.contains_key(&number)
+            || self.renewals.contains_key(&number)
+            || self.cleanups.contains_key(&number)
     }
 
     /// Decides whether a node aborts the attempt whose `Lock` it has applied.
@@ -123,7 +146,7 @@ impl World {
         self.transactions.as_mut().expect("the run has transactions")
     }
 
-    fn later(&mut self, delay: Nanos, event: ClientEvent) {
+    pub(super) fn later(&mut self, delay: Nanos, event: ClientEvent) {
         self.schedule
             .push(self.now + delay, WorldEvent::Transaction(event));
     }
@@ -144,6 +167,10 @@ impl World {
             ClientEvent::Begin => self.begin_operation(),
             ClientEvent::Arrive(number, node) => self.submit_copy(number, node),
             ClientEvent::Timeout(number) => self.retry_or_end(number),
+            ClientEvent::Computed(id) if self.clients.is_quiet => self.end_operation(id, None),
+            ClientEvent::Computed(id) => self.send_copy(id),
+            ClientEvent::Renew(id) => self.renew(id),
+            ClientEvent::CleanUp(cleanup) => self.begin_cleanup(cleanup),
         }
     }
 
@@ -174,10 +201,17 @@ impl World {
         self.transcript.note(began, "begin", &[id], || {
             format!("operation {id} begins: {operation:?}, {mark:?}")
         });
+        if operation
+            .program()
+            .is_some_and(|program| program.holder.is_some())
+        {
+            self.later(RENEW_AFTER, ClientEvent::Renew(id));
+        }
         let open = OpenOperation {
             operation,
             mark,
             began,
+            sent: began,
             fetched: 0,
             copies: 0,
             rejected: 0,
@@ -189,13 +223,16 @@ impl World {
 
     /// Sends an operation's request to a random node, which differs from that of the previous copy if possible.
     fn send_copy(&mut self, id: u64) {
-        let (number, mut nodes) = (self.clients.number(), self.clients.nodes.clone());
+        let (number, mut nodes, now) = (self.clients.number(), self.clients.nodes.clone(), self.now);
         let clients = self.transacting();
         let open = clients.open.get_mut(&id).expect("the operation is open");
         if let Some((_, previous)) = open.latest.filter(|_| nodes.len() > 1) {
             nodes.retain(|node| *node != previous);
         }
         let node = clients.rng.pick(&nodes);
+        if open.copies == 0 {
+            open.sent = now;
+        }
         (open.copies, open.latest) = (open.copies + 1, Some((number, node)));
         clients.requests.insert(number, id);
         let travel = clients.rng.between(20 * US, 300 * US);
@@ -214,6 +251,8 @@ impl World {
         };
         let request = open.operation.request(open.mark, timeout);
         let is_dated = matches!(open.operation, Operation::Balances { is_dated: true, .. });
+        let (is_marked, is_plain) = (open.mark.is_some(), open.operation.is_plain());
+        let may_withdraw = !is_marked && !open.operation.appends().is_empty();
         self.transcript.note(self.now, "submit", &[number, node.0], || {
             format!("{node} gets request {number} of operation {id}")
         });
@@ -221,18 +260,47 @@ impl World {
             return self.finish_copy(number, &Outcome::Refused(Refusal::Stopping));
         }
         self.checkers.on_arrived(node, number, self.now);
-        let ticket = self.ticket(number);
-        let service = Arc::clone(&self.router(node).service);
+        let mut ticket = self.ticket(number);
         if is_dated {
-            let gateway = Gateway {
-                service: Arc::downgrade(&service),
-                time: self.time.clone(),
-                ignores_ages: self.bug == Some(Bug::GatewayIgnoresAges),
-            };
-            gateway.submit(&request, ticket);
-        } else {
-            service.submit(request, ticket);
+            return self.submit_dated(node, &request, ticket);
         }
+        if may_withdraw {
+            ticket = self.plan_withdrawal((id, node), &request, ticket);
+        } else if is_marked && is_plain {
+            self.watch_deadline(number);
+        }
+        self.submit_at(node, request, ticket);
+    }
+
+    /// Passes a request to the router of `node`, which must be up.
+    pub(super) fn submit_at(&mut self, node: NodeId, mut request: Request, ticket: Ticket) {
+        match (request.kind, self.bug) {
+            (Kind::Write, _) => self
+                .checkers
+                .reservations
+                .on_submitted(&request.payload, self.now),
+            (Kind::Read, Some(bug)) => {
+                request.payload = rewrite_read(bug, &request.payload).unwrap_or(request.payload)
+            }
+            (Kind::Read, None) => {}
+        }
+        self.router(node).service.submit(request, ticket);
+        self.ensure_request_check(node);
+        self.route(node);
+    }
+
+    /// Runs a read of all accounts without locks on `node`.
+    fn submit_dated(&mut self, node: NodeId, request: &Request, ticket: Ticket) {
+        let rng = &mut self.transacting().rng;
+        let pause = rng.chance(300).then(|| Reservation::of_reader(rng.next()));
+        self.totals.reader_pauses += u64::from(pause.is_some());
+        let gateway = Gateway {
+            service: Arc::downgrade(&self.router(node).service),
+            time: self.time.clone(),
+            ignores_ages: self.bug == Some(Bug::GatewayIgnoresAges),
+            pause,
+        };
+        gateway.submit(request, ticket);
         self.ensure_request_check(node);
         self.route(node);
     }
@@ -242,6 +310,13 @@ impl World {
         self.transcript.note(self.now, "outcome", &[number], || {
             format!("request {number} ends: {outcome:?}")
         });
+        if let Some(renewal) = self.transacting().renewals.remove(&number) {
+            return self.finish_renewal(&renewal, outcome);
+        }
+        if let Some(cleanup) = self.transacting().cleanups.remove(&number) {
+            return self.continue_cleanup(cleanup, outcome);
+        }
+        self.check_time_left(number, outcome);
         let Some((id, open)) = self.transacting().open_of(number) else {
             return;
         };
@@ -266,34 +341,14 @@ impl World {
 
     /// Sends the next request of a program, or ends it without an effect.
     fn continue_program(&mut self, id: u64) {
-        match self.transacting().open[&id].operation {
-            Operation::Queue(
-                _,
-                Some(Program {
-                    next: ProgramStep::End,
-                    ..
-                }),
-            ) => self.end_operation(id, None),
-            _ => self.send_copy(id),
+        self.note_reservations(id);
+        let program = self.transacting().open[&id].operation.program();
+        let program = program.expect("the operation has a program");
+        match (&program.next, program.computing) {
+            (ProgramStep::End, _) => self.end_operation(id, None),
+            (ProgramStep::Install(..), time @ 1..) => self.later(time, ClientEvent::Computed(id)),
+            (ProgramStep::Fetch(_) | ProgramStep::Install(..), _) => self.send_copy(id),
         }
-    }
-
-    /// Releases the reservations of a program through `node`. If that fails, they expire.
-    fn release(&mut self, node: NodeId, program: &Program) {
-        let timeout = Duration::from_nanos(self.transacting().workload.timeout);
-        for (key, payload) in program.releases() {
-            let (target, kind) = (Target::Key(key), Kind::Read);
-            self.router(node).service.submit(
-                Request {
-                    target,
-                    kind,
-                    payload,
-                    timeout,
-                },
-                discarding_ticket(),
-            );
-        }
-        self.ensure_request_check(node);
     }
 
     /// Retries or ends an operation if the request with this number, which has failed, is its latest copy.
@@ -319,11 +374,9 @@ impl World {
         if results.is_some() && open.operation.writes() && !open.operation.is_plain() {
             clients.served = clients.served.max(open.began);
         }
-        if let (Operation::Queue(_, Some(program)), Some((_, node))) = (&open.operation, open.latest)
-            && self.node(node).is_up()
-        {
-            self.release(node, program);
-        }
+        self.release(id, &open);
+        let is_withdrawn = self.checkers.withdrawals.on_ended(id, self.now);
+        self.totals.withdrawn_writes += u64::from(is_withdrawn && open.rejected > 0);
         self.record(id, &open, results);
         self.pause_client();
     }

@@ -4,13 +4,16 @@
 //! changed a key meanwhile, or does not cover all of its keys, the read is repeated as a transaction. It is also
 //! repeated if the routes have changed. The result need not be strictly serializable, but it must never show half
 //! of a transaction.
+//!
+//! Some reads pause new transactions on their keys meanwhile, as the gateway does when it repeats a disturbed read.
 
 use crate::clock::Time;
 use bytes::Bytes;
+use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, MultiGet, Query, Slice};
-use flotilla_service::{Request, Service, Target};
+use flotilla_service::{Request, Service, Target, discarding_ticket};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -23,6 +26,8 @@ pub(super) struct Gateway {
     pub(super) time: Time,
     /// Whether the ages in the answers are ignored, which is a seeded bug.
     pub(super) ignores_ages: bool,
+    /// The reservation with which the read pauses transactions, if it does.
+    pub(super) pause: Option<Reservation>,
 }
 
 /// A dated read that waits for the answers of its ranges.
@@ -42,6 +47,8 @@ struct Progress {
     whole: Request,
     ticket: Ticket,
     values: Vec<Option<Bytes>>,
+    /// The requests that end the read's pauses.
+    releases: Vec<Request>,
     /// The number of unanswered requests.
     open: usize,
 }
@@ -57,7 +64,24 @@ impl Gateway {
         for (at, key) in keys.iter().enumerate() {
             parts.entry(service.group_of(key.0)).or_default().push(at);
         }
+        let keys_of = |part: &[usize]| part.iter().map(|at| keys[*at]).collect::<Vec<Slice<'_>>>();
+        let request = |part: &[usize], payload| Request {
+            target: Target::Key(Bytes::copy_from_slice(keys[part[0]].0)),
+            payload,
+            ..whole.clone()
+        };
+        let mut releases = Vec::new();
+        for (part, pause) in parts.values().filter_map(|part| Some((part, self.pause?))) {
+            let (key, holder) = (keys[part[0]], pause.holder);
+            let heads = Query::Heads {
+                keys: keys_of(part),
+                reservation: Some(pause),
+            };
+            service.submit(request(part, heads.encode()), discarding_ticket());
+            releases.push(request(part, Query::Release { key, holder }.encode()));
+        }
         let progress = Progress {
+            releases,
             whole: whole.clone(),
             ticket,
             values: vec![None; keys.len()],
@@ -71,19 +95,22 @@ impl Gateway {
             progress: Mutex::new(Some(progress)),
         });
         for (number, part) in (0..).zip(&read.parts) {
-            let keys: Vec<Slice<'_>> = part.iter().map(|at| keys[*at]).collect();
-            let request = Request {
-                target: Target::Key(Bytes::copy_from_slice(keys[0].0)),
-                payload: MultiGet { keys, values: true }.encode_dated(),
-                ..whole.clone()
-            };
-            let sink = read.clone();
-            service.submit(request, Ticket { sink, number });
+            let (keys, sink) = (keys_of(part), read.clone());
+            let payload = MultiGet { keys, values: true }.encode_dated();
+            service.submit(request(part, payload), Ticket { sink, number });
         }
     }
 }
 
 impl DatedRead {
+    fn end_pauses(&self, releases: Vec<Request>) {
+        if let Some(service) = self.gateway.service.upgrade() {
+            releases
+                .into_iter()
+                .for_each(|release| service.submit(release, discarding_ticket()));
+        }
+    }
+
     /// Returns the rows in an answer, or `None` if it has none or may show half of a transaction.
     fn rows(&self, outcome: Outcome) -> Option<Vec<Option<Bytes>>> {
         let Outcome::Answered(answer) = outcome else {
@@ -108,6 +135,7 @@ impl AnswerSink for DatedRead {
         let part = &self.parts[usize::try_from(number).expect("a few ranges")];
         let Some(rows) = self.rows(outcome).filter(|rows| rows.len() == part.len()) else {
             drop(slot);
+            self.end_pauses(progress.releases);
             if let Some(service) = self.gateway.service.upgrade() {
                 service.submit(progress.whole, progress.ticket);
             }
@@ -117,9 +145,11 @@ impl AnswerSink for DatedRead {
             progress.values[*at] = row.and_then(Record::decode).map(|record| record.value);
         }
         progress.open -= 1;
-        match progress.open {
-            0 => (progress.ticket).answer(Outcome::Answered(Answer::Values(progress.values).encode())),
-            _ => *slot = Some(progress),
+        if progress.open > 0 {
+            return *slot = Some(progress);
         }
+        drop(slot);
+        self.end_pauses(progress.releases);
+        (progress.ticket).answer(Outcome::Answered(Answer::Values(progress.values).encode()));
     }
 }

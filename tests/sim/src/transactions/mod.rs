@@ -12,17 +12,25 @@
 //! | `clients` | Sends and retries the requests, and records the history. |
 //! | `queues` | Draws and encodes the operations on collections. |
 //! | `program` | Runs such an operation as a program, which fetches rows and installs its changes. |
+//! | `renewals` | Renews and releases the reservations of a program. |
+//! | `cleanups` | Follows a write of unknown outcome with a program that changes nothing. |
+//! | `withdrawals` | Withdraws some writes while their routers work on them. |
+//! | `cut_links` | Makes links fail silently, and checks that marked writes leave them. |
 //! | `dated` | Reads all accounts without locks, as the Redis gateway runs MGET. |
 //! | `suspicions` | Aborts running transactions, as a recovery does that wrongly suspects their coordinator. |
 //! | `bugs` | Seeds bugs by rewriting the entries that a state machine applies, or its answers. |
 
 pub(super) mod bugs;
+mod cleanups;
 mod clients;
+mod cut_links;
 mod dated;
 pub(super) mod operation;
 mod program;
 pub(super) mod queues;
+mod renewals;
 mod suspicions;
+mod withdrawals;
 mod workload;
 
 pub(super) use clients::{ClientEvent, TransactionClients};
@@ -37,6 +45,7 @@ use bytes::Bytes;
 use flotilla_history::rng::Rng;
 use flotilla_history::serializable::{Fate, Transaction};
 use operation::{account_key, balance, list_key, list_read};
+use workload::LinkFaults;
 
 /// The share of the runs with the product's state machine and several ranges, in permille, that have
 /// transactions.
@@ -72,6 +81,25 @@ impl Options {
             Bug::DeleteOrphansMembers => {
                 (self.splits, self.merges, self.crashes) = (every(100, 60), every(100, 100), every(400, 100));
                 (workload.queueing, self.safety) = (900, SECOND);
+            }
+            Bug::LocksPassReservations => (workload.queueing, self.safety) = (500, SECOND),
+            Bug::RenewalsAreIgnored => {
+                (workload.queueing, workload.slow_programs, self.safety) = (500, 300, 2 * SECOND);
+            }
+            Bug::ProgramSkipsSettling => {
+                // Any other write of the node to the range settles an abandoned one, so writes must be rare.
+                (workload.clients, workload.think, self.load.timeout) = (1, 200 * MS, 200 * MS);
+                (self.load.routed, self.load.reads, self.load.bounded) = (1000, 100, 0);
+                (self.network.late, self.safety) = (100, 2 * SECOND);
+            }
+            Bug::WritesStayOnCutLinks => {
+                (workload.links, workload.marked, workload.think) = (LinkFaults::OneSilentCut, 1000, 40 * MS);
+                (workload.plain, workload.timeout) = (900, 2 * SECOND);
+                self.safety = cut_links::CUT_AT + workload.timeout + 500 * MS;
+            }
+            Bug::WithdrawalsAreIgnored => {
+                (workload.withdrawn, workload.marked) = (800, 0);
+                (self.transfers, self.safety) = (every(60, 60), SECOND);
             }
             _ => {}
         }

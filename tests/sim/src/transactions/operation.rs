@@ -131,6 +131,14 @@ impl Operation {
         matches!(self, Operation::Transfer { .. }) || !self.appends().is_empty()
     }
 
+    /// Returns the program that runs the operation, if any.
+    pub(super) fn program(&self) -> Option<&Program> {
+        match self {
+            Operation::Queue(_, program) => program.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns `true` if the operation is a plain request for one key.
     pub(super) fn is_plain(&self) -> bool {
         matches!(self, Operation::Lists(steps) if steps.len() == 1)

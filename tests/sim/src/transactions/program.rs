@@ -3,13 +3,14 @@
 //! The workspace blocks while it fetches rows, which a simulated client cannot do. So the command runs again from its
 //! start after each answer, until it needs no further row.
 
+use crate::clock::Nanos;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, Query, Slice, Step};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 
 /// The number of parts in a page of members. It is small, so that a short queue needs several pages.
@@ -19,8 +20,12 @@ const PAGE_PARTS: u32 = 4;
 #[derive(Clone, Debug)]
 pub(super) struct Program {
     command: Bytes,
+    /// The keys that the program fetches before it runs its command. Its `Install` checks them too.
+    declared: Vec<Bytes>,
     /// The ID under which the program reserves its keys, if it does.
-    holder: Option<u64>,
+    pub(super) holder: Option<u64>,
+    /// The time for which the program computes before it sends its `Install`.
+    pub(super) computing: Nanos,
     /// The answer to each encoded query.
     fetched: BTreeMap<Bytes, Answer>,
     /// The next step.
@@ -43,13 +48,22 @@ struct Run<'p> {
     program: &'p Program,
     /// The first query that has no answer yet.
     missing: OnceCell<Bytes>,
+    /// Whether the run has fetched keys. Like the gateway, it waits only for its first keys, which it takes in key order.
+    has_keys: Cell<bool>,
 }
 
 impl Program {
-    pub(super) fn new(command: Bytes, holder: Option<u64>) -> Program {
+    pub(super) fn new(
+        command: Bytes,
+        declared: Vec<Bytes>,
+        holder: Option<u64>,
+        computing: Nanos,
+    ) -> Program {
         let mut program = Program {
             command,
+            declared,
             holder,
+            computing,
             fetched: BTreeMap::new(),
             next: ProgramStep::End,
         };
@@ -57,7 +71,7 @@ impl Program {
         program
     }
 
-    /// Continues with the answer to the request in `next`. The answer `Nil` means that a key has changed, and ends
+    /// Continues with the answer to the request in `next`. The answer `Nil` means that a key has changed or is reserved, and ends
     /// the program.
     pub(super) fn advance(&mut self, answer: Answer) {
         if let ProgramStep::Fetch(query) = std::mem::replace(&mut self.next, ProgramStep::End)
@@ -68,23 +82,26 @@ impl Program {
         }
     }
 
-    /// Returns each key that the program is known to have reserved, with the encoded query that releases it.
-    pub(super) fn releases(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.fetched.keys().filter_map(|query| {
-            let Ok(Query::Heads { keys, .. }) = Query::decode(query) else {
-                return None;
-            };
-            let (key, holder) = (keys[0], self.holder?);
-            Some((query.slice_ref(key.0), Query::Release { key, holder }.encode()))
-        })
+    /// Returns the keys that the program is known to have reserved.
+    pub(super) fn reserved_keys(&self) -> Vec<Bytes> {
+        self.fetched.keys().filter_map(reserved_by).collect()
+    }
+
+    /// Returns the key that the program's next request reserves, if any.
+    pub(super) fn awaited_key(&self) -> Option<Bytes> {
+        match &self.next {
+            ProgramStep::Fetch(query) => reserved_by(query),
+            ProgramStep::Install(..) | ProgramStep::End => None,
+        }
     }
 
     fn run(&self) -> ProgramStep {
         let run = Run {
             program: self,
             missing: OnceCell::new(),
+            has_keys: Cell::new(false),
         };
-        let mut workspace = Workspace::new(&run, &[]);
+        let mut workspace = Workspace::new(&run, &self.declared);
         let answer = workspace.run(Step::Write(Slice(&self.command)));
         let answer = Answer::decode(answer).expect("a workspace answers with an answer");
         match run.missing.get() {
@@ -93,6 +110,17 @@ impl Program {
                 ProgramStep::Install(install, Box::new(answer))
             }),
         }
+    }
+}
+
+/// Returns the key that an encoded query reserves, if any.
+fn reserved_by(query: &Bytes) -> Option<Bytes> {
+    match Query::decode(query) {
+        Ok(Query::Heads {
+            keys,
+            reservation: Some(_),
+        }) => Some(query.slice_ref(keys[0].0)),
+        _ => None,
     }
 }
 
@@ -109,10 +137,9 @@ impl Run<'_> {
 
 impl Source for Run<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
-        let reservation = self
-            .program
-            .holder
-            .map(|holder| Reservation { holder, waits: true });
+        let waits = !self.has_keys.get();
+        self.has_keys.set(!waits || !keys.is_empty());
+        let reservation = self.program.holder.map(|holder| Reservation { holder, waits });
         let head = |key: &Bytes| {
             let keys = vec![Slice(key)];
             let Answer::Values(rows) = self.read(&Query::Heads { keys, reservation })? else {

@@ -5,7 +5,6 @@
 //! Every change carries a mark with the ID of its operation, by which `check/transactions` recognizes it in the logs.
 
 use super::operation::NUMBERS_EACH;
-use super::program::Program;
 use crate::keys;
 use bytes::Bytes;
 use flotilla_history::rng::Rng;
@@ -14,8 +13,6 @@ use flotilla_kv::types::list::{End, ListOperation};
 use flotilla_kv::{Answer, Command, KeyCommand, Slice, StringCommand, Tree, Typed};
 
 const QUEUE: &[u8] = b" queue";
-/// The share of the changes, in permille, that run as programs.
-const PROGRAMS: u64 = 400;
 
 /// Returns `true` if `key` is the key of a queue.
 pub(crate) fn is_queue(key: &[u8]) -> bool {
@@ -74,8 +71,8 @@ pub(crate) struct QueueOperation {
 }
 
 impl QueueOperation {
-    /// Draws an operation on the queues that follow `keys`, and the program that runs it, if any. `id` must be unique.
-    pub(super) fn draw(rng: &mut Rng, keys: &[u8], id: u64) -> (QueueOperation, Option<Program>) {
+    /// Draws an operation on the queues that follow `keys`. `id` must be unique.
+    pub(super) fn draw(rng: &mut Rng, keys: &[u8], id: u64) -> QueueOperation {
         let [key, other] = [(); 2].map(|()| Bytes::from([&keys::name(rng.pick(keys))[..], QUEUE].concat()));
         let (end, count) = (rng.pick(&[End::Left, End::Right]), rng.between(1, 4));
         let change = match rng.below(16) {
@@ -86,11 +83,15 @@ impl QueueOperation {
             14 => QueueChange::Delete,
             _ => QueueChange::Upkeep,
         };
-        let operation = QueueOperation { key, change };
-        let is_program = !operation.is_upkeep() && rng.chance(PROGRAMS);
-        let holder = rng.chance(500).then_some(id);
-        let program = is_program.then(|| Program::new(operation.encode(), holder));
-        (operation, program)
+        QueueOperation { key, change }
+    }
+
+    /// Returns the keys of the operation's queues.
+    pub(super) fn keys(&self) -> Vec<Bytes> {
+        match &self.change {
+            QueueChange::Move(to) | QueueChange::Rename(to) => vec![self.key.clone(), to.clone()],
+            _ => vec![self.key.clone()],
+        }
     }
 
     /// Returns `true` if the operation is an upkeep entry, which names no key and has no mark.

@@ -1,11 +1,16 @@
 //! The workload of the transaction clients: the options that a seed determines, and the random operations.
 
 use super::operation::{ListStep, NUMBERS_EACH, Operation, account_key, balance, list_key, list_read};
+use super::program::Program;
 use super::queues::QueueOperation;
 use crate::clock::{MS, Nanos};
 use bytes::Bytes;
 use flotilla_history::rng::Rng;
 use flotilla_history::serializable::Access;
+use flotilla_kv::query::fetch::Reservation;
+
+/// The share of the changes of queues, in permille, that run as programs.
+const PROGRAMS: u64 = 400;
 
 /// The options of the transaction clients.
 #[derive(Clone, Debug)]
@@ -23,7 +28,7 @@ pub(crate) struct Workload {
     /// The share of the other operations, in permille, that use the accounts.
     pub(super) banking: u64,
     /// The share of the operations on lists, in permille, that are plain requests for one key.
-    plain: u64,
+    pub(super) plain: u64,
     /// The share of writes, in permille, that are wrapped in `Command::Once` and retried.
     pub(super) marked: u64,
     /// The share of the applied `Lock` entries, in permille, after which the replica's node aborts the attempt.
@@ -32,6 +37,23 @@ pub(crate) struct Workload {
     pub(super) think: Nanos,
     /// The timeout of a request.
     pub(super) timeout: Nanos,
+    /// The share of programs, in permille, that compute for longer than a reservation lasts without a renewal.
+    pub(super) slow_programs: u64,
+    /// The share of the unmarked writes to lists, in permille, that their clients soon withdraw.
+    pub(super) withdrawn: u64,
+    /// The way in which links fail.
+    pub(super) links: LinkFaults,
+}
+
+/// The way in which links fail for the calls between routers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LinkFaults {
+    /// A caller soon learns that its link is cut.
+    Reported,
+    /// A call on a cut link stays unanswered for as long as the real transport needs to report the link.
+    Silent,
+    /// Links are silent, and the only fault of the run is that one of them is cut.
+    OneSilentCut,
 }
 
 /// The lists and accounts in a copy of some keys.
@@ -59,6 +81,9 @@ impl Workload {
             timeout: rng.pick(&[200, 700, 1500]) * MS,
             queues: sample(rng, keys, 3),
             queueing: rng.pick(&[0, 300, 500]),
+            slow_programs: rng.pick(&[0, 0, 50]),
+            withdrawn: rng.pick(&[0, 100, 300]),
+            links: rng.pick(&[LinkFaults::Reported, LinkFaults::Reported, LinkFaults::Silent]),
         }
     }
 
@@ -77,6 +102,9 @@ impl Workload {
             suspicions: 0,
             think: 10 * MS,
             timeout: 700 * MS,
+            slow_programs: 0,
+            withdrawn: 0,
+            links: LinkFaults::Reported,
         }
     }
 
@@ -97,10 +125,29 @@ impl Workload {
         }
     }
 
+    /// Draws the program that runs `operation`. It often also reads a list, so that it competes with transactions.
+    fn program(&self, rng: &mut Rng, operation: &QueueOperation) -> Program {
+        let mut declared = Vec::new();
+        if rng.chance(700) {
+            declared.extend(operation.keys());
+        }
+        if rng.chance(600) {
+            declared.push(list_key(rng.pick(&self.lists)));
+        }
+        let holder = rng.chance(700).then(|| Reservation::new_holder(rng.next()));
+        let computing = match rng.chance(self.slow_programs) {
+            true => rng.between(1100 * MS, 1500 * MS),
+            false => rng.pick(&[0, 0, 10 * MS]),
+        };
+        Program::new(operation.encode(), declared, holder, computing)
+    }
+
     /// Draws an operation. `id` must be unique.
     pub(super) fn operation(&self, rng: &mut Rng, id: u64) -> Operation {
         if self.queueing > 0 && rng.chance(self.queueing) {
-            let (operation, program) = QueueOperation::draw(rng, &self.queues, id);
+            let operation = QueueOperation::draw(rng, &self.queues, id);
+            let is_program = !operation.is_upkeep() && rng.chance(PROGRAMS);
+            let program = is_program.then(|| self.program(rng, &operation));
             return Operation::Queue(operation, program);
         }
         if rng.chance(self.banking) {

@@ -50,6 +50,8 @@ struct Intent {
     attempt: Attempt,
     /// The locked keys, each with the value that the `Lock` returned.
     read: BTreeMap<Bytes, Option<Bytes>>,
+    /// Whether the attempt is a program's `Install`, whose `Lock` returns versions without values.
+    is_install: bool,
     /// The branch's changes, once the attempt has committed with this intent.
     committed: Option<Changes>,
 }
@@ -160,6 +162,7 @@ impl Transactions {
             number,
             attempt: lock.attempt,
             read: keys.zip(values).collect(),
+            is_install: lock.age_us == Lock::INSTALL_AGE_US,
             committed: None,
         });
         Ok(())
@@ -224,7 +227,7 @@ impl Transactions {
             format!("attempt {attempt} installs {changes:?}, but has committed {committed:?}")
         })?;
         let strings = intent.read.iter().filter(|(key, _)| is_list_or_account(key));
-        for (key, read) in strings.filter(|_| committed.is_some()) {
+        for (key, read) in strings.filter(|_| committed.is_some() && !intent.is_install) {
             let value = self.values.expected.get(key);
             require(value == read.as_ref(), CHANGES_FIT, || {
                 format!("attempt {attempt} has read {key:?} as {read:?}, but it is {value:?}")
