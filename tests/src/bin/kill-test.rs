@@ -3,7 +3,7 @@
 
 use clap::Parser;
 use flotilla_history::{Limits, judge};
-use flotilla_tests::kill_test::{Kind, Plan, read_history, run};
+use flotilla_tests::kill_test::{Kind, Plan, kill_children_at_abort, read_history, run, run_directed};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -16,9 +16,12 @@ struct Arguments {
     /// Seed for the workload and the fault schedule. Defaults to a value taken from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// Inject only this kind of fault, named as in the report.
+    /// Inject only this kind of fault, named as in the report, and skip the directed steps.
     #[arg(long, value_name = "NAME", value_parser = Kind::named)]
     only: Option<Kind>,
+    /// Run only the directed steps, without the random faults.
+    #[arg(long, conflicts_with = "only")]
+    directed: bool,
     /// Check this history instead of running a test (JSON lines, as saved by a failed run).
     #[arg(long, value_name = "FILE")]
     judge: Option<PathBuf>,
@@ -35,14 +38,21 @@ fn main() -> ExitCode {
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs());
     let seed = arguments.seed.unwrap_or_else(clock);
     println!("seed {seed}");
-    let report = run(Plan {
-        seed,
-        seconds: arguments.seconds,
-        only: arguments.only,
-    });
-    println!("{report}");
-    match report.failure() {
-        None => ExitCode::SUCCESS,
-        Some(_) => ExitCode::FAILURE,
+    kill_children_at_abort();
+    let mut has_failed = false;
+    if !arguments.directed {
+        let report = run(Plan {
+            seed,
+            seconds: arguments.seconds,
+            only: arguments.only,
+        });
+        println!("{report}");
+        has_failed = report.failure().is_some();
     }
+    if arguments.only.is_none() {
+        let failures = run_directed(seed);
+        failures.iter().for_each(|why| println!("FAILED: {why}"));
+        has_failed |= !failures.is_empty();
+    }
+    ExitCode::from(u8::from(has_failed))
 }

@@ -5,6 +5,7 @@
 //! acknowledged write must be readable through every node. Service must have resumed soon after each fault
 //! was healed, and all replicas must be correctly placed and equal. Backups are taken throughout, and each must
 //! hold one moment. A run in which too little happened is INVALID and fails.
+//! `directed` adds steps for situations that random faults rarely bring about.
 //!
 //! ```text
 //! cargo run -p flotilla-tests --bin kill-test -- --seconds 3600 --seed 7
@@ -16,6 +17,7 @@
 mod backups;
 mod cutter;
 mod diagnosis;
+mod directed;
 mod lives;
 mod merge_pauses;
 mod mover;
@@ -35,8 +37,10 @@ mod tuning;
 mod watchdog;
 mod workload;
 
+pub use directed::run_directed;
 pub use nemesis::Kind;
 pub use report::Report;
+pub use watchdog::kill_children_at_abort;
 
 use crate::cluster::{Cluster, Node, Preload, flotilla};
 use backups::Backups;

@@ -91,9 +91,8 @@ impl WatchdogState {
         let mut text = format!("FAILED: the run stands still at \"{}\"\n", step.name);
         let own = std::process::id();
         write!(text, "this process, {own}:\n{}", threads::of(own)).expect("writing to a string");
-        let children = threads::children();
-        for child in &children {
-            write!(text, "process {child}:\n{}", threads::of(*child)).expect("writing to a string");
+        for child in threads::children() {
+            write!(text, "process {child}:\n{}", threads::of(child)).expect("writing to a string");
         }
         if let Some(folder) = &step.folder {
             text.push_str(&log_ends(folder));
@@ -104,13 +103,27 @@ impl WatchdogState {
         // Avoid `eprint!`, because a test's output is captured until the test finishes, and this one never
         // will.
         let _ = std::io::stderr().write_all(text.as_bytes());
-        for child in children
-            .iter()
-            .filter_map(|child| Pid::from_raw(i32::try_from(*child).ok()?))
-        {
-            let _ = kill_process(child, Signal::KILL); // the child may just have exited
-        }
+        kill_children();
         std::process::exit(1)
+    }
+}
+
+fn kill_children() {
+    let children = threads::children().into_iter();
+    for child in children.filter_map(|child| Pid::from_raw(i32::try_from(child).ok()?)) {
+        let _ = kill_process(child, Signal::KILL); // the child may just have exited
+    }
+}
+
+/// Makes a panic kill all child processes if it aborts this one. A release build does not unwind, so it never drops
+/// its nodes.
+pub fn kill_children_at_abort() {
+    if cfg!(panic = "abort") {
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            print(panic);
+            kill_children();
+        }));
     }
 }
 
