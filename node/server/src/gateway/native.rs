@@ -319,6 +319,7 @@ impl<R> Inner<R> {
         envelope.timeout_ms = envelope
             .timeout_ms
             .saturating_sub(u32::try_from(waited.as_millis()).unwrap_or(u32::MAX));
+        checks::admin_size(&envelope.action)?;
         let need = Need::of(&envelope.action);
         if need.is_sensitive() && !session.guard().is_synchronized() {
             return Err(SideAction::Hold(timeout_of(&envelope)));

@@ -17,6 +17,25 @@ const NAME_BYTES_MAX: usize = 256;
 /// The maximum length of a span's bound or a feed's prefix, which ranges store in one row.
 const BOUND_BYTES_MAX: usize = 128 << 10;
 
+/// The maximum size of an admin request, in bytes. The largest valid one changes the table of users.
+const ADMIN_BYTES_MAX: usize = 2 << 20;
+
+/// Rejects an admin request that would take long to decode. The check of its rights decodes it, so this check comes first.
+pub(super) fn admin_size(action: &Action<'_>) -> CheckResult {
+    match action {
+        Action::Request(
+            Request::Inquire { question: bytes }
+            | Request::Join { newcomer: bytes }
+            | Request::Meta { query: bytes }
+            | Request::MetaOrder { command: bytes },
+        ) if bytes.0.len() > ADMIN_BYTES_MAX => Err(bad_request(format!(
+            "admin request too large: {} bytes, but the limit is {ADMIN_BYTES_MAX}",
+            bytes.0.len()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// The limits and the cluster state against which requests are validated.
 pub(super) struct Checks<'a> {
     pub(super) service: &'a dyn Service,
