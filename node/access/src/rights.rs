@@ -237,6 +237,11 @@ impl Rights {
         Some(self.all_keys)
     }
 
+    /// Returns the number of patterns with which [`Rights::allows_key`] may compare a key.
+    pub fn key_rule_count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Returns `true` if the user has this access to every key.
     #[inline]
     pub fn allows_all_keys(&self, access: KeyAccess) -> bool {

@@ -1,14 +1,25 @@
 //! Lets one connection compute for a long time without delaying the other connections of its thread.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
 
-/// Calls `work`, and returns its result. If `is_long` is set, another thread first takes over this thread's other tasks.
+/// The number of arguments, subscriptions or comparisons with key rules above which a command can take milliseconds.
+pub(crate) const SHORT_ITEMS_MAX: usize = 16 << 10;
+/// The corresponding size of a command or of its answers, in bytes.
+pub(crate) const SHORT_BYTES_MAX: usize = 2 << 20;
+
+/// Limits the additional threads, because each may hold a large reply twice while it encodes that reply.
+static THREADS: Semaphore = Semaphore::const_new(4);
+
+/// Calls `work`, and returns its result. If `is_long` is set, another thread first takes over this thread's other tasks,
+/// unless all additional threads are in use.
+#[inline]
 pub(crate) fn run<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
     let is_in_pool =
         || Handle::try_current().is_ok_and(|pool| pool.runtime_flavor() == RuntimeFlavor::MultiThread);
-    match is_long && is_in_pool() {
-        true => tokio::task::block_in_place(work),
-        false => work(),
+    match (is_long && is_in_pool()).then(|| THREADS.try_acquire()) {
+        Some(Ok(_permit)) => tokio::task::block_in_place(work),
+        _ => work(),
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) use crate::bus::wire::Message;
 
 use crate::bus::subscriber::Subscriber;
 use crate::bus::wire::Kind;
+use crate::long_work::{self, SHORT_ITEMS_MAX};
 use crate::node::{Client, Node};
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
@@ -87,11 +88,13 @@ impl Subscriptions {
 
     /// Ends all subscriptions. Messages that are already queued can still be written.
     pub(crate) fn clear(&mut self) {
-        for kind in Kind::ALL {
-            while let Some(name) = self.names(kind).first().cloned() {
-                self.remove(kind, &name);
+        long_work::run(self.len() > SHORT_ITEMS_MAX, || {
+            for kind in Kind::ALL {
+                while let Some(name) = self.names(kind).first().cloned() {
+                    self.remove(kind, &name);
+                }
             }
-        }
+        });
     }
 
     /// Updates the statistics after the number of subscriptions has changed from `before`.

@@ -4,6 +4,7 @@
 //! key space that lie outside the literal prefixes of the user's patterns.
 
 use crate::database::{Database, user_key};
+use crate::long_work::{self, SHORT_ITEMS_MAX};
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User};
 use flotilla_kv::answer::Page;
@@ -39,6 +40,14 @@ impl Visibility {
         })
     }
 
+    /// Returns the rows of `page` that a reply may reveal.
+    pub(crate) fn shown<'a>(&self, page: &'a Page) -> Vec<&'a (Bytes, Option<Bytes>)> {
+        let rules = self.user.as_ref().map_or(0, |user| user.rights.key_rule_count());
+        long_work::run(rules * page.rows.len() > SHORT_ITEMS_MAX, || {
+            page.rows.iter().filter(|(key, _)| self.shows(key)).collect()
+        })
+    }
+
     /// Returns the first position from `stored` onwards at which a visible key can lie, or `None` if there is
     /// none.
     pub(crate) fn resume(&self, stored: &Bytes) -> Option<Bytes> {
@@ -65,7 +74,7 @@ impl Visibility {
             return has_skipped;
         }
         // Copy the visible rows, because they would otherwise keep the buffer of the whole page allocated.
-        let visible = page.rows.iter().filter(|(key, _)| self.shows(key));
+        let visible = self.shown(page).into_iter();
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         page.rows = visible
             .map(|(key, value)| (copy(key), value.as_ref().map(copy)))

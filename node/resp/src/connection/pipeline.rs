@@ -53,6 +53,7 @@ use crate::limits::{
     CONNECTION_BYTES_MIN, JOINED_STRING_WRITES_MAX, OUTPUT_BYTES_SOFT, PARTS_BITS, PIPELINE_BYTES_MAX,
     PIPELINE_COMMANDS_MAX, REPLY_ALLOWANCE_BYTES,
 };
+use crate::long_work::{self, SHORT_BYTES_MAX};
 use crate::node::{Client, Node};
 use crate::room::{Share, Turn};
 use crate::task::{Class, Task};
@@ -558,8 +559,9 @@ impl Pipeline {
         while out.len() < OUTPUT_BYTES_SOFT && self.slots.front().is_some_and(Slot::is_complete) {
             let slot = self.slots.pop_front().expect("there is a front");
             self.first += 1;
-            self.kept -= slot.kept();
-            slot.write(out);
+            let kept = slot.kept();
+            self.kept -= kept;
+            long_work::run(kept > SHORT_BYTES_MAX, || slot.write(out));
         }
         if self.slots.is_empty() {
             // Replies that needed no request can have made the queue much longer than this.

@@ -19,6 +19,7 @@ use crate::limits::{
     OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
 };
 use crate::login::Login;
+use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::node::{Client, Node};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
@@ -303,7 +304,8 @@ impl Session {
 
     /// Passes the outcome of request `number` to the pipeline.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
-        self.pipeline.on_answer(number, outcome);
+        let is_long = matches!(&outcome, Outcome::Answered(answer) if answer.len() > SHORT_BYTES_MAX);
+        long_work::run(is_long, || self.pipeline.on_answer(number, outcome));
     }
 
     /// Executes as many buffered commands as possible, sends their requests, and writes the completed replies
@@ -335,7 +337,9 @@ impl Session {
                     break;
                 }
                 Ok(Some(length)) => {
-                    self.execute(&input);
+                    let items = self.decoder.arguments(&input).len() + self.state.subscriptions.len();
+                    let is_long = items > SHORT_ITEMS_MAX || length > SHORT_BYTES_MAX;
+                    long_work::run(is_long, || self.execute(&input));
                     if !matches!(self.edit, Some(EditProgress::Postponed)) && !self.awaits_replies {
                         input.advance(length);
                     }

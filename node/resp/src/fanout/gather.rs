@@ -178,8 +178,7 @@ impl Gather {
         let (size, answer) = (bytes.len(), Answer::decode(bytes));
         self.bytes += match (self.join.restriction(), &answer) {
             (Some(visibility), Some(Answer::Page(page))) => {
-                let visible = page.rows.iter().filter(|(key, _)| visibility.shows(key));
-                visible.map(row_bytes).sum()
+                visibility.shown(page).into_iter().map(row_bytes).sum()
             }
             _ => size,
         };
