@@ -113,7 +113,6 @@ pub const SCANNED_PER_LOOKUP_MAX: u64 = 4;
 pub const PART_BYTES_MAX: usize = 1024;
 /// The highest size or length that the head of a collection may state. It keeps a range's counters from overflowing.
 pub const MEMBER_BYTES_MAX: u64 = 1 << 44;
-/// The number of parts of collections that one read or one log entry may access, in addition to an allowance for its
 /// The number of parts of collections that a short read or log entry may access.
 pub const BUDGET_PARTS: usize = 2048;
 /// The number of parts that a read or a log entry of any size may access.
