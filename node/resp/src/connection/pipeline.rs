@@ -116,6 +116,8 @@ pub(crate) struct Pipeline {
     expected: usize,
     /// The size of the largest recent answer, in bytes. It decays by a sixteenth with each answer.
     usual: usize,
+    /// Whether a request whose answer can be large has been answered, so that `usual` is an estimate for the next ones.
+    has_usual: bool,
     /// The memory used by the pending commands in `slots` and by the answers that they hold, in bytes.
     kept: usize,
     /// The size of the replies in the output buffer that have not been sent to the client, in bytes.
@@ -126,6 +128,8 @@ pub(crate) struct Pipeline {
     memory: ReplyMemory,
     /// The connection's request to continue a large reply although the node has reached its limit.
     turn: Option<Turn>,
+    /// The sequence number of the command for whose reply `turn` was requested.
+    turn_command: u64,
     windows: Windows,
     join_limit: JoinLimit,
 }
@@ -151,6 +155,7 @@ impl Pipeline {
             discarding_sink: memory.sink(sink, true),
             memory,
             turn: None,
+            turn_command: 0,
             timeout: node.options.request_timeout,
             is_strict: node.options.strict,
             slots: VecDeque::new(),
@@ -170,6 +175,7 @@ impl Pipeline {
             under_way: 0,
             expected: 0,
             usual: 0,
+            has_usual: false,
             kept: 0,
             unsent: 0,
             incomplete: 0,
@@ -232,9 +238,12 @@ impl Pipeline {
     /// buffer of `output` bytes, and begins to measure the commands in flight.
     ///
     /// Requests in flight are counted at the size of recent answers. Few answers reach their maximum size, so
-    /// counting the maximum would make other connections wait needlessly.
+    /// counting the maximum would make other connections wait needlessly. Only the first requests count in full.
     pub(crate) fn settle(&mut self, input: usize, output: usize) {
-        let coming = self.expected.min(self.under_way * self.usual);
+        let coming = match self.has_usual {
+            true => self.expected.min(self.under_way * self.usual),
+            false => self.expected,
+        };
         let parked: usize = self.orders.values().map(GroupOrder::parked_bytes).sum();
         let held = self.kept + parked + output;
         self.share.set(held + coming, input);
@@ -245,12 +254,13 @@ impl Pipeline {
             .settle(self.first + self.slots.len() as u64, Instant::now);
     }
 
-    /// Ends the connection's turn if it is no longer needed, or if the client does not read.
+    /// Ends the connection's turn if it is no longer needed, if the client has read its reply, or if it does not read.
     fn settle_turn(&mut self) {
         let Some(turn) = &mut self.turn else { return };
         turn.poll();
         let now = tokio::time::Instant::now();
-        if !self.needs_turn() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
+        let is_read = self.first > self.turn_command && self.unsent < CONNECTION_BYTES_MIN;
+        if is_read || !self.needs_turn() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
             self.turn = None;
             // A request may have been waiting for the turn.
             self.client.wake.notify_one();
@@ -268,6 +278,11 @@ impl Pipeline {
         if !is_stuck || !self.needs_turn() {
             return is_stuck;
         }
+        if self.turn.is_some() && self.first > self.turn_command {
+            // The next reply waits behind the other connections, once `settle_turn` has ended this turn.
+            return false;
+        }
+        self.turn_command = self.first;
         let request = || Turn::request(&self.node.room.replies, &self.client.wake);
         self.unsent == 0 && self.turn.get_or_insert_with(request).poll()
     }
@@ -460,6 +475,7 @@ impl Pipeline {
         let at = self.position(number);
         let claim = self.slots[at].claim(number);
         self.expected -= claim.answer_bytes;
+        self.has_usual |= claim.answer_bytes > 0;
         match self.fill(number, outcome) {
             FollowUp::Request(next) => self.send_follow_up(number, &claim, next),
             FollowUp::Stage(parts) => {
@@ -494,6 +510,7 @@ impl Pipeline {
     fn on_joined(&mut self, number: u64, joined: JoinedRequests, outcome: Outcome) {
         let claim = joined.claim;
         self.expected -= claim.answer_bytes;
+        self.has_usual |= claim.answer_bytes > 0;
         let (answered, again) = joined.part(outcome, &mut self.join_limit);
         for (member, outcome) in answered {
             self.bytes -= member.claim.bytes;

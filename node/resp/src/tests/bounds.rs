@@ -253,6 +253,45 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
 }
 
 #[test]
+fn a_pipeline_of_large_reads_does_not_keep_its_turn() {
+    let rig = filled(8, "v");
+    let mut share = Share::new(rig.node.room.clone());
+    share.set(NODE_BYTES_MAX, 0);
+    // The state of this many keys needs a turn before any value has arrived.
+    let absent: String = (0..20_000)
+        .map(|number| format!("$9\r\n{{t}}a{number:05}\r\n"))
+        .collect();
+    let many_keys = format!("*20001\r\n$4\r\nMGET\r\n{absent}");
+    let mut rigs: Vec<Rig> = (0..=TURNS_MAX).map(|_| connect(&rig)).collect();
+    for rig in &mut rigs {
+        let commands = mget(8) + &many_keys;
+        rig.session.input.extend_from_slice(commands.as_bytes());
+        run_unread(rig);
+    }
+    let length = rigs[0].session.out.len();
+    assert!(length > 8 * MIB && rigs[TURNS_MAX].session.out.is_empty());
+    rigs[0].session.note_sent(length);
+    run_unread(&mut rigs[0]);
+    run_unread(&mut rigs[TURNS_MAX]);
+    assert_eq!(rigs[TURNS_MAX].session.out.len(), length);
+    assert!(rigs[0].session.out.is_empty());
+}
+
+#[test]
+fn the_first_writes_of_a_connection_count_at_their_largest_answers() {
+    let rig = filled(1, "v");
+    let mut share = Share::new(rig.node.room.clone());
+    share.set(NODE_BYTES_MAX - 8 * MIB, 0);
+    let mut writer = connect(&rig);
+    let commands: String = (0..16).map(|number| format!("GETDEL k{number}\n")).collect();
+    writer.session.input.extend_from_slice(commands.as_bytes());
+    writer.session.advance();
+    assert!(rig.node.room.replies.is_full());
+    run_unread(&mut writer);
+    assert!(!rig.node.room.replies.is_full());
+}
+
+#[test]
 fn pipelined_reads_are_repeated_if_their_answers_find_no_memory() {
     let mut rig = Rig::new(RespOptions::default());
     let (mut commands, mut replies) = (String::new(), String::new());
