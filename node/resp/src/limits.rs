@@ -45,7 +45,7 @@ pub(crate) const NODE_BYTES_MAX: usize = 512 << 20;
 /// reached `NODE_BYTES_MAX`, in bytes.
 pub(crate) const CONNECTION_BYTES_MIN: usize = 1 << 20;
 /// The size of the replies, in addition to one value, up to which a connection is never closed to free memory, in bytes.
-/// A connection that waits for a turn holds less.
+/// A connection that waits for a turn holds less, unless its command has tens of thousands of keys.
 pub(crate) const REPLY_ALLOWANCE_BYTES: usize = 3 << 20;
 /// The total size of the replies above the allowances of their connections at which the slowest connections are closed,
 /// in bytes.

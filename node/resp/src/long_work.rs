@@ -9,7 +9,7 @@ pub(crate) const SHORT_ITEMS_MAX: usize = 16 << 10;
 pub(crate) const SHORT_BYTES_MAX: usize = 2 << 20;
 
 /// Limits the additional threads, because each may hold a large reply twice while it encodes that reply.
-static THREADS: Semaphore = Semaphore::const_new(4);
+static THREADS: Semaphore = Semaphore::const_new(2);
 
 /// Calls `work`, and returns its result. If `is_long` is set, another thread first takes over this thread's other tasks,
 /// unless all additional threads are in use.

@@ -231,6 +231,7 @@ fn run(crowd: &Crowd) {
 #[test]
 fn the_manuals_total_is_the_sum_of_its_rows() {
     let rows = [
+        "large replies",
         "unread replies",
         "replies that are being encoded",
         "commands",

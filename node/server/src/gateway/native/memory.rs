@@ -1,7 +1,7 @@
 //! Limits the memory that all native clients hold in requests in flight and in unread responses.
 //!
 //! The transport limits each stream. Once the sum over all connections is large, a connection that holds more than its
-//! allowance gets `Overloaded` for new requests and instead of the responses to reads, and its client retries. The
+//! allowance gets `Overloaded` for new requests and instead of the responses to reads, which an application may retry. The
 //! response to a write cannot be replaced in that way, because the write has taken effect. It is dropped at a higher
 //! limit, and the client then sees an unknown outcome.
 
