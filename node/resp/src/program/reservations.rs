@@ -83,7 +83,10 @@ impl<'s> Reservations<'s> {
         Reservations {
             service,
             holders,
-            holder: Reservation::new_holder(random()),
+            holder: match service.has_older_leaders() {
+                true => Reservation::new_yielding_holder(random()),
+                false => Reservation::new_holder(random()),
+            },
         }
     }
 
