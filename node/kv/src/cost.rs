@@ -46,13 +46,24 @@ pub fn is_too_costly(request: Step<'_>) -> bool {
     payload.0.len() > CHEAP_BYTES && cost(request) > COST_MAX
 }
 
+/// Returns `true` if a program would spare the range more than [`COST_MAX`] of a request with this many distinct `keys`.
+/// The range must still install each of those keys, so a program gains nothing for a write that only sets or deletes them.
+pub fn is_cheaper_as_program(request: Step<'_>, keys: usize) -> bool {
+    let limit = COST_MAX + keys as u64 * (STEP + KEY);
+    cost_up_to(request, limit) > limit
+}
+
 /// Returns the cost of an encoded command or query. The count stops soon after it has exceeded [`COST_MAX`].
 pub fn cost(request: Step<'_>) -> u64 {
+    cost_up_to(request, COST_MAX)
+}
+
+fn cost_up_to(request: Step<'_>, limit: u64) -> u64 {
     let decoded = match request {
         Step::Read(query) => Query::decode(query.0).map(DecodedStep::Read),
         Step::Write(command) => Command::decode(command.0).map(DecodedStep::Write),
     };
-    decoded.map_or(STEP, |decoded| of_decoded(&decoded))
+    decoded.map_or(STEP, |decoded| of_decoded(&decoded, limit))
 }
 
 /// Returns the memory in bytes that a program needs for the answer to an encoded query that may repeat members, such as
@@ -74,30 +85,30 @@ pub fn repetition_bytes(request: Step<'_>) -> usize {
     }
 }
 
-fn of_decoded(request: &DecodedStep<'_>) -> u64 {
+fn of_decoded(request: &DecodedStep<'_>, limit: u64) -> u64 {
     let own = match request {
         DecodedStep::Write(Command::Typed(typed)) | DecodedStep::Read(Query::Typed(typed)) => of_typed(typed),
         DecodedStep::Write(Command::String(StringCommand::AddFloat { .. })) => FLOAT,
         _ => 0,
     };
-    STEP + own + of_keys(request.keys())
+    STEP + own + of_keys(request.keys(), limit)
 }
 
-fn of_keys(keys: Keys<'_, '_>) -> u64 {
+fn of_keys(keys: Keys<'_, '_>, limit: u64) -> u64 {
     match keys {
         Keys::Named(keys) => keys.count() as u64 * KEY,
         Keys::Steps(watched, steps) => {
             let mut sum = watched.len() as u64 * KEY;
             for step in steps {
-                sum += step.decode().map_or(STEP, |step| of_decoded(&step));
-                if sum > COST_MAX {
+                sum += step.decode().map_or(STEP, |step| of_decoded(&step, limit));
+                if sum > limit {
                     break;
                 }
             }
             sum
         }
         Keys::Once(_, command) => {
-            Command::decode_once(command).map_or(0, |command| of_decoded(&DecodedStep::Write(command)))
+            Command::decode_once(command).map_or(0, |command| of_decoded(&DecodedStep::Write(command), limit))
         }
         // A request for a span examines a limited number of keys.
         Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => 0,

@@ -8,7 +8,7 @@ use crate::limits::JOINED_BYTES_MAX;
 use crate::long_work;
 use crate::node::Node;
 use crate::program::{Environment, Limit, Program};
-use flotilla_kv::cost::{COST_MAX, cost, is_too_costly};
+use flotilla_kv::cost::{COST_MAX, cost, is_cheaper_as_program, is_too_costly};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use flotilla_kv::program::{Involvement, involvement};
 use flotilla_service::{Kind, Request, Target};
@@ -33,7 +33,8 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, ticket:
     }
     long_work::run(true, || {
         let mut job = dispatch::job(&origin, request.clone(), ticket.clone());
-        if job.keys.len() > TRANSACTION_KEYS_MAX {
+        let step = step_of(request.kind, &request.payload);
+        if job.keys.len() > TRANSACTION_KEYS_MAX || !is_cheaper_as_program(step, job.keys.len()) {
             return dispatch::submit(node, origin, request, ticket);
         }
         job.program = Box::new(CostlyProgram {

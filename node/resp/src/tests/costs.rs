@@ -66,6 +66,16 @@ fn a_command_with_very_many_arguments_runs_as_a_program() {
 }
 
 #[test]
+fn a_write_that_only_sets_or_deletes_many_keys_fetches_no_values() {
+    let mut rig = rig();
+    let pairs: String = (0..15_000).map(|key| format!(" {{t}}{key} 1")).collect();
+    assert_eq!(send(&mut rig, &format!("MSET{pairs}")), "+OK");
+    let deletes: String = (0..15_000).map(|key| format!("DEL {{t}}{key}\n")).collect();
+    assert!(rig.exec(&deletes).starts_with("*15000 :1 "));
+    assert_eq!(programs(&rig), 0);
+}
+
+#[test]
 fn a_costly_transaction_that_is_too_large_for_a_program_still_takes_effect() {
     let mut rig = rig();
     let large: String = (0..16)
