@@ -41,6 +41,8 @@ pub(crate) const INPUT_BYTES_MAX: usize = 64 << 20;
 /// The node-wide memory limit for unread replies, and separately for buffered commands, in bytes. Above this
 /// limit, each connection may use only `CONNECTION_BYTES_MIN`.
 pub(crate) const NODE_BYTES_MAX: usize = 512 << 20;
+/// The node-wide memory for unread replies above which a connection keeps its turn until its client has read the reply.
+pub(crate) const NODE_BYTES_CROWDED: usize = NODE_BYTES_MAX + (192 << 20);
 /// The memory for replies, and separately for commands, that a connection may use even if the node has
 /// reached `NODE_BYTES_MAX`, in bytes.
 pub(crate) const CONNECTION_BYTES_MIN: usize = 1 << 20;
@@ -240,7 +242,7 @@ const _: () = assert!(RETAINED_BYTES_MAX < OUTBOX_BYTES_SOFT && OUTBOX_BYTES_SOF
 const _: () = assert!(COMMAND_BYTES_MAX > BULK_BYTES_MAX && PAYLOAD_BYTES_MAX >= BULK_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX >= PAYLOAD_BYTES_MAX && PIPELINE_BYTES_MAX >= PAYLOAD_BYTES_MAX);
 const _: () = assert!(CONNECTION_BYTES_MAX > GATHERED_BYTES_MAX && NODE_BYTES_MAX > CONNECTION_BYTES_MAX);
-const _: () = assert!(NODE_BYTES_MAX + 4 * GATHERED_BYTES_MAX < BACKLOG_BYTES_SOFT);
+const _: () = assert!(NODE_BYTES_CROWDED + 4 * GATHERED_BYTES_MAX < BACKLOG_BYTES_SOFT);
 const _: () = assert!(INPUT_BYTES_MAX > COMMAND_BYTES_MAX && OUTPUT_BYTES_SOFT <= CONNECTION_BYTES_MIN);
 const _: () = assert!(GATHERED_BYTES_MAX > BULK_BYTES_MAX && OUTPUT_BYTES_SOFT < GATHERED_BYTES_MAX);
 const _: () =

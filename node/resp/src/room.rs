@@ -11,7 +11,8 @@
 //! Answers can be larger than expected, so `backlog` enforces a hard limit on replies.
 
 use crate::limits::{
-    CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, NODE_BYTES_MAX, REPLY_TURN_TIMEOUT, STALL_TIMEOUT,
+    CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, NODE_BYTES_CROWDED, NODE_BYTES_MAX, REPLY_TURN_TIMEOUT,
+    STALL_TIMEOUT,
 };
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -62,6 +63,11 @@ impl Pool {
     /// Returns `true` if the node has reached its limit.
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) >= NODE_BYTES_MAX
+    }
+
+    /// Returns `true` if completed turns have taken the node so far beyond its limit that their clients must read first.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= NODE_BYTES_CROWDED
     }
 
     fn queue(&self) -> MutexGuard<'_, VecDeque<Arc<Notify>>> {

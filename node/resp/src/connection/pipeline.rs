@@ -254,13 +254,15 @@ impl Pipeline {
             .settle(self.first + self.slots.len() as u64, Instant::now);
     }
 
-    /// Ends the connection's turn if it is no longer needed, if the client has read its reply, or if it does not read.
+    /// Ends the connection's turn if it is no longer needed, if its reply is complete, or if the client does not read. On a
+    /// crowded node, the client must also have read that reply.
     fn settle_turn(&mut self) {
         let Some(turn) = &mut self.turn else { return };
         turn.poll();
         let now = tokio::time::Instant::now();
-        let is_read = self.first > self.turn_command && self.unsent < CONNECTION_BYTES_MIN;
-        if is_read || !self.needs_turn() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
+        let is_done = self.first > self.turn_command
+            && (self.unsent < CONNECTION_BYTES_MIN || !self.node.room.replies.is_crowded());
+        if is_done || !self.needs_turn() || self.turn_deadline().is_some_and(|deadline| deadline <= now) {
             self.turn = None;
             // A request may have been waiting for the turn.
             self.client.wake.notify_one();

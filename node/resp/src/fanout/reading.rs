@@ -18,8 +18,8 @@
 //! A command that needs several requests could see half of a transaction. Its requests are therefore *dated*:
 //! each answer says how long ago a transaction across ranges may have changed its keys. If that happened while
 //! the command was reading several ranges, the command is *repeated*, unless it exceeds the limits of a
-//! transaction. A short one is repeated without locks (`quiet_read.rs`), and any other as a transaction. It is also repeated if keys kept changing, because a transaction within one range leaves no
-//! date.
+//! transaction. A short one is repeated without locks (`quiet_read.rs`), and any other as a transaction. It is also
+//! repeated if keys kept changing, because a transaction within one range leaves no date.
 //!
 //! A key that the command names several times is read once. All keys are read in a single request inside a
 //! transaction, with `resp.strict`, and if the range's leader does not support `MultiGet`.

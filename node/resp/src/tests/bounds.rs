@@ -4,7 +4,8 @@
 use super::*;
 use crate::backlog::{ReplyMemory, is_discarded};
 use crate::limits::{
-    BACKLOG_BYTES_MAX, BACKLOG_BYTES_SOFT, CONNECTION_BYTES_MIN, NODE_BYTES_MAX, REPLY_ALLOWANCE_BYTES,
+    BACKLOG_BYTES_MAX, BACKLOG_BYTES_SOFT, CONNECTION_BYTES_MIN, NODE_BYTES_CROWDED, NODE_BYTES_MAX,
+    REPLY_ALLOWANCE_BYTES,
 };
 use crate::limits::{CONNECTION_BYTES_MAX, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, ROUNDS_MAX};
 use crate::room::{Share, TURNS_MAX};
@@ -231,7 +232,7 @@ fn holder(rig: &Rig, excess: usize) -> ReplyMemory {
 fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
     let mut rig = filled(8, "v");
     let mut share = Share::new(rig.node.room.clone());
-    share.set(NODE_BYTES_MAX, 0);
+    share.set(NODE_BYTES_CROWDED, 0);
     let mut rigs: Vec<Rig> = (0..TURNS_MAX + 2).map(|_| connect(&rig)).collect();
     let length = 4 + 8 * (MIB + 12);
     for (at, rig) in rigs.iter_mut().enumerate() {
@@ -253,10 +254,24 @@ fn at_the_limit_of_the_node_only_a_few_connections_continue_a_large_reply() {
 }
 
 #[test]
+fn a_turn_ends_with_a_complete_reply_until_the_node_is_crowded() {
+    let rig = filled(8, "v");
+    let mut share = Share::new(rig.node.room.clone());
+    share.set(NODE_BYTES_CROWDED - 20 * MIB, 0);
+    let mut rigs: Vec<Rig> = (0..TURNS_MAX + 4).map(|_| connect(&rig)).collect();
+    for rig in &mut rigs {
+        rig.session.input.extend_from_slice(mget(8).as_bytes());
+        run_unread(rig);
+    }
+    let served = rigs.iter().filter(|rig| !rig.session.out.is_empty());
+    assert_eq!(served.count(), 2 + TURNS_MAX);
+}
+
+#[test]
 fn a_pipeline_of_large_reads_does_not_keep_its_turn() {
     let rig = filled(8, "v");
     let mut share = Share::new(rig.node.room.clone());
-    share.set(NODE_BYTES_MAX, 0);
+    share.set(NODE_BYTES_CROWDED, 0);
     // The state of this many keys needs a turn before any value has arrived.
     let absent: String = (0..20_000)
         .map(|number| format!("$9\r\n{{t}}a{number:05}\r\n"))
