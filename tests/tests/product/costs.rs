@@ -13,8 +13,8 @@ use flotilla_client::protocol::spans::SpanRequest;
 use flotilla_client::protocol::{Action, Request};
 use flotilla_resp::RespOptions;
 use flotilla_resp::testing::{Gateway, MemoryService};
-use forms::{Form, Kind, Table};
-use runner::{HOLD_MAX, Measurement, Runner};
+use forms::{Form, HOLD_MAX, Kind, Table};
+use runner::{Measurement, Runner};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ fn row(form: &Form, measurement: &Measurement) -> String {
 }
 
 #[test]
-fn long_run_no_request_holds_a_thread_for_an_election_timeout() {
+fn long_run_no_request_holds_a_thread_beyond_its_limit() {
     const HEADER: &str = "     gateway  worker    wait   total   count kind   form (times in ms)";
     let table = Table::read();
     let selection = std::env::var("FLOTILLA_TESTS_COSTS").ok();

@@ -2,7 +2,11 @@
 
 use super::resp::tokens;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+/// The hold above which a form fails, unless it has a limit of its own. It is the default of
+/// `raft.election_timeout_max`, so every follower starts an election if its leader's worker is held for longer.
+pub(super) const HOLD_MAX: Duration = Duration::from_millis(600);
 /// The size at which the gateway queues no further command of a transaction.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// The least size that the gateway counts for a queued command, in addition to its arguments.
@@ -12,6 +16,8 @@ const QUEUED_BYTES: usize = 56;
 const DOUBLED_MAX: usize = 32 << 10;
 /// The text that stands for `#` until the repetition is numbered. It is as long as the numbers.
 const PLACEHOLDER: &str = "#######";
+/// The tag that may precede the key of a fixture.
+const TAG: &str = "{t}";
 
 /// The way in which a form is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +42,8 @@ pub(super) struct Form {
     pub(super) words: Vec<String>,
     /// A part of the error that the form must get, if it is never accepted.
     pub(super) error: Option<String>,
+    /// The hold above which the form fails.
+    pub(super) hold_max: Duration,
 }
 
 /// The contents of `forms.txt`.
@@ -81,6 +89,12 @@ impl Table {
 impl Form {
     fn parse(line: &str) -> Form {
         let (count, rest) = line.split_once(' ').expect("a count follows the mode");
+        let (rest, hold_max) = rest.split_once(" <= ").map_or((rest, HOLD_MAX), |(rest, limit)| {
+            (
+                rest,
+                Duration::from_millis(limit.parse().expect("the limit is a number")),
+            )
+        });
         let (text, error) = rest
             .split_once(" => ")
             .map_or((rest, None), |(text, error)| (text, Some(error)));
@@ -93,6 +107,7 @@ impl Form {
             preparation: split(preparation),
             words: split(words),
             error: error.map(str::to_owned),
+            hold_max,
         }
     }
 
@@ -112,6 +127,7 @@ impl Form {
     /// Returns the name of each fixture that the form uses, and whether the form changes it.
     pub(super) fn fixtures(&self) -> impl Iterator<Item = (String, bool)> {
         self.preparation.iter().chain(&self.words).filter_map(|word| {
+            let word = word.trim_start_matches(TAG);
             let name = word.strip_prefix(['@', '!'])?.split(':').next()?;
             Some((format!("@{name}"), word.starts_with('!')))
         })
@@ -188,9 +204,10 @@ fn encode(words: &[String], count: usize) -> Vec<u8> {
 
 /// Expands one word, and encodes it as a bulk string.
 fn argument(word: &str) -> String {
-    let word = word
-        .strip_prefix('!')
-        .map_or(word.to_owned(), |name| format!("@{name}"));
+    let word = match word.trim_start_matches(TAG).starts_with('!') {
+        true => word.replacen('!', "@", 1),
+        false => word.to_owned(),
+    };
     let word = word.replace('#', PLACEHOLDER);
     let (mut text, mut rest) = (String::new(), &word[..]);
     while let Some((before, after)) = rest.split_once('<') {

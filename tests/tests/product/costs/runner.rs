@@ -12,9 +12,6 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// The hold above which a form fails. It is the default of `raft.election_timeout_max`, so every follower starts an
-/// election if its leader's worker is held for longer.
-pub(super) const HOLD_MAX: Duration = Duration::from_millis(600);
 /// The number of times that a form is sent before it fails for its hold. A probe that the kernel does not run in time
 /// takes several short holds for a long one.
 const ATTEMPTS_MAX: usize = 3;
@@ -23,7 +20,7 @@ const SMALL_COUNT: usize = 2;
 
 /// The flags of the node. Its only worker runs on the network thread. The ranges keep their bounds, so that the forms
 /// decide which keys share a range. The long timeout lets programs finish on a busy machine.
-const FLAGS: &str = "--split-keys n,z --split-bytes 0 --split-requests 0 --workers 1 --threads-gateway 1 \
+const FLAGS: &str = "--split-keys n,~ --split-bytes 0 --split-requests 0 --workers 1 --threads-gateway 1 \
     --threads-network 1 --storage-ring-bytes 256MiB --storage-memtable-bytes 128MiB --storage-cache-bytes 256MiB \
     --limits-request-timeout 20s";
 
@@ -89,7 +86,7 @@ impl<'a> Runner<'a> {
         Runner {
             table,
             gateway: Probe::start(pid, "gateway-1", pinger(cluster.nodes[0].resp_port)),
-            worker: Probe::start(pid, "network-1", move || client.get(b"z").is_ok()),
+            worker: Probe::start(pid, "network-1", move || client.get(b"~").is_ok()),
             cluster,
             built: BTreeMap::new(),
             phase: None,
@@ -134,7 +131,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Sends the form with one count, and records the result. Fails if every attempt exceeds `HOLD_MAX`.
+    /// Sends the form with one count, and records the result. Fails if every attempt exceeds the form's limit.
     fn attempt(
         &mut self,
         form: &Form,
@@ -149,7 +146,7 @@ impl<'a> Runner<'a> {
                 .take_holds()
                 .map_err(|why| format!("{why}, at the count {count}"))?;
             attempts.push((holds, sent?));
-            if holds.longest() <= HOLD_MAX {
+            if holds.longest() <= form.hold_max {
                 break;
             }
         }
@@ -160,7 +157,7 @@ impl<'a> Runner<'a> {
         if rejection.is_none() {
             measurement.accepted = count;
         }
-        match holds.longest() > HOLD_MAX {
+        match holds.longest() > form.hold_max {
             true => Err(format!("it exceeded the limit {ATTEMPTS_MAX} times at the count {count}").into()),
             false => Ok(rejection),
         }
