@@ -298,8 +298,8 @@ fn unfenced<'a>(spans: &'a Spans, query: &[u8], bounds: Span<'a>) -> Option<Span
                 ..bounds
             });
         }
-        // Ranges must split while they are loaded, and `Weigh` finds their split keys.
-        (Ok(Query::Weigh { .. }), _) => false,
+        // Ranges must split while they are loaded, and `Weigh` finds their split keys. `DBSIZE` needs both queries.
+        (Ok(Query::Weigh { .. } | Query::CountSpan { .. }), _) => false,
         (Ok(query), _) => is_fenced(spans, query.info().keys),
         (_, Ok(read)) => is_fenced(spans, Keys::list(&read.keys, Access::Read)),
         _ => false,

@@ -138,6 +138,27 @@ impl MemoryService {
         self.run(&request);
     }
 
+    /// Fences the stored keys from `start` to `end` as a restore does. They must lie in one range.
+    pub fn fence(&self, start: &[u8], end: &[u8]) {
+        use flotilla_kv::spans::protocol::{Action, Write};
+        let action = Action::Fence {
+            restore: "test",
+            version_min: 0,
+            may_have_keys: true,
+        };
+        let span = Span {
+            start,
+            end: Some(end),
+        }
+        .into();
+        self.run(&Request {
+            target: Target::Key(Bytes::copy_from_slice(start)),
+            kind: Kind::Write,
+            payload: Write { span, action }.encode(),
+            timeout: Duration::ZERO,
+        });
+    }
+
     /// Writes several keys as one transaction, bypassing any requests that are held back.
     pub fn write_atomically(&self, pairs: &[(&str, &str)]) {
         let pairs = pairs

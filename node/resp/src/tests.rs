@@ -22,6 +22,7 @@ mod bounds;
 mod costly;
 mod costs;
 mod databases;
+mod fences;
 mod forms;
 mod hash;
 mod hyperloglog;

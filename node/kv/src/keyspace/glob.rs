@@ -46,6 +46,18 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut usize) -> Option<
     }
 }
 
+/// Returns the bytes with which every text that matches `pattern` starts.
+pub fn literal_prefix(mut pattern: &[u8]) -> impl Iterator<Item = u8> {
+    std::iter::from_fn(move || {
+        let (byte, rest) = match pattern {
+            [] | [b'*' | b'?' | b'[', ..] => return None,
+            [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (*byte, rest),
+        };
+        pattern = rest;
+        Some(byte)
+    })
+}
+
 /// Returns a pattern that matches the same texts of up to `text_bytes_max` bytes as `pattern` does. It has no adjacent
 /// `*`, and no class of over 200 bytes. The time is proportional to the length of `pattern`.
 pub fn simplify(mut pattern: &[u8], text_bytes_max: usize) -> Vec<u8> {
@@ -205,6 +217,17 @@ mod tests {
                     text.escape_ascii()
                 );
             }
+        }
+    }
+
+    #[test]
+    fn every_matching_text_starts_with_the_literal_prefix() {
+        assert!(literal_prefix(br"a\*b?c").eq(*b"a*b"));
+        let texts = strings(br"a*\", 3);
+        for pattern in strings(br"a*?[]\", 4) {
+            let prefix: Vec<u8> = literal_prefix(&pattern).collect();
+            let mut matching = texts.iter().filter(|text| matches(&pattern, text));
+            assert!(matching.all(|text| text.starts_with(&prefix)), "{pattern:?}");
         }
     }
 

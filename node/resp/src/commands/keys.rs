@@ -4,11 +4,11 @@ use super::call::{
     Call, Handler, NOT_AN_INTEGER, Outcome, SYNTAX, Work, as_c_string, check_length, commands,
 };
 use super::string::read_many;
-use crate::database::{Database, user_key};
+use crate::database::{Database, piece_of, user_key};
 use crate::fanout::cursors::ScanStep;
 use crate::fanout::draw::Draw;
 use crate::fanout::gather::{Gather, Join, Walk};
-use crate::fanout::part::{Filter, keys_part};
+use crate::fanout::part::{Filter, bounds_of, keys_part};
 use crate::limits::{
     GATHERED_BYTES_MAX, LONGEST_KEY_BYTES, PATTERN_STEPS_MAX, SCAN_COUNT_DEFAULT, WALK_KEYS_DEFAULT,
     WALK_KEYS_MAX,
@@ -294,6 +294,15 @@ fn keys(call: &mut Call<'_>) -> Outcome {
     let ranges = call.database().pieces(&call.node.service.ranges());
     // The request to each range has its own copy of the pattern.
     check_length("pattern", pattern.len(), GATHERED_BYTES_MAX / ranges.len().max(1))?;
+    let (start, end) = bounds_of(&pattern);
+    let ranges: Vec<_> = ranges
+        .iter()
+        .filter_map(|range| piece_of(range, &start, end.as_ref()))
+        .collect();
+    if ranges.is_empty() {
+        call.reply().array(0);
+        return Ok(None);
+    }
     let parts = ranges
         .iter()
         .map(|range| keys_part(range, &range.start, &pattern))

@@ -289,11 +289,12 @@ impl ScanStep {
     }
 
     /// Returns the request for the page at `start`. A position outside the database, which comes from a
-    /// restart or from another database's cursor, is moved into it.
+    /// restart or from another database's cursor, is moved into it. The keys before the pattern's bounds are skipped.
     fn part(&mut self, start: &Bytes, service: &dyn Service) -> Part {
-        let database = self.visibility.database;
+        let (database, (first, _)) = (self.visibility.database, self.filter.bounds());
+        let start = start.max(&first);
         let start = self.visibility.resume(start).or_else(|| database.resume(start));
-        let start = start.unwrap_or_else(|| database.start());
+        let start = start.unwrap_or_else(|| database.start().max(first));
         self.range = range_of(service, &start);
         scan_part(&self.range, database, &start, &self.filter, self.examine)
     }
@@ -323,6 +324,22 @@ impl ScanStep {
         }
         self.cursor = self.cursors.number(service.group_of(&next), next);
         NextAction::Done
+    }
+
+    /// Returns the page that replaces one which a restore's fence has blocked, or `None` if the command must fail.
+    ///
+    /// Only the search for a cursor's key reads keys that the scan does not need. It skips to the first key that the
+    /// scan needs, and ends if the fence lies behind that key.
+    pub(crate) fn page_past_fence(&self) -> Option<Page> {
+        let fenced = self.search.as_ref()?.starts.last()?;
+        let needed = self
+            .visibility
+            .database
+            .resume(fenced.max(&self.filter.bounds().0));
+        Some(Page {
+            next: needed.filter(|needed| needed > fenced),
+            ..Page::default()
+        })
     }
 
     /// Handles a page that ended at a position which no cursor may stand for. The last key that was found

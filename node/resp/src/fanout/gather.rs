@@ -199,6 +199,11 @@ impl Gather {
     /// Handles the decoded answer to the command's request with index `part`, and returns the follow-up
     /// request, if any.
     pub(crate) fn take_answer(&mut self, part: usize, answer: Answer, service: &dyn Service) -> NextAction {
+        if let (Join::Scan(step), Answer::Failed(Failure::Loading)) = (&mut self.join, &answer)
+            && let Some(page) = step.page_past_fence()
+        {
+            return step.take(page, service);
+        }
         if let Answer::Failed(failure) = answer {
             let instead = match self.error {
                 None => self.join.instead(part, failure),

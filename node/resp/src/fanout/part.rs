@@ -8,10 +8,13 @@ use flotilla_kv::limits::{
     BUDGET_BYTES, GET_AT_ONCE_BYTES_MAX, SCAN_BYTES_MAX, SCAN_EXAMINED_MAX, VALUE_BYTES_MAX,
 };
 use flotilla_kv::program::{Involvement, involvement};
-use flotilla_kv::{Query, Scan, Slice, Step};
+use flotilla_kv::{Query, Scan, Slice, Step, glob};
 use flotilla_service::{Kind, RangeRoute, Service, Target};
 use multiraft::GroupId;
 use std::hash::{DefaultHasher, Hasher};
+
+/// The number of bytes at the start of a pattern that may narrow a scan.
+const NARROWING_BYTES_MAX: usize = 4096;
 
 /// One request to one group, before it is sent.
 #[derive(Clone, Debug)]
@@ -109,6 +112,15 @@ pub(crate) fn keys_part(range: &RangeRoute, start: &[u8], pattern: &[u8]) -> Par
     read_part(range.group, start, &query)
 }
 
+/// Returns the start and the exclusive end of the stored keys that can match `pattern`. A scan stays within them, so
+/// that it does not depend on other keys, which a restore may have fenced.
+pub(crate) fn bounds_of(pattern: &[u8]) -> (Bytes, Option<Bytes>) {
+    let prefix: Bytes = glob::literal_prefix(pattern).take(NARROWING_BYTES_MAX).collect();
+    let last = prefix.iter().rposition(|byte| *byte != 0xff);
+    let end = last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat().into());
+    (prefix, end)
+}
+
 /// The conditions that the keys of a SCAN must meet. By default there are none.
 #[derive(Default)]
 pub(crate) struct Filter {
@@ -118,8 +130,16 @@ pub(crate) struct Filter {
     pub(crate) kind: Option<Option<flotilla_kv::head::Kind>>,
 }
 
+impl Filter {
+    /// Returns the start and the exclusive end of the stored keys that can pass.
+    pub(crate) fn bounds(&self) -> (Bytes, Option<Bytes>) {
+        bounds_of(self.pattern.as_deref().unwrap_or_default())
+    }
+}
+
 /// Returns a request that examines up to `examine` keys of `range`, beginning at `start`, and returns those
-/// that pass `filter`. The page ends with `database`, and must be passed to `Database::clip`.
+/// that pass `filter`. The page ends with `database` or with the bounds of `filter`, and must be passed to
+/// `Database::clip`.
 pub(crate) fn scan_part(
     range: &RangeRoute,
     database: Database,
@@ -127,10 +147,10 @@ pub(crate) fn scan_part(
     filter: &Filter,
     examine: u32,
 ) -> Part {
-    let end = database.end();
+    let end = database.end().into_iter().chain(filter.bounds().1).min();
     let scan = Scan {
         start: Slice(start),
-        end: end.as_deref().map(Slice),
+        end: end.as_deref().map(|end| Slice(end.max(start))),
         pattern: filter.pattern.as_deref().map(Slice),
         examine,
         values: false,
