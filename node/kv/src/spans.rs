@@ -29,4 +29,4 @@ mod write;
 pub use crate::keyspace::inheritance;
 pub use crate::keyspace::segments::{Feed, Fence, FenceState, KeySpan, SPANS, Segment};
 pub use pieces::portable_head;
-pub use read::{can_be_merged, evaluate, fence_within};
+pub use read::{can_be_merged, evaluate, fences_within};

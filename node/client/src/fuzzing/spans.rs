@@ -175,6 +175,11 @@ pub(super) fn requests() -> Vec<SpanRequest> {
                 bytes: 300,
             },
         },
+        SpanRequest::CutAround {
+            span: span(),
+            pin: true,
+            fences: vec![(span(), name())],
+        },
     ]
 }
 

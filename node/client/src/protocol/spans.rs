@@ -212,6 +212,18 @@ pub enum SpanRequest {
         /// The totals of the earlier pieces, if the record continues a collection.
         earlier: PieceTotals,
     },
+    /// Takes a cut as `Cut` does, but leaves out the given fences instead of refusing them. The response is `Cut`.
+    ///
+    /// The nodes compare only the names of the fences in each range. So the caller must describe the span again
+    /// afterwards, and discard the cut if a fence has changed its keys.
+    CutAround {
+        /// The keys that the cut must cover, apart from the fences.
+        span: KeySpan,
+        /// Whether the nodes keep the state of the cut, so that `ReadCut` can read it.
+        pin: bool,
+        /// At most 256 fenced spans in key order, each with the name of its restore.
+        fences: Vec<(KeySpan, String)>,
+    },
 }
 
 /// The response to a [`SpanRequest`]. In each variant, `end` is the exclusive end of the keys that it covers,
@@ -458,7 +470,8 @@ pub struct Cut {
     pub id: CutId,
     /// The moment of the cut, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The ranges in key order, clipped to the requested span, which they cover without a gap.
+    /// The ranges in key order, clipped to the requested span, which they cover without a gap. Only the fences of
+    /// a `CutAround` are gaps.
     pub ranges: Vec<CutRange>,
     /// The changes of committed transactions that their ranges had not installed yet, in key order. They have
     /// no versions. A feed delivers them again after the cut's position.

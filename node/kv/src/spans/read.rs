@@ -57,10 +57,13 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds
     }
 }
 
-/// Returns the name of a restore that has fenced a key of `span`.
-pub fn fence_within<S: State + ?Sized>(state: &S, span: Span<'_>) -> Option<String> {
-    let spans = Spans::load(state, &Counters::load(state))?;
-    spans.fenced(span).map(|(_, fence)| fence.restore.clone())
+/// Returns the name of the restore for each fenced segment that has a key in `span`, in key order.
+pub fn fences_within<S: State + ?Sized>(state: &S, span: Span<'_>) -> Vec<String> {
+    let spans = Spans::load(state, &Counters::load(state)).unwrap_or_default();
+    let fences = spans
+        .overlapping(span)
+        .filter_map(|segment| segment.fence.as_ref());
+    fences.map(|fence| fence.restore.clone()).collect()
 }
 
 /// Returns `true` if the range's history is small enough for a merge to copy it. Its size is not known while its

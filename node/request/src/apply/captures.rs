@@ -1,7 +1,7 @@
 //! Answers the reads with which a cut captures a range (`requests/cut.rs`).
 
 use super::{LocalGroup, Machine};
-use crate::range_ops::capture::{Capture, Captured, OpenIntent, Period};
+use crate::range_ops::capture::{Capture, Captured, OpenIntent, Period, join_names};
 use flotilla_kv::members::member_rows;
 use flotilla_kv::split::rows_of;
 use flotilla_kv::state::Counters;
@@ -23,7 +23,7 @@ impl LocalGroup {
             version: counters.version,
             bytes: kv::range_stats(rows).bytes,
             time_ms: time.0.max(counters.clock),
-            fence: kv::spans::fence_within(rows, capture.span.as_span()),
+            fence: join_names(kv::spans::fences_within(rows, capture.span.as_span())),
             intents: Vec::new(),
             records: Vec::new(),
         };

@@ -34,7 +34,7 @@ pub struct Captured {
     pub bytes: Option<u64>,
     /// The leader's time.
     pub time_ms: u64,
-    /// The name of a restore that has fenced a key of the cut's span.
+    /// The names of the restores that have fenced keys of the cut's span. A node of 0.1.2 reports only the first.
     pub fence: Option<String>,
     /// The range's intents.
     pub intents: Vec<OpenIntent>,
@@ -65,6 +65,12 @@ pub struct OpenIntent {
     pub first_key: Vec<u8>,
     /// The first key of the attempt's home.
     pub home: Vec<u8>,
+}
+
+/// Returns the text of [`Captured::fence`] for the `names` of a range's fenced segments.
+pub(crate) fn join_names(mut names: Vec<String>) -> Option<String> {
+    names.dedup();
+    (!names.is_empty()).then(|| names.join("; "))
 }
 
 impl Capture {

@@ -26,11 +26,12 @@
 //! belongs to a transaction that had not committed.
 //!
 //! `coordinator.rs` runs the steps, `assembly.rs` builds the cut from the captures, `participant.rs` serves the
-//! calls, and `hold.rs` holds the answers.
+//! calls, and `hold.rs` holds the answers. `fences.rs` leaves out the keys that are being restored.
 
 mod assembly;
 pub(super) mod calls;
 mod coordinator;
+mod fences;
 mod hold;
 mod participant;
 
@@ -39,21 +40,24 @@ pub(super) use hold::Hold;
 use super::Requests;
 use super::txn::task::spawn;
 use calls::Call;
+use fences::Fence;
 use flotilla_client::protocol::spans::{Cut, CutId, SpanRefusal};
 use flotilla_kv::spans::KeySpan;
 
 impl Requests {
     /// Makes one attempt to take a cut of `span`, and passes the result to `done`. With `pin`, each leader keeps
-    /// its captured rows in its [`Pins`](crate::view::Pins). `time_ms` is the current time.
+    /// its captured rows in its [`Pins`](crate::view::Pins). `time_ms` is the current time. The cut leaves out `fences`,
+    /// and any other fence refuses it.
     pub fn cut(
         &self,
         span: KeySpan,
+        fences: Vec<Fence>,
         pin: bool,
         time_ms: u64,
         done: impl FnOnce(Result<Cut, SpanRefusal>) + Send + 'static,
     ) {
         let shared = self.shared.clone();
-        spawn(async move { done(shared.take_cut(span, pin, time_ms).await) });
+        spawn(async move { done(shared.take_cut(span, &fences, pin, time_ms).await) });
     }
 
     /// Notifies all nodes that a pinned cut is still in use.

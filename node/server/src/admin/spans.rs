@@ -34,7 +34,8 @@ impl Overview {
     pub(super) async fn serve_span(self: &Arc<Self>, request: SpanRequest, timeout: Duration) -> Bytes {
         let deadline = Instant::now() + timeout;
         let served = match request {
-            SpanRequest::Cut { span, pin } => return self.cut(&span, pin).await,
+            SpanRequest::Cut { span, pin } => return self.cut(&span, Vec::new(), pin).await,
+            SpanRequest::CutAround { span, pin, fences } => return self.cut(&span, fences, pin).await,
             SpanRequest::KeepCut(cut) => {
                 self.requests.keep_cut(cut);
                 self.ask_for_cut(cut.node, &PeerCall::Describe(cut), timeout)
@@ -151,13 +152,13 @@ impl Overview {
             .await
     }
 
-    async fn cut(self: &Arc<Self>, span: &KeySpan, pin: bool) -> Bytes {
+    async fn cut(self: &Arc<Self>, span: &KeySpan, fences: Vec<(KeySpan, String)>, pin: bool) -> Bytes {
         if pin {
             self.checkpoint_all().await;
         }
         let (done, taken) = oneshot::channel();
         self.requests
-            .cut(convert::owned(span), pin, self.clocks.time(), |cut| {
+            .cut(convert::owned(span), fences, pin, self.clocks.time(), |cut| {
                 drop(done.send(cut))
             });
         let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();

@@ -55,10 +55,13 @@ async fn take_cut(port: &mut Port, pin: bool) -> Option<Cut> {
     let send = move |world: &mut World, node: NodeId, ticket: Ticket| {
         let now = world.now;
         let time_ms = world.node(node).clock.stamp(now).0;
-        world.router(node).requests.cut(span, pin, time_ms, move |cut| {
-            let response = cut.map_or_else(SpanResponse::Refused, SpanResponse::Cut);
-            ticket.answer(Outcome::Answered(response.encode()));
-        });
+        world
+            .router(node)
+            .requests
+            .cut(span, Vec::new(), pin, time_ms, move |cut| {
+                let response = cut.map_or_else(SpanResponse::Refused, SpanResponse::Cut);
+                ticket.answer(Outcome::Answered(response.encode()));
+            });
     };
     let response = port.call(CUT_TIMEOUT, send).await;
     let response = response.as_deref().and_then(SpanResponse::read);

@@ -145,7 +145,7 @@ impl ObservedRange<'_> {
             cause,
             upkeep_due: kv::next_expiry(&internal),
             has_history: self.has_rows(INDEX) || self.has_rows(HISTORY),
-            fence: kv::spans::fence_within(&internal, Span::ALL),
+            fence: kv::spans::fences_within(&internal, Span::ALL).into_iter().next(),
             span: KeySpan {
                 start: range.start,
                 end: range.end,

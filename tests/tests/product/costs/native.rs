@@ -204,6 +204,11 @@ impl Session {
             ("Abort", []) => SpanRequest::Abort(span, restore),
             ("Unfence", []) => SpanRequest::Unfence(span, restore),
             ("Cut", []) => SpanRequest::Cut { span, pin: true },
+            ("CutAround", [fenced]) => SpanRequest::CutAround {
+                span,
+                pin: true,
+                fences: vec![(self::span(fenced), restore)],
+            },
             ("KeepCut", []) => SpanRequest::KeepCut(cut()?),
             ("ReadCut", []) => SpanRequest::ReadCut {
                 cut: cut()?,

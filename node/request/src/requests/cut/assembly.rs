@@ -1,5 +1,6 @@
 //! Builds a cut from the captures that the nodes have returned. This module does no I/O.
 
+use super::fences::{self, Fence};
 use crate::range_ops::capture::{Captured, Period};
 use crate::view::collection_effect;
 use bytes::Bytes;
@@ -74,9 +75,12 @@ impl Captures {
 }
 
 impl Selection<'_> {
-    /// Returns the name of a restore that has fenced a key of the span.
-    pub(super) fn fence(&self) -> Option<&str> {
-        self.ranges.iter().find_map(|(_, range)| range.fence.as_deref())
+    /// Returns the name of a restore that has fenced a key of the span, and that is not `expected` there.
+    pub(super) fn fence(&self, expected: &[Fence]) -> Option<&str> {
+        self.ranges.iter().find_map(|(_, range)| {
+            let names = range.fence.as_deref();
+            names.filter(|names| !fences::are_expected(names, range.bounds.as_span(), expected))
+        })
     }
 
     /// Returns the periods that must be confirmed, each with the node that leads in it.

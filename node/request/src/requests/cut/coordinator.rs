@@ -2,6 +2,7 @@
 
 use super::assembly::{Captures, Selection};
 use super::calls::{Call, Obstacle, Response};
+use super::fences::{self, Fence};
 use crate::range_ops::capture::Period;
 use crate::requests::limits::{CUT_HOLD_MAX, CUT_HOLD_MIN, CUT_STEP_TIMEOUT};
 use crate::requests::reach::Path;
@@ -18,12 +19,18 @@ use tokio::sync::mpsc;
 type MissingNodes = BTreeMap<NodeId, Obstacle>;
 
 impl Shared {
-    pub(super) async fn take_cut(&self, span: KeySpan, pin: bool, time_ms: u64) -> Result<Cut, SpanRefusal> {
+    pub(super) async fn take_cut(
+        &self,
+        span: KeySpan,
+        fences: &[Fence],
+        pin: bool,
+        time_ms: u64,
+    ) -> Result<Cut, SpanRefusal> {
         let (nodes, began) = (self.nodes(), (self.now)());
         let probed = self
             .gather(&nodes, &Call::Probe(span.clone()), &span, CUT_STEP_TIMEOUT)
             .await;
-        self.select(&probed, &span)?;
+        self.select(&probed, &span, fences)?;
         // The probe shows how long a step takes with these links and this many ranges. A hold lasts for two
         // steps, and gets twice that time.
         let limit = (4 * ((self.now)() - began)).clamp(CUT_HOLD_MIN, CUT_HOLD_MAX);
@@ -42,9 +49,10 @@ impl Shared {
         let held = self.gather(&nodes, &hold, &span, limit).await;
         let time_ms = time_ms + ((self.now)() - began).as_millis() as u64;
         let cut = async {
-            let selection = self.select(&held, &span)?;
+            let selection = self.select(&held, &span, fences)?;
             self.release(&nodes, id, selection.periods()).await?;
-            let cut = selection.into_cut(id, time_ms);
+            let mut cut = selection.into_cut(id, time_ms);
+            fences::leave_out(&mut cut.ranges, fences);
             match !pin || self.view.pins().describe(&cut) {
                 true => Ok(cut),
                 false => Err(SpanRefusal::CutFailed(format!(
@@ -81,6 +89,7 @@ impl Shared {
         &self,
         (captures, missing): &'c (Captures, MissingNodes),
         span: &'c KeySpan,
+        fences: &[Fence],
     ) -> Result<Selection<'c>, SpanRefusal> {
         let selection = captures.select(span.as_span()).map_err(|key| {
             let range = self.view.routes().group_of(key).0;
@@ -89,7 +98,7 @@ impl Shared {
                 missing,
             )
         })?;
-        match selection.fence() {
+        match selection.fence(fences) {
             Some(restore) => Err(SpanRefusal::Fenced(restore.to_owned())),
             None => Ok(selection),
         }

@@ -12,6 +12,8 @@ use flotilla_service::Service;
 
 const _: () = assert!(TRANSACTION_STEPS_MAX <= kv::limits::TRANSACTION_KEYS_MAX);
 
+/// The maximum number of fences that a cut leaves out.
+const CUT_FENCES_MAX: usize = 256;
 /// The maximum length of the name of a feed or a restore.
 const NAME_BYTES_MAX: usize = 256;
 /// The maximum length of a span's bound or a feed's prefix, which ranges store in one row.
@@ -125,6 +127,18 @@ impl Checks<'_> {
                 self.records(records)?;
             }
             SpanRequest::Cut { span, .. } => named_span(span, "cut")?,
+            SpanRequest::CutAround { span, fences, .. } => {
+                named_span(span, "cut")?;
+                if fences.len() > CUT_FENCES_MAX {
+                    let why = format!(
+                        "a cut can leave out at most {CUT_FENCES_MAX} fences: end some restores or imports"
+                    );
+                    return Err(bad_request(why));
+                }
+                fences
+                    .iter()
+                    .try_for_each(|(span, name)| named_span(span, name))?;
+            }
             _ => {}
         }
         Ok(())

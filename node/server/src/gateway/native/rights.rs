@@ -121,6 +121,7 @@ fn of_span(request: &SpanRequest) -> Need<'_> {
             Need::Right(Right::ManageFeeds, "change feeds")
         }
         SpanRequest::Cut { .. }
+        | SpanRequest::CutAround { .. }
         | SpanRequest::KeepCut(_)
         | SpanRequest::ReadCut { .. }
         | SpanRequest::ReleaseCut(_) => Need::Right(Right::Snapshot, "read a snapshot of the keys"),
@@ -219,10 +220,10 @@ pub(super) fn event(action: &Action<'_>) -> Option<(EventKind, String)> {
         ),
         Action::Span(SpanRequest::AddFeed(_, feed)) => (EventKind::Order, format!("add feed {}", feed.name)),
         Action::Span(SpanRequest::RemoveFeed(_, name)) => (EventKind::Order, format!("remove feed {name}")),
-        Action::Span(SpanRequest::Cut { pin: true, .. }) => {
+        Action::Span(SpanRequest::Cut { pin: true, .. } | SpanRequest::CutAround { pin: true, .. }) => {
             (EventKind::Snapshot, "take a full snapshot".to_owned())
         }
-        Action::Span(SpanRequest::Cut { .. }) => {
+        Action::Span(SpanRequest::Cut { .. } | SpanRequest::CutAround { .. }) => {
             (EventKind::Snapshot, "take an incremental snapshot".to_owned())
         }
         Action::Span(SpanRequest::Fence { restore, .. }) => {

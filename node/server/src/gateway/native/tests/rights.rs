@@ -159,6 +159,7 @@ fn span_requests() -> Vec<(Callers, SpanRequest)> {
         ("a", SpanRequest::Abort(span(), name())),
         ("a", SpanRequest::Unfence(span(), name())),
         ("ba", SpanRequest::Cut { span: span(), pin: true }),
+        ("ba", SpanRequest::CutAround { span: span(), pin: true, fences: vec![(span(), name())] }),
         ("ba", SpanRequest::KeepCut(cut)),
         ("ba", SpanRequest::ReadCut { cut, node: 1, span: span(), from: None }),
         ("ba", SpanRequest::ReleaseCut(cut)),
