@@ -15,7 +15,8 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 
 /// An exit code other than success. The numbers are a stable interface, because scripts and supervisors
-/// depend on them. A supervisor must not restart a node that exits with 70 to 75.
+/// depend on them. Codes 70 to 75 need an operator, but a restart after them must be safe, because Kubernetes
+/// and Compose restart a node after every code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Code {
