@@ -16,7 +16,8 @@ TOKEN = secrets.token_hex(16)
 CERTIFICATE = WORK / "apiserver/apiserver.crt"
 NAMESPACE = "shop"
 MACHINE = "machine"
-CONTROLLERS = "statefulset,job,cronjob,endpointslice,disruption,serviceaccount,pvc-protection,garbagecollector"
+ZONE = "east-1a"
+CONTROLLERS = "statefulset,deployment,replicaset,job,cronjob,endpointslice,disruption,serviceaccount,pvc-protection,garbagecollector"
 
 
 def spawn(*command):
@@ -52,7 +53,7 @@ def start():
     wait_for("the API server", lambda: server.poll() is not None or attempt("kubectl", "get", "--raw=/readyz").returncode == 0)
     assert server.poll() is None, (WORK / "kube-apiserver.txt").read_text()[-2000:]
     spawn("kube-controller-manager", f"--kubeconfig={WORK}/kubeconfig", f"--controllers={CONTROLLERS}", "--leader-elect=false", "--secure-port=0")
-    api("POST", "/api/v1/nodes", {"metadata": {"name": MACHINE}})
+    api("POST", "/api/v1/nodes", {"metadata": {"name": MACHINE, "labels": {"topology.kubernetes.io/zone": ZONE}}})
     api("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
     wait_for("the controllers", lambda: api("GET", "serviceaccounts/default"))
 

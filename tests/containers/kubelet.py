@@ -102,7 +102,7 @@ class Pod:
         arguments = [re.sub(r"\$\$|\$\((\w+)\)", lambda it: environment[it[1]] if it[1] else "$", argument) for argument in spec["args"]]
         mounts = [(directories[mount["name"]], mount["mountPath"], mount.get("readOnly", False)) for mount in spec["volumeMounts"]]
         user = f"{security['runAsUser']}:{security['runAsGroup']}"
-        self.container = Container(self.host, CONFIG["Entrypoint"] + arguments, environment, mounts, user)
+        self.container = Container(self.host, spec.get("command", CONFIG["Entrypoint"]) + arguments, environment, mounts, user)
         startup, liveness, readiness = (Probe(spec, kind, self.host.address) for kind in ("startupProbe", "livenessProbe", "readinessProbe"))
         reported, next_refresh = None, 0
         while self.container.process.poll() is None and not self.is_deleted():
@@ -126,6 +126,10 @@ class Pod:
                     pass
                 case {"valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}:
                     value = self.name
+                case {"valueFrom": {"fieldRef": {"fieldPath": path}}} if label := re.fullmatch(r"metadata\.labels\['(.*)'\]", path):
+                    # The API server adds the labels of the machine when it binds the pod.
+                    bound = api("GET", f"pods/{self.name}") or self.manifest
+                    value = bound["metadata"]["labels"].get(label[1], "")
                 case {"valueFrom": {"secretKeyRef": {"name": name, "key": key}}}:
                     value = volumes.secret(name)[key].decode()
                 case _:

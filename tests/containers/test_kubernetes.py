@@ -14,7 +14,7 @@ import control_plane
 import runtime
 import volumes
 from common import BINARY, CHART, TIMEOUT, attempt, run, wait_for
-from control_plane import NAMESPACE, api
+from control_plane import NAMESPACE, ZONE, api
 from kubelet import Kubelet
 from load import WRITERS, Load, Redis, require_keys
 from runtime import WORK
@@ -97,6 +97,8 @@ def install(kubelet):
     notes = run("helm", "install", "db", CHART, "--set", f"{VALUES},tls.secret=db-certs", "--wait", "--wait-for-jobs", WAIT)
     assert f"redis://db-flotilla.{NAMESPACE}.svc.cluster.local:6380" in notes, notes
     wait_until_healthy(kubelet)
+    if int(api("GET", "/version")["minor"]) >= 35:
+        assert [node["labels"] for node in nodes(kubelet, PODS[0])] == [{"zone": ZONE}] * len(PODS)
 
 
 def roll(kubelet, load):
@@ -173,8 +175,19 @@ def grow_and_shrink(kubelet, load):
     assert [kubelet.pods[name] for name in PODS] == old, "scaling restarted a pod"
 
 
+def raise_the_size(kubelet, load):
+    """Replaces the StatefulSet with one for larger volumes, which must adopt the running pods."""
+    old = [kubelet.pods[name] for name in PODS]
+    run("kubectl", "delete", "statefulset", "db-flotilla", "--cascade=orphan", WAIT)
+    upgrade("storage.size=50Gi")
+    run("kubectl", "rollout", "status", "statefulset/db-flotilla", WAIT)
+    wait_until_healthy(kubelet)
+    load.check("a new StatefulSet")
+    assert [kubelet.pods[name] for name in PODS] == old, "the new StatefulSet restarted a pod"
+
+
 def back_up(kubelet):
-    """Turns on encrypted backups to a volume, and runs both CronJobs."""
+    """Turns on encrypted backups to a volume, runs both CronJobs, and changes to continuous backups."""
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     api("POST", "persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": claim})
     run("age-keygen", "-o", WORK / "identity.txt")
@@ -183,6 +196,9 @@ def back_up(kubelet):
     for name in ("backup", "prune"):
         run("kubectl", "create", "job", name, f"--from=cronjob/db-flotilla-{name}")
         wait_for_job(name)
+    upgrade("backup.follow.enabled=true,backup.follow.every=1s")
+    (follow,) = wait_for("the pod of the Deployment", lambda: [pod for pod in list(kubelet.pods.values()) if "follow" in pod.name and pod.container])
+    wait_for("an incremental backup", lambda: "changed key" in follow.container.output())
     refused = attempt("helm", "upgrade", "db", CHART, "--reuse-values", "--set", "restore.enabled=true")
     assert "cannot be part of a release" in refused.stderr, refused.stderr
 
@@ -245,6 +261,7 @@ def main():
     kill_all(kubelet, load, [kubelet.pods[name].host.address for name in PODS[1:] + PODS[:1]], "a crash with swapped addresses")
     empty_a_volume(kubelet, load)
     grow_and_shrink(kubelet, load)
+    raise_the_size(kubelet, load)
     reinstall(kubelet, load)
     load.stop()
     back_up(kubelet)

@@ -1,8 +1,11 @@
-"""Checks what the Helm chart and the Compose file render, without running it."""
+"""Checks what the Helm chart and the Compose file render, without running a cluster."""
 
 import json
+import os
 import re
 import secrets
+import shlex
+import tempfile
 import tomllib
 import unittest
 from pathlib import Path
@@ -31,13 +34,29 @@ EVERYTHING = CERT_MANAGER | {
     "priorityClassName": "high",
     "podAnnotations": {"a": "b"},
     "podLabels": {"team": "storage", "app.kubernetes.io/component": "other"},
+    "jobPodAnnotations": {"linkerd.io/inject": "disabled"},
+    "jobPodLabels": {"sidecar.istio.io/inject": "false", "app.kubernetes.io/component": "node"},
     "service": {"type": "LoadBalancer", "annotations": {"a": "b"}},
     "backup": {"enabled": True, "repository": "s3://bucket/prod", "envSecret": "aws", "caSecret": "s3", "serviceAccountName": "backup"},
     "backup.repositoryFlags": ["--s3-endpoint=https://s3.example.com"],
     "backup.createFlags": ["--rate=100MB"],
+    "backup.extraVolumes": [{"name": "aws", "secret": {"secretName": "aws-files"}}],
+    "backup.extraVolumeMounts": [{"name": "aws", "mountPath": "/etc/aws"}],
     "restore": {"enabled": True, "identitySecret": "identity", "flags": ["--dry-run"]},
 }
-VARIANTS = [MINIMAL, CERT_MANAGER, BACKUP_TO_VOLUME, EVERYTHING]
+MANUAL = (SOURCE / "docs/operating/kubernetes.md").read_text()
+
+
+def manual_values(heading):
+    """Returns the values in the first YAML example under a heading of the manual."""
+    return yaml.safe_load(re.search(rf"# {heading}\n.*?```yaml\n(.*?)```", MANUAL, re.DOTALL)[1])
+
+
+WITH_TLS = CERT_MANAGER | {"redis.tls": True, "redis.plainText": False, "http.tls": True}
+PRODUCTION = WITH_TLS | manual_values("Values for production") | manual_values("Monitor the nodes")
+MORE_VOLUMES = WITH_TLS | manual_values("Further volumes")
+CONTINUOUS = EVERYTHING | {"backup.follow": {"enabled": True, "every": "10s", "flags": ["--keep-changes=12h"]}}
+VARIANTS = [MINIMAL, CERT_MANAGER, BACKUP_TO_VOLUME, EVERYTHING, PRODUCTION, MORE_VOLUMES, CONTINUOUS]
 
 
 def helm(*arguments, values):
@@ -70,6 +89,36 @@ def pod_templates(values):
             yield template
 
 
+def pod_of(component, values):
+    (found,) = [it for it in pod_templates(values) if it["metadata"]["labels"]["app.kubernetes.io/component"] == component]
+    return found
+
+
+def run_with_program(script, command, environment):
+    """Runs `command` with a shell script in place of `flotilla`."""
+    with tempfile.TemporaryDirectory() as directory:
+        program = Path(directory, "flotilla")
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o755)
+        return attempt(*command, env=environment | {"PATH": f"{directory}:{os.defpath}"})
+
+
+def node_command(values, pod_labels):
+    """Returns the command and the variables of a node, as a kubelet resolves them for a pod with these labels."""
+    (container,) = pod_of("node", values)["spec"]["containers"]
+    fields, environment = {"metadata.name": "db-0"} | {f"metadata.labels['{key}']": it for key, it in pod_labels.items()}, {}
+    for variable in container["env"]:
+        match variable:
+            case {"value": value}:
+                environment[variable["name"]] = value.replace("$$", "$")
+            case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
+                environment[variable["name"]] = fields.get(path, "")
+            case _:
+                environment[variable["name"]] = PASSWORD
+    arguments = [argument.replace("$(POD_NAME)", "db-0") for argument in container["args"]]
+    return container.get("command", ["flotilla"]) + arguments, environment
+
+
 class Chart(unittest.TestCase):
     def test_helm_finds_no_fault(self):
         for values in VARIANTS:
@@ -77,16 +126,20 @@ class Chart(unittest.TestCase):
             self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
     def test_objects_match_the_schemas_of_kubernetes(self):
-        documents = {json.dumps(it): it for values in VARIANTS for it in render(values) if "cert-manager" not in it["apiVersion"]}
+        documents = {json.dumps(it): it for values in VARIANTS for it in render(values) if "." not in it["apiVersion"]}
         kinds = {document["kind"] for document in documents.values()}
-        self.assertEqual(kinds, {"StatefulSet", "Service", "PodDisruptionBudget", "Secret", "Job", "CronJob"})
+        self.assertEqual(kinds, {"StatefulSet", "Service", "PodDisruptionBudget", "Secret", "Job", "CronJob", "Deployment"})
         for version in KUBERNETES_VERSIONS:
             for document in documents.values():
                 kubernetes_validate.validate(document, version, strict=True)
 
     def test_the_binary_knows_every_command_and_flag(self):
-        pods = [template["spec"] for values in (BACKUP_TO_VOLUME, EVERYTHING) for template in pod_templates(values)]
-        commands = {tuple(container["args"]) for pod in pods for container in pod.get("initContainers", []) + pod["containers"]}
+        pods = [template["spec"] for values in VARIANTS for template in pod_templates(values)]
+        containers = [container for pod in pods for container in pod.get("initContainers", []) + pod["containers"]]
+        commands = {tuple(container["args"]) for container in containers if container["name"] != "prune"}
+        (prune,) = pod_of("prune", EVERYTHING)["spec"]["containers"]
+        commands |= {tuple(line.split()) for line in run_with_program('echo "$@"', prune["command"] + prune["args"], {}).stdout.splitlines()}
+        self.assertLessEqual({"create", "follow", "verify", "prune"}, {command[1] for command in commands})
         self.assertEqual({command[0] for command in commands}, {"start", "init", "user", "backup", "restore"})
         for command in commands:
             run(BINARY, *command, "--help")  # An unknown argument before --help is an error.
@@ -112,6 +165,16 @@ class Chart(unittest.TestCase):
             (MINIMAL | {"options": {"data_dir": "/tmp"}}, "options.data_dir"),
             (MINIMAL | {"options": {"resp": {"password": PASSWORD}}}, "options.resp.password"),
             (MINIMAL | {"options": {"split_keys": ["a", "b"]}}, "options.split_keys"),
+            (MINIMAL | {"options": {"http.login": True}}, "http.tls"),
+            (MINIMAL | {"options": {"resp.tls_clients": "required"}}, "redis.tls"),
+            (MINIMAL | {"redis.serverSecret": "server"}, "redis.serverSecret"),
+            (WITH_TLS | {"options": {"certs.client_ca": "/etc/flotilla/certs/ca.crt"}}, "options.resp.tls_clients"),
+            (MINIMAL | {"options": {"security_log.file": "/var/log/flotilla/security.log"}}, "options.security_log.file"),
+            (MINIMAL | {"options": {"storage.log_dir": "/tmp/log"}}, "options.storage.log_dir"),
+            (MORE_VOLUMES | {"options": {"storage.log_dir": "/mnt/logs"}}, "options.storage.log_dir"),
+            (PRODUCTION | {"podMonitor": {"enabled": True}}, "podMonitor.endpoint.basicAuth"),
+            (PRODUCTION | {"redis.serverSecret": "server"}, "podMonitor.endpoint.tlsConfig"),
+            (BACKUP_TO_VOLUME | {"backup.keep": "1M"}, "backup.keep"),
             (MINIMAL | {"fullnameOverride": "a" * 45}, "fullnameOverride"),
         ]:
             with self.subTest(named):
@@ -121,7 +184,75 @@ class Chart(unittest.TestCase):
 
     def test_options_become_flags(self):
         arguments = only("StatefulSet", EVERYTHING)["spec"]["template"]["spec"]["containers"][0]["args"]
-        self.assertEqual(arguments[-4:], ["--labels=a=$$(B)", "--raft-rest=false", "--split-requests=1000000", "--storage-cache-bytes=1GiB"])
+        self.assertEqual(arguments[-3:], ["--raft-rest=false", "--split-requests=1000000", "--storage-cache-bytes=1GiB"])
+
+    def test_a_node_accepts_the_options_for_production(self):
+        variants = [MINIMAL, PRODUCTION, PRODUCTION | {"redis.password": ""}, MORE_VOLUMES]
+        variants += [MINIMAL | {"options": options} for options in ({"resp": {"default_user": "Off"}}, {"resp.default_user": 0})]
+        for values in variants:
+            command, environment = node_command(values, {})
+            with tempfile.TemporaryDirectory() as directory:
+                # The node checks its options first, and then exits at its missing certificates before it opens a port.
+                command = [re.sub(r"=/(?=etc|mnt|var)", f"={directory}/", word) for word in command]
+                done = run_with_program(f'exec {shlex.quote(BINARY)} "$@"', command, environment)
+                self.assertIn(f"error: {directory}/etc/flotilla/certs/ca.crt is missing", done.stderr)
+
+    def test_a_node_takes_its_zone_from_its_pod(self):
+        in_zone = {"topology.kubernetes.io/zone": "east-1a"}
+        for changes, pod_labels, expected in [
+            ({}, in_zone, {"zone=east-1a"}),
+            ({}, {}, set()),
+            ({"zoneLabel": ""}, in_zone, set()),
+            ({"zoneLabel": "example.com/room"}, in_zone | {"example.com/room": "7"}, {"zone=7"}),
+            ({"options.labels": "subzone=$(B)"}, in_zone, {"zone=east-1a", "subzone=$(B)"}),
+            ({"options.labels": "disk=ssd"}, {}, {"disk=ssd"}),
+            ({"options.labels": "disk=ssd,zone=a"}, in_zone, {"disk=ssd", "zone=a"}),
+        ]:
+            done = run_with_program('echo "$1,$FLOTILLA_LABELS"', *node_command(MINIMAL | changes, pod_labels))
+            self.assertEqual(set(done.stdout.strip().split(",")) - {""}, {"start"} | expected, changes)
+
+    def test_every_mount_has_a_volume(self):
+        claims = {claim["metadata"]["name"] for claim in only("StatefulSet", MORE_VOLUMES)["spec"]["volumeClaimTemplates"]}
+        self.assertEqual(claims, {"data", "log"})
+        for pod, others, added in [(pod_of("node", MORE_VOLUMES), claims, "clients"), (pod_of("follow", CONTINUOUS), set(), "aws")]:
+            mounts = {mount["name"] for mount in pod["spec"]["containers"][0]["volumeMounts"]}
+            self.assertEqual(mounts, {volume["name"] for volume in pod["spec"]["volumes"]} | others)
+            self.assertIn(added, mounts)
+
+    def test_jobs_have_labels_annotations_memory_and_deadlines(self):
+        for component, values in [(it, EVERYTHING) for it in ("init", "backup", "prune", "restore")] + [("follow", CONTINUOUS)]:
+            pod = pod_of(component, values)
+            self.assertEqual(pod["metadata"]["labels"]["sidecar.istio.io/inject"], "false")
+            self.assertEqual(pod["metadata"]["annotations"], EVERYTHING["jobPodAnnotations"])
+            self.assertGreater(int(pod["spec"]["containers"][0]["resources"]["requests"]["memory"].removesuffix("Mi")), 960)
+        for changes, seconds in [({}, 23 * 3600), ({"backup.deadlineSeconds": 2_000_000}, 2_000_000)]:
+            jobs = [it["spec"]["jobTemplate"]["spec"] for it in render(EVERYTHING | changes) if it["kind"] == "CronJob"]
+            self.assertEqual([job["activeDeadlineSeconds"] for job in jobs], [seconds, seconds])
+
+    def test_a_continuous_backup_replaces_the_nightly_one_and_keeps_its_flags(self):
+        self.assertEqual(only("CronJob", CONTINUOUS)["metadata"]["name"], "db-flotilla-prune")
+        arguments = pod_of("follow", CONTINUOUS)["spec"]["containers"][0]["args"]
+        self.assertEqual(arguments[:6], ["backup", "follow", "--every=10s", "--expect-every=5m", "--rate=100MB", "--keep-changes=12h"])
+        self.assertEqual(arguments[-1], "s3://bucket/prod")
+
+    def test_the_pod_monitor_scrapes_the_nodes_with_tls_and_a_login(self):
+        values = PRODUCTION | {"fullnameOverride": "db"}
+        monitor, pod = only("PodMonitor", values), pod_of("node", values)
+        (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
+        self.assertEqual(monitor["metadata"]["labels"]["release"], "prometheus")
+        self.assertEqual(monitor["spec"]["selector"], only("StatefulSet", values)["spec"]["selector"])
+        self.assertIn({"name": endpoint["port"], "containerPort": 7401}, pod["spec"]["containers"][0]["ports"])
+        self.assertEqual((endpoint["scheme"], endpoint["basicAuth"]), ("https", values["podMonitor"]["endpoint"]["basicAuth"]))
+        certificates = {it["spec"]["secretName"]: it["spec"] for it in render(values) if it["kind"] == "Certificate"}
+        self.assertIn(endpoint["tlsConfig"]["serverName"], certificates[endpoint["tlsConfig"]["ca"]["secret"]["name"]]["dnsNames"])
+        (job,) = [rule["replacement"] for rule in endpoint["relabelings"] if rule["targetLabel"] == "job"]
+        self.assertIn("flotilla", job)
+
+    def test_the_values_of_an_older_release_suffice(self):
+        """`helm upgrade --reuse-values` renders the templates without the defaults that the chart has gained since 0.1.2."""
+        added = ["zoneLabel", "extraVolumes", "extraVolumeClaimTemplates", "extraVolumeMounts", "podMonitor", "jobPodAnnotations"]
+        added += ["jobPodLabels", "backup.deadlineSeconds", "backup.follow", "backup.extraVolumes", "backup.extraVolumeMounts"]
+        self.assertEqual(render(BACKUP_TO_VOLUME | dict.fromkeys(added)), render(BACKUP_TO_VOLUME | {"zoneLabel": ""}))
 
     def test_a_new_password_restarts_the_pods_but_scaling_does_not(self):
         def template(changes):
@@ -134,7 +265,7 @@ class Chart(unittest.TestCase):
     def test_services_and_the_budget_select_only_nodes(self):
         selectors = [it["spec"]["selector"] for it in render(EVERYTHING) if it["kind"] in ("Service", "PodDisruptionBudget")]
         self.assertEqual(len(selectors), 3)
-        for template in pod_templates(EVERYTHING):
+        for template in [*pod_templates(EVERYTHING), pod_of("follow", CONTINUOUS)]:
             is_node = template["spec"]["containers"][0]["args"][0] == "start"
             for selector in selectors:
                 self.assertEqual(selector.get("matchLabels", selector).items() <= template["metadata"]["labels"].items(), is_node)
@@ -144,11 +275,27 @@ class Chart(unittest.TestCase):
         for template in pod_templates(BACKUP_TO_VOLUME):
             items = [item["key"] for volume in template["spec"]["volumes"] if "secret" in volume for item in volume["secret"]["items"]]
             keys[template["metadata"]["labels"]["app.kubernetes.io/component"]] = [key for key in items if key.endswith(".key")]
-        self.assertEqual(keys, {"node": ["node-any.key"], "init": ["admin.key"], "restore": ["admin.key"], "backup": ["backup.key"], "prune": []})
+        self.assertEqual(keys, {"node": ["node-any.key"], "init": ["admin.key"], "restore": ["admin.key"], "backup": ["backup.key"], "prune": ["backup.key"]})
 
     def test_the_longest_name_fits_the_limits_of_kubernetes(self):
-        for document in render(EVERYTHING | {"fullnameOverride": "a" * 44}):
+        for document in [it for values in (EVERYTHING, CONTINUOUS) for it in render(values | {"fullnameOverride": "a" * 44})]:
             self.assertLessEqual(len(document["metadata"]["name"]), 52 if document["kind"] in ("StatefulSet", "CronJob") else 63)
+
+
+class NightlyCheck(unittest.TestCase):
+    def test_the_chart_and_the_unit_verify_before_they_prune(self):
+        (container,) = pod_of("prune", BACKUP_TO_VOLUME)["spec"]["containers"]
+        (line,) = re.findall(r"^ExecStart=(.*)", (SOURCE / "node/packaging/systemd/flotilla-prune.service").read_text(), re.MULTILINE)
+        unit = shlex.split(line.replace("$$", "$").replace("/usr/bin/", ""))
+        for command in (container["command"] + container["args"], unit):
+            for verify, prune, steps, code in [
+                (0, 0, ["verify", "prune"], 0),
+                (71, 0, ["verify", "prune"], 71),
+                (0, 6, ["verify", "prune"], 6),
+                (6, 0, ["verify"], 6),
+            ]:
+                done = run_with_program(f'echo "$2"; [ "$2" = verify ] && exit {verify}; exit {prune}', command, {})
+                self.assertEqual((done.stdout.split(), done.returncode), (steps, code), command)
 
 
 class Compose(unittest.TestCase):

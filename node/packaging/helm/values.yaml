@@ -1,5 +1,5 @@
 # The values of the Flotilla chart. docs/operating/kubernetes.md describes how to install and operate it.
-# You must set `image.repository`, a source of certificates, and a password.
+# You must set `image.repository` and a source of certificates. You must also set a password, or disable the user `default`.
 
 image:
   # The image that you have built from node/packaging/Containerfile and pushed.
@@ -34,6 +34,7 @@ tls:
 
 redis:
   # Set either the password of the user `default`, or the name of a Secret that has it under the key `password`.
+  # With `options: {resp.default_user: false}`, the nodes get no password, and you need neither value.
   password: ""
   passwordSecret: ""
   # Serve Redis clients without TLS on port 6380.
@@ -53,11 +54,21 @@ options: {}
 # The time for which a stopping node keeps serving, so that the Service can stop sending it new clients.
 stopDelaySeconds: 5
 
-# The volume of each node. Kubernetes does not allow these values to change later.
+# The label of the pod from which a node takes its zone. From version 1.35 on, Kubernetes copies this label from the
+# machine. The node has no zone if this value is empty, or if the pod lacks the label.
+zoneLabel: topology.kubernetes.io/zone
+
+# The volume of each node. To change the size later, follow "Enlarge the volumes" in docs/operating/kubernetes.md.
 storage:
   size: 20Gi
   # The default is the cluster's default class.
   className: ""
+
+# Further volumes of the nodes, in the syntax of Kubernetes. The option `certs.client_ca` needs a volume with a Secret,
+# and `storage.log_dir` needs a claim template. Kubernetes does not allow the claim templates to change later.
+extraVolumes: []
+extraVolumeClaimTemplates: []
+extraVolumeMounts: []
 
 # With the default options, a node needs 864 MiB under full load. See docs/operating/sizing.md.
 resources:
@@ -69,7 +80,7 @@ resources:
 
 # With `required`, two nodes never share a machine. `preferred` allows that, for a trial on fewer machines.
 antiAffinity: required
-# These three values apply to the nodes and to the Jobs.
+# These three values apply to all pods.
 nodeSelector: {}
 tolerations: []
 # The user and group of the image. Set the three IDs to null if your platform assigns them.
@@ -88,18 +99,29 @@ service:
   type: ClusterIP
   annotations: {}
 
+podMonitor:
+  # Create a PodMonitor, with which the Prometheus Operator scrapes the nodes.
+  enabled: false
+  # The labels by which your Prometheus selects its PodMonitors.
+  labels: {}
+  # Fields that are added to its endpoint or replace those of the chart, such as `interval`, `basicAuth` or `tlsConfig`.
+  endpoint: {}
+
 init:
   # Run a Job that creates the cluster unless it exists, and adds the user for backups.
   enabled: true
 
-# The resources of each Job.
+# These three values apply to the Jobs and to the pod of the continuous backup. A full backup can hold 960 MiB of parts.
 jobResources:
   requests:
     cpu: 100m
-    memory: 256Mi
+    memory: 1280Mi
+# A Job never completes beside a sidecar that keeps running, so turn off the sidecar of a service mesh here.
+jobPodAnnotations: {}
+jobPodLabels: {}
 
 backup:
-  # Create CronJobs that take, prune and verify full backups.
+  # Create CronJobs that take full backups, and that verify and prune them.
   enabled: false
   # Set either s3://BUCKET/PREFIX, or the name of a PersistentVolumeClaim that holds the backups.
   repository: ""
@@ -112,15 +134,29 @@ backup:
   serviceAccountName: ""
   # Flags for all commands, such as --s3-endpoint=URL.
   repositoryFlags: []
-  # Flags for `backup create`, such as --recipient=age1..., --users or --rate=100MB.
+  # Flags for `backup create` and `backup follow`, such as --recipient=age1..., --users or --rate=100MB.
   createFlags: []
   schedule: "0 2 * * *"
-  # The interval of `schedule`. A backup counts as late after three intervals.
+  # The interval of `schedule`. A backup counts as late after 1.5 intervals.
   expectEvery: 24h
-  # An empty schedule turns off pruning and verifying.
+  # An empty schedule turns off verifying and pruning.
   pruneSchedule: "0 4 * * *"
   # The time for which backups are kept.
   keep: 14d
+  # The time after which a Job of either CronJob is stopped, so that the next one can start. It includes the retries and
+  # the time for which the pod is pending.
+  deadlineSeconds: 82800
+  follow:
+    # Back up continuously with a Deployment, instead of on `schedule`. A `claim` must then allow ReadWriteMany.
+    enabled: false
+    # The interval between two backups, and the interval by which a backup counts as late.
+    every: 1m
+    expectEvery: 5m
+    # Flags that only `backup follow` gets, such as --keep-changes=12h.
+    flags: []
+  # Further volumes of the pods that use the repository, such as one with the AWS configuration files.
+  extraVolumes: []
+  extraVolumeMounts: []
 
 restore:
   # Render a Job that restores from the repository in `backup`. This works only with `helm template`.

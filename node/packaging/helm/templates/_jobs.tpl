@@ -1,19 +1,24 @@
 {{/*
-The pod template of a Job. Takes a dictionary with these keys:
+The pod template of a Job, or of the continuous backup. Takes a dictionary with these keys:
   root         the root context
   component    the value of the component label
-  steps        a list of dictionaries with a container's `name` and `args`, which run one after the other
+  steps        a list of dictionaries with a container's `name`, `args` and optional `script`, which run one after the other
   certificate  the owner of the client certificate, unless the steps need no cluster
   repository   true if the last argument of each step is the backup repository
   identity     the name of a Secret with the identity that decrypts backups
+  restart      the pod's restart policy, which is Never by default
 */}}
 {{- define "flotilla.jobPod" -}}
 {{- $backup := .repository | default false | ternary .root.Values.backup dict -}}
 metadata:
-  labels: {{- include "flotilla.selector" (list .root .component) | nindent 4 }}
+  {{- $selector := include "flotilla.selector" (list .root .component) | fromYaml }}
+  labels: {{- merge $selector (.root.Values.jobPodLabels | default dict) | toYaml | nindent 4 }}
+  {{- with .root.Values.jobPodAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   {{- include "flotilla.pod" .root | nindent 2 }}
-  restartPolicy: Never
+  restartPolicy: {{ .restart | default "Never" }}
   {{- with $backup.serviceAccountName }}
   serviceAccountName: {{ quote . }}
   {{- end }}
@@ -39,6 +44,9 @@ spec:
     {{- with .identity }}
     - {name: identity, secret: {secretName: {{ quote . }}, defaultMode: 288}}
     {{- end }}
+    {{- with $backup.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end -}}
 
 {{/* One step of a Job. Takes a list of the dictionary of "flotilla.jobPod", the backup values that apply, and the step. */}}
@@ -48,8 +56,13 @@ spec:
 {{- $step := last . -}}
 - name: {{ $step.name }}
   {{- include "flotilla.container" $job.root | nindent 2 }}
+  {{- with $step.script }}
+  command: [sh, -c, {{ quote . }}, sh]
+  {{- end }}
   args:
-    {{- concat $step.args ($backup.repositoryFlags | default list) | toYaml | nindent 4 }}
+    {{- range concat $step.args ($backup.repositoryFlags | default list) }}
+    - {{ quote . }}
+    {{- end }}
     {{- if $backup.caSecret }}
     - --s3-ca=/etc/flotilla/s3/ca.crt
     {{- end }}
@@ -81,4 +94,12 @@ spec:
     {{- if $job.identity }}
     - {name: identity, mountPath: /etc/flotilla/identity, readOnly: true}
     {{- end }}
+    {{- with $backup.extraVolumeMounts }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end -}}
+
+{{/* The deadline of a CronJob's Jobs in seconds. After `helm upgrade --reuse-values`, the value may be missing. */}}
+{{- define "flotilla.deadline" -}}
+{{ .Values.backup.deadlineSeconds | default 82800 | int }}
 {{- end -}}

@@ -21,3 +21,21 @@ same, as in TOML. Unlike a mistyped variable, a mistyped flag stops the first po
   {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The value of one option in `options`, or nothing. Takes a list of the root context and the flag without its dashes. */}}
+{{- define "flotilla.option" -}}
+{{- $prefix := print "--" (last .) "=" -}}
+{{- range include "flotilla.options" (list "" (first .).Values.options) | fromYamlArray -}}
+  {{- if hasPrefix $prefix . }}{{ trimPrefix $prefix . | trim }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty unless `options` disables the user `default`. A node rejects a password for a disabled user. */}}
+{{- define "flotilla.hasDefaultUser" -}}
+{{- if not (include "flotilla.option" (list . "resp-default-user") | regexMatch "^(?i)(false|off|no|0)$") }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if `options` requires a login on the HTTP port. */}}
+{{- define "flotilla.hasHttpLogin" -}}
+{{- if include "flotilla.option" (list . "http-login") | regexMatch "^(?i)(true|on|yes|1)$" }}true{{ end -}}
+{{- end -}}

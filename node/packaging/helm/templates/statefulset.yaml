@@ -1,6 +1,9 @@
+{{- include "flotilla.checkOptions" . -}}
 {{- $name := include "flotilla.name" . -}}
 {{- $selector := include "flotilla.selector" (list . "node") -}}
 {{- $scheme := .Values.http.tls | ternary "HTTPS" "HTTP" -}}
+{{- $labels := include "flotilla.option" (list . "labels") -}}
+{{- $zoneLabel := regexMatch "(^|,) *zone *=" $labels | ternary "" .Values.zoneLabel -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -54,6 +57,14 @@ spec:
       containers:
         - name: flotilla
           {{- include "flotilla.container" . | nindent 10 }}
+          {{- if $zoneLabel }}
+          # A node rejects a label without a value, so the shell adds the zone only if the pod has one.
+          command:
+            - sh
+            - -c
+            - '[ -z "$POD_ZONE" ] || export FLOTILLA_LABELS="zone=$POD_ZONE,$FLOTILLA_LABELS"; exec flotilla "$@"'
+            - sh
+          {{- end }}
           # No argument depends on `replicas`, so scaling restarts no pod.
           args:
             - start
@@ -74,16 +85,28 @@ spec:
             - --certs-server-key=/etc/flotilla/server/tls.key
             {{- end }}
             - --stop-delay={{ .Values.stopDelaySeconds }}s
-            {{- with include "flotilla.options" (list "" .Values.options) | trim }}
-            {{- nindent 12 . }}
+            {{- range include "flotilla.options" (list "" .Values.options) | fromYamlArray }}
+            {{- if not (hasPrefix "--labels=" .) }}
+            - {{ quote . }}
+            {{- end }}
             {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- with $zoneLabel }}
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}
+            {{- end }}
+            {{- with $labels }}
+            - {name: FLOTILLA_LABELS, value: {{ quote . }}}
+            {{- end }}
+            {{- if include "flotilla.hasDefaultUser" . }}
             - name: FLOTILLA_RESP_PASSWORD
               valueFrom:
                 secretKeyRef: {name: {{ include "flotilla.passwordSecret" . | quote }}, key: password}
+            {{- end }}
             # These variables are for `kubectl exec POD -- flotilla status`. A node's certificate is always an admin.
             {{- include "flotilla.clientEnvironment" "127.0.0.1:7400" | nindent 12 }}
           ports:
@@ -120,11 +143,17 @@ spec:
             {{- if .Values.redis.serverSecret }}
             - {name: server, mountPath: /etc/flotilla/server, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- include "flotilla.certsVolume" (list . "node-any") | nindent 8 }}
         {{- with .Values.redis.serverSecret }}
         - {name: server, secret: {secretName: {{ quote . }}, defaultMode: 288}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
@@ -137,3 +166,6 @@ spec:
         resources:
           requests:
             storage: {{ .Values.storage.size }}
+    {{- with .Values.extraVolumeClaimTemplates }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
