@@ -19,6 +19,7 @@ use crate::protocol::{
 };
 use crate::session::{Session, WantedMark};
 use crate::tls::Tls;
+use crate::witness::Witness;
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -73,6 +74,8 @@ pub struct Client {
     exactly_once: bool,
     /// The session for exactly-once writes, which the first such write creates.
     session: Arc<OnceLock<Session>>,
+    /// The witness that checks the responses with positions.
+    pub(crate) witness: Option<Witness>,
     _task: Arc<Task>,
 }
 
@@ -161,6 +164,7 @@ impl Client {
             database: 0,
             exactly_once: options.exactly_once,
             session: Arc::default(),
+            witness: None,
             _task: Arc::new(Task(task.abort_handle())),
         };
         let up = state.wait_for(|state| *state == State::Up).await;
@@ -185,6 +189,16 @@ impl Client {
     pub fn with_database(&self, database: u16) -> Client {
         Client {
             database,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client that shares this connection, and whose calls for spans pass each response with a position
+    /// to `witness`. They fail with [`SpanError::RolledBack`](crate::SpanError::RolledBack) if the cluster has lost
+    /// a state that the witness has seen. A watch needs no such client, because its cursor has its own witness.
+    pub fn with_witness(&self, witness: &Witness) -> Client {
+        Client {
+            witness: Some(witness.clone()),
             ..self.clone()
         }
     }

@@ -3,12 +3,16 @@
 //! The versions of a key only grow, even if its range splits or merges. So a cursor is a list of spans, each
 //! with a version, and names no range or node. It divides where a response covers only a part of a span, and it
 //! joins again where two neighbours reach the same version.
+//!
+//! A cluster that returns to an earlier state uses its versions again. The cursor of a watch therefore also holds
+//! the sightings of a witness (`witness.rs`).
 
 #[cfg(test)]
 mod tests;
 pub(crate) mod text;
 
 use crate::protocol::spans::{KeySpan, Position};
+use crate::witness::Sightings;
 use bytes::Bytes;
 use std::ops::Range;
 
@@ -23,10 +27,12 @@ const POSITIONS_PER_REQUEST: usize = 256;
 pub struct Cursor {
     /// The positions in key order. They do not overlap, and two that touch have different versions.
     positions: Vec<Position>,
-    /// The spans whose keys the reader has yet to list, in key order. They overlap no position.
+    /// The spans whose keys the reader has yet to list, in key order. They overlap no position, and do not touch.
     unlisted: Vec<KeySpan>,
     /// A checksum of the ID of the cluster in which the versions are valid, if that is known.
     pub(crate) cluster: Option<u32>,
+    /// The state in which the watch last saw the nodes. It is empty in a cursor of 0.1.2.
+    pub(crate) sightings: Sightings,
 }
 
 /// The reason why a text or a list of positions is not a [`Cursor`].
@@ -68,6 +74,7 @@ impl Cursor {
             positions,
             unlisted,
             cluster: None,
+            sightings: Sightings::default(),
         };
         let spans = cursor.sorted_spans();
         let overlaps = |pair: &[&KeySpan]| pair[0].contains(&pair[1].start);
@@ -75,6 +82,9 @@ impl Cursor {
             return Err(CursorError::InvalidSpans);
         }
         join(&mut cursor.positions);
+        for span in std::mem::take(&mut cursor.unlisted) {
+            span.append_to(&mut cursor.unlisted);
+        }
         Ok(cursor)
     }
 

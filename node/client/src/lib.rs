@@ -44,6 +44,7 @@ mod tls;
 mod transaction;
 mod via;
 mod watch;
+mod witness;
 
 pub use client::{Client, ClientOptions, Condition, Found, Page, Swapped, Write};
 pub use cursor::{Cursor, CursorError};
@@ -61,6 +62,7 @@ pub use spans::SpanError;
 pub use tls::{Tls, TlsError};
 pub use transaction::{FailedCondition, Transaction, TransactionOutcome};
 pub use watch::{Watch, WatchError, WatchEvent, WatchStart};
+pub use witness::Witness;
 
 /// Compiles the README's examples as doctests.
 #[cfg(doctest)]

@@ -22,6 +22,7 @@ mod growth_tests;
 mod payload;
 mod reader;
 pub mod spans;
+pub mod starts;
 mod transaction;
 mod writer;
 
@@ -490,7 +491,10 @@ impl fmt::Display for Reason {
                 "the node belongs to no cluster yet: run `flotilla init` to create one, or start the node \
                  with --join"
             }
-            Reason::NoSpace => "disk space is short: delete keys, or give the nodes more disk space",
+            Reason::NoSpace => {
+                "disk space is short: delete keys, or give the nodes more disk space; `flotilla status` shows \
+                 whether feeds use the space"
+            }
         })
     }
 }

@@ -12,6 +12,7 @@ use crate::protocol::spans::{
     Changes, Cut, CutRange, Effect, KeyEvent, KeySpan, Listing, Position, Record, Segment, SpanRefusal,
     SpanRequest, SpanResponse,
 };
+use crate::witness::Continuity;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
@@ -33,6 +34,12 @@ pub enum SpanError {
     /// The node evaluated the request, and refused it.
     #[error(transparent)]
     Refused(#[from] SpanRefusal),
+    /// The cluster has lost a state that the client's [`Witness`](crate::Witness) has seen, or cannot show that it
+    /// still has it. All positions that were read with that witness are invalid.
+    #[error(
+        "the cluster may have lost changes that were already read, as after its data directories were put back"
+    )]
+    RolledBack,
 }
 
 impl SpanError {
@@ -40,6 +47,7 @@ impl SpanError {
     pub fn is_transient(&self) -> bool {
         match self {
             SpanError::Refused(refusal) => matches!(refusal, SpanRefusal::CutFailed(_)),
+            SpanError::RolledBack => false,
             SpanError::Request(error) => matches!(
                 error,
                 Error::Refused(_)
@@ -59,16 +67,22 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Fails if the request fails or is refused. It is not retried.
+    /// Fails if the request fails or is refused, or if the client's witness rejects the response. It is not retried.
     pub async fn span_call(&self, request: SpanRequest) -> Result<SpanResponse, SpanError> {
         let is_write = request.is_write();
-        let read = |payload: &Bytes| match SpanResponse::read(payload) {
+        let witness = (self.witness.as_ref()).map(|witness| (witness, witness.sightings()));
+        let read = |payload: &Bytes| match SpanResponse::read_with_starts(payload) {
             Some(response) => Ok(response),
             None => decode_response(payload, is_write, |_, other| unexpected(&other)),
         };
-        match self.perform(Action::Span(request), read).await? {
-            SpanResponse::Refused(refusal) => Err(refusal.into()),
-            response => Ok(response),
+        let (response, report) = self.perform(Action::Span(request), read).await?;
+        let check = witness.zip(report);
+        let continuity = check.map(|((witness, at_request), report)| witness.check(&at_request, &report));
+        match (response, continuity) {
+            (_, Some(Continuity::Broken)) => Err(SpanError::RolledBack),
+            (_, Some(Continuity::Undecided)) => Err(Error::Disconnected.into()),
+            (SpanResponse::Refused(refusal), _) => Err(refusal.into()),
+            (response, _) => Ok(response),
         }
     }
 

@@ -15,6 +15,7 @@ use crate::pool::Pool;
 use crate::protocol::spans::{KeyEvent, KeySpan, Record, SpanRefusal, SpanRequest, SpanResponse};
 use crate::spans::{SpanError, wrong_response};
 use crate::via::Via;
+use crate::witness::Witness;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -66,7 +67,8 @@ pub enum WatchError {
     /// No feed covers some of the keys. [`Client::add_feed`] adds one.
     #[error("no feed keeps the changes of these keys")]
     NoFeed,
-    /// Some changes after the cursor were deleted. The reader must start again with [`WatchStart::List`].
+    /// Some changes after the cursor were deleted, or the cluster may have lost changes before it, as after its data
+    /// directories were put back. The reader must discard its copy, and start again with [`WatchStart::List`].
     #[error("the changes after the cursor are no longer kept")]
     Compacted,
     /// The cursor comes from a watch of another prefix or another database.
@@ -88,7 +90,7 @@ impl From<SpanError> for WatchError {
         match error {
             SpanError::Request(error) => WatchError::Request(error),
             SpanError::Refused(SpanRefusal::NoFeed) => WatchError::NoFeed,
-            SpanError::Refused(SpanRefusal::Compacted) => WatchError::Compacted,
+            SpanError::Refused(SpanRefusal::Compacted) | SpanError::RolledBack => WatchError::Compacted,
             SpanError::Refused(SpanRefusal::Fenced(restore)) => WatchError::Restoring(restore),
             SpanError::Refused(other) => Error::Protocol(other.to_string()).into(),
         }
@@ -105,6 +107,8 @@ pub struct Watch {
     /// The connections, set to database 0 because the watch routes by stored keys.
     via: Via,
     cursor: Cursor,
+    /// The witness of all responses. The cursor gets its sightings before it moves past a response.
+    witness: Witness,
     /// The response whose events the caller is taking. No other response is handled until it is empty.
     page: Option<Page>,
     lanes: Lanes,
@@ -165,6 +169,7 @@ impl Watch {
         Ok(Watch {
             via,
             lanes: Lanes::new(parts, !cursor.unlisted().is_empty()),
+            witness: Witness::of(cursor.sightings.clone()),
             cursor,
             page: None,
             in_flight: FuturesUnordered::new(),
@@ -242,6 +247,7 @@ impl Watch {
         while let Some((turn, lane)) = self.lanes.next_turn(now) {
             let (span, request) = self.request(&turn, &lane);
             let client = self.via.client_within(&span.start, self.via.timeout + turn.wait);
+            let client = client.with_witness(&self.witness);
             self.in_flight.push(Box::pin(async move {
                 if !turn.delay.is_zero() {
                     sleep(turn.delay).await; // pace: back off while the range cannot serve the request.
@@ -288,7 +294,7 @@ impl Watch {
                 return if is_retried { Ok(()) } else { Err(error) };
             }
         };
-        self.was_served = true;
+        (self.was_served, self.cursor.sightings) = (true, self.witness.sightings());
         if !self.lanes.succeed(&turn, progress, Instant::now()) {
             return Ok(());
         }

@@ -8,7 +8,8 @@
 //! **Positions.** A key's versions only grow, because the child of a split inherits the version counter and a
 //! merge takes the larger one. A reader's position is therefore a span with a version, and names no range. After
 //! a merge, the parts of a range have unrelated versions. So each segment has its own *floor*, which is the
-//! oldest position that it can serve, and two keys may have changes with the same version.
+//! oldest position that it can serve, and two keys may have changes with the same version. A range cannot
+//! detect that its data was put back from a copy, so clients check that (`node/client/src/witness.rs`).
 //!
 //! **History.** The Raft log cannot serve as a feed, because it is truncated within seconds and holds commands
 //! instead of their results. Each change is stored as a row instead (`keyspace/history.rs`).

@@ -127,6 +127,39 @@ impl Cluster {
             .filter(|node| node.is_running())
             .for_each(Node::wait_ready);
     }
+
+    /// Stops all nodes, copies their data directories, and starts the nodes again.
+    pub fn copy_directories(&mut self) {
+        self.while_stopped(|data, copy| {
+            let mut command = Command::new("cp");
+            let status = command
+                .args(["-a", "--sparse=always"])
+                .args([data, copy])
+                .status();
+            assert!(status.expect("cp runs").success());
+        });
+    }
+
+    /// Stops all nodes, and starts them on the copies that [`Cluster::copy_directories`] has made.
+    pub fn put_directories_back(&mut self) {
+        self.while_stopped(|data, copy| {
+            std::fs::remove_dir_all(data).expect("the directory is deleted");
+            std::fs::rename(copy, data).expect("the copy exists");
+        });
+    }
+
+    /// Restarts all nodes. In between, it calls `change` with each data directory and the path for its copy.
+    fn while_stopped(&mut self, change: impl Fn(&Path, &Path)) {
+        for node in &mut self.nodes {
+            assert!(node.stop().success(), "node {} did not stop cleanly", node.id);
+        }
+        for node in &self.nodes {
+            let path = |name: &str| self.dir.path().join(format!("{name}-{}", node.id));
+            change(&path("data"), &path("copy"));
+        }
+        self.nodes.iter_mut().for_each(Node::spawn);
+        self.wait_ready();
+    }
 }
 
 /// Polls `condition` until it holds. Fails the test with `what` after `WAIT_TIMEOUT`.

@@ -2,6 +2,7 @@
 
 mod command_line;
 mod faults;
+mod rollback;
 
 use flotilla_client::blocking::{Client, Watch};
 use flotilla_client::{

@@ -105,7 +105,8 @@ impl WatchArguments {
                 Failure::new(Code::NotFound, message).hint(format!("add one with `{}`", self.feed_command()))
             }
             WatchError::Compacted => Failure::new(Code::Conflict, message).hint(format!(
-                "{again}; `flotilla feed add` with a higher --keep-changes or --max-bytes keeps changes for longer"
+                "{again}; if the watch fell behind, raise --keep-changes or --max-bytes with `flotilla feed add`. A \
+                 cursor also ends when the cluster is recovered, or when its data directories are put back"
             )),
             WatchError::OtherKeys => Failure::new(Code::Usage, message).hint(format!(
                 "pass the prefix and --database of the earlier watch, or {again}"

@@ -27,6 +27,11 @@ fn advanced(steps: &[(u8, u8, u64)]) -> Cursor {
     cursor
 }
 
+/// Returns one sighting of node 1 with incarnation 2, process 3 and record 4.
+fn sightings() -> Sightings {
+    Sightings::decode(&[1, 1, 2, 3, 4]).unwrap()
+}
+
 proptest! {
     #[test]
     fn each_key_has_the_highest_version_that_covered_it(steps in steps()) {
@@ -54,8 +59,9 @@ proptest! {
     }
 
     #[test]
-    fn the_text_reads_back_and_needs_no_quotes(steps in steps(), cluster: Option<u32>) {
-        let cursor = Cursor { cluster, ..advanced(&steps) };
+    fn the_text_reads_back_and_needs_no_quotes(steps in steps(), cluster: Option<u32>, is_witnessed: bool) {
+        let sightings = if is_witnessed { sightings() } else { Sightings::default() };
+        let cursor = Cursor { cluster, sightings, ..advanced(&steps) };
         let text = cursor.to_string();
         prop_assert!(text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)));
         prop_assert_eq!(format!(" {text}\r\n").parse(), Ok(cursor));
@@ -95,6 +101,28 @@ fn the_text_of_format_1_never_changes() {
         ..advanced(&[(0, 3, 300), (3, 5, 2)])
     };
     assert_eq!(cursor.to_string(), "fc1_AQcBAQABAQMBrAIAAQEFAQIAAAAYCM8N");
+}
+
+/// Release 0.1.2 reads the first two entries as positions, which it joins.
+#[test]
+fn the_sightings_are_a_key_between_two_entries_with_one_version() {
+    let mut cursor = Cursor::from_positions([at(span(5, 6), 9)]).unwrap();
+    cursor.sightings = sightings();
+    let key = [5, 0, b'w', 1, 1, 2, 3, 4];
+    let entries = [&[0, 1, 1, 5, 1, 8][..], &key, &[1, 9], &[0, 1, 1, 6, 1, 9]];
+    assert_eq!(text::encode_body(&cursor), entries.concat());
+
+    let mut with_real_key = Cursor::from_positions(cursor.positions().to_vec()).unwrap();
+    with_real_key.advance(&[5], Some(&key), 10);
+    assert_eq!(with_real_key.to_string().parse(), Ok(with_real_key));
+}
+
+#[test]
+fn a_list_that_has_delivered_only_its_first_possible_key_keeps_the_sightings() {
+    let mut cursor = Cursor::from_parts(Vec::new(), vec![span(5, 6)]).unwrap();
+    cursor.sightings = sightings();
+    cursor.advance(&[5], Some(&[5, 0]), 9);
+    assert_eq!(cursor.to_string().parse(), Ok(cursor));
 }
 
 #[test]

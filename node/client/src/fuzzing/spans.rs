@@ -6,6 +6,8 @@ use crate::protocol::spans::{
     Changes, Cut, CutId, CutRange, Effect, Feed, FenceState, KeyEvent, KeySpan, Listing, Position, Record,
     Segment, SpanRefusal, SpanRequest, SpanResponse,
 };
+use crate::protocol::starts::{NodeStarts, ProcessStart, StartReport};
+use crate::witness::{Sightings, Witness};
 
 const CUT: CutId = CutId {
     node: 1,
@@ -22,6 +24,13 @@ pub fn span_response(data: &[u8]) -> bool {
     Head::read(data);
     if let Some(page) = CountedPage::read(data) {
         assert_eq!(CountedPage::read(&page.encode()), Some(page));
+    }
+    if let Some((response, Some(report))) = SpanResponse::read_with_starts(data) {
+        let witness = Witness::default();
+        witness.check(&witness.sightings(), &report);
+        assert_eq!(Sightings::decode(&witness.to_bytes()), Some(witness.sightings()));
+        let again = SpanResponse::read_with_starts(&response.encode_with_starts(&report));
+        assert_eq!(again, Some((response, Some(report))));
     }
     let Some(response) = SpanResponse::read(data) else {
         return false;
@@ -42,6 +51,7 @@ pub fn span_response(data: &[u8]) -> bool {
 ///
 /// Panics if the cursor changes when it is written and parsed again.
 pub fn cursor(data: &[u8]) -> bool {
+    Witness::from_bytes(data);
     let parsed = str::from_utf8(data).ok().and_then(|text| text.parse().ok());
     let Some(cursor) = parsed.or_else(|| text::decode_body(data).ok()) else {
         return false;
@@ -51,13 +61,16 @@ pub fn cursor(data: &[u8]) -> bool {
     true
 }
 
-/// Returns a seed corpus for [`cursor`], with a cursor in the middle of a list.
+/// Returns a seed corpus for [`cursor`], with a cursor in the middle of a list, without and with sightings.
 pub fn cursor_seeds() -> Vec<Vec<u8>> {
     let mut cursor = Cursor::from_parts(Vec::new(), KeySpan::of_prefix(0, b"")).expect("the spans are valid");
     cursor.cluster = Some(300);
     cursor.advance(b"", Some(b"b"), 7);
     cursor.advance(b"b", Some(b"c"), 1 << 40);
-    vec![cursor.to_string().into_bytes(), text::encode_body(&cursor)]
+    let mut seeds = vec![cursor.to_string().into_bytes(), text::encode_body(&cursor)];
+    cursor.sightings = Sightings::decode(&[1, 1, 2, 3, 4]).expect("the bytes are one sighting");
+    seeds.push(text::encode_body(&cursor));
+    seeds
 }
 
 fn span() -> KeySpan {
@@ -240,5 +253,21 @@ pub fn span_response_seeds() -> Vec<Vec<u8>> {
         SpanRefusal::PiecesMissing,
     ];
     let all = responses.into_iter().chain(refusals.map(SpanResponse::Refused));
-    all.map(|response| response.encode().to_vec()).collect()
+    let all = all.map(|response| response.encode()).chain([with_starts()]);
+    all.map(Vec::from).collect()
+}
+
+/// Returns a response that a report of starts follows.
+fn with_starts() -> bytes::Bytes {
+    let starts = vec![ProcessStart {
+        incarnation: 2,
+        process: 3,
+        record: 4,
+    }];
+    let (node, record) = (1, 5);
+    let report = StartReport {
+        nodes: vec![NodeStarts { node, record, starts }],
+        lost: vec![6],
+    };
+    SpanResponse::Done { end: None }.encode_with_starts(&report)
 }

@@ -11,6 +11,16 @@ pub(super) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Unre
     T::deserialize(&mut Reader(bytes))
 }
 
+/// Decodes a value, and a second one if any bytes follow it. It ignores any bytes after that one.
+pub(super) fn read_with_addition<'de, T: Deserialize<'de>, A: Deserialize<'de>>(
+    bytes: &'de [u8],
+) -> Result<(T, Option<A>), Unreadable> {
+    let mut reader = Reader(bytes);
+    let value = T::deserialize(&mut reader)?;
+    let addition = (!reader.0.is_empty()).then(|| read(reader.0));
+    Ok((value, addition.transpose()?))
+}
+
 impl de::Error for Unreadable {
     fn custom<T: std::fmt::Display>(_: T) -> Unreadable {
         Unreadable::Broken

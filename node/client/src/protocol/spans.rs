@@ -9,6 +9,7 @@
 //! needs no knowledge of ranges, and is not affected when they split or merge. Every request may be repeated.
 
 use super::collections::{Member, Piece, PieceTotals};
+use super::starts::StartReport;
 use super::{DATABASE_PREFIX, Version, blob, reader, writer};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -515,10 +516,26 @@ impl SpanResponse {
         reader::read(payload.strip_prefix(&SPAN_RESPONSE)?).ok()
     }
 
+    /// Decodes a response payload as [`SpanResponse::read`] does, with the report that follows it, if there is one.
+    pub(crate) fn read_with_starts(payload: &[u8]) -> Option<(SpanResponse, Option<StartReport>)> {
+        reader::read_with_addition(payload.strip_prefix(&SPAN_RESPONSE)?).ok()
+    }
+
     /// Encodes the response as a payload in version 2, without a frame header.
     pub fn encode(&self) -> Bytes {
+        self.payload().freeze()
+    }
+
+    /// Encodes the response as [`SpanResponse::encode`] does, and appends `report`, which older clients skip.
+    pub fn encode_with_starts(&self, report: &StartReport) -> Bytes {
+        let mut out = self.payload();
+        writer::write(report, &mut out);
+        out.freeze()
+    }
+
+    fn payload(&self) -> BytesMut {
         let mut out = BytesMut::from(&SPAN_RESPONSE[..]);
         writer::write(self, &mut out);
-        out.freeze()
+        out
     }
 }

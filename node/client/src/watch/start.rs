@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::protocol::spans::{KeySpan, Position, SpanRequest, SpanResponse};
 use crate::spans::{RANGES_AT_ONCE, SpanError, retry, wrong_response};
 use crate::via::Via;
+use crate::witness::Witness;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 /// Returns the first cursor of a watch of `spans`, and these spans divided by range.
@@ -24,9 +25,13 @@ pub(super) async fn resolve(
         WatchStart::Cursor(cursor) => cursor,
         WatchStart::List => Cursor::from_parts(Vec::new(), spans).expect("a prefix has valid spans"),
         WatchStart::Now => {
-            let requests = stream::iter(parts.clone()).map(|part| current_positions(via, part));
+            let witness = &Witness::default();
+            let requests = stream::iter(parts.clone()).map(|part| current_positions(via, witness, part));
             let positions = requests.buffer_unordered(RANGES_AT_ONCE).try_concat().await?;
-            Cursor::from_positions(positions).expect("the parts of a prefix are valid spans")
+            let mut cursor =
+                Cursor::from_positions(positions).expect("the parts of a prefix are valid spans");
+            cursor.sightings = witness.sightings();
+            cursor
         }
     };
     cursor.cluster = Some(cluster);
@@ -49,11 +54,11 @@ pub(super) async fn divide(client: &Client, spans: &[KeySpan]) -> Result<Vec<Key
 }
 
 /// Returns the positions that follow the latest changes in `span`.
-async fn current_positions(via: &Via, span: KeySpan) -> Result<Vec<Position>, SpanError> {
+async fn current_positions(via: &Via, witness: &Witness, span: KeySpan) -> Result<Vec<Position>, SpanError> {
     let (mut positions, mut rest) = (Vec::new(), Some(span));
     while let Some(part) = rest {
         let ask = || async {
-            let client = via.client(&part.start);
+            let client = via.client(&part.start).with_witness(witness);
             client.span_call(SpanRequest::Position(part.clone())).await
         };
         let SpanResponse::Changes(changes) = retry(via.timeout, ask).await? else {

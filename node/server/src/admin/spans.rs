@@ -64,13 +64,25 @@ impl Overview {
             request @ SpanRequest::Changes { .. } => self
                 .changes(request, deadline)
                 .await
-                .map(|response| response.encode()),
+                .map(|response| self.encode(&response)),
             request => self
                 .ask_range(&request, deadline)
                 .await
-                .map(|response| response.encode()),
+                .map(|response| self.encode(&response)),
         };
         served.unwrap_or_else(|rejection| Response::Rejected(rejection).encode_in(Version::Two))
+    }
+
+    /// Encodes a response. If it has a position, the report of starts follows it. The report is taken after the read,
+    /// so that it covers the state that the response shows.
+    fn encode(&self, response: &SpanResponse) -> Bytes {
+        match response {
+            SpanResponse::Changes(_) | SpanResponse::Listing(_) | SpanResponse::Cut(_) => {
+                let record = self.store.upgrade().map_or(0, |store| store.last_record());
+                response.encode_with_starts(&self.cluster_file.start_report(record))
+            }
+            _ => response.encode(),
+        }
     }
 
     /// Sends a request to the range of its first key. If the range must first rebuild the index of its history, this
@@ -164,7 +176,7 @@ impl Overview {
         let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();
         match taken.await {
             Ok(Ok(cut)) => {
-                let (id, response) = (cut.id, SpanResponse::Cut(cut).encode());
+                let (id, response) = (cut.id, self.encode(&SpanResponse::Cut(cut)));
                 if response.len() <= RESPONSE_BYTES_MAX {
                     return response;
                 }

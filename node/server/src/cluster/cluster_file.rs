@@ -7,6 +7,7 @@ use crate::cluster::disk_history::short;
 use crate::cluster::messages::Welcome;
 use crate::cluster::old_releases;
 use crate::cluster::placement::Placement;
+use flotilla_client::protocol::starts::{NodeStarts, ProcessStart, StartReport};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::NodeOptions;
 use flotilla_config::options::values::{hex, unhex};
@@ -14,7 +15,7 @@ use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::record::is_declared_lost;
 use flotilla_meta::{News, NodeRecord, NodeState};
-use multiraft::disk_history::{STARTS_MAX, Start};
+use multiraft::disk_history::{NOT_TOLD, STARTS_MAX, Start};
 use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,10 @@ const GONE_AFTER: Duration = Duration::from_secs(3600);
 const LOST: u64 = (1 << 53) - 1;
 /// The maximum number of rejected disk copies that are remembered for each peer.
 const COPIES_MAX: usize = 16;
+/// The number of its own process starts that a node keeps. A cursor expires after that many.
+const OWN_STARTS_MAX: usize = 32;
+/// The maximum number of members, and that of lost nodes, in a report of starts.
+const REPORTED_NODES_MAX: usize = 32;
 /// The hint for a node that founded a new cluster by mistake.
 const EMPTY_IT: &str = "the old cluster rejects this node's ID permanently. Create a certificate with an \
      unused ID, empty the data directory, and start with --join HOST:PORT (see docs/operating/nodes.md)";
@@ -317,7 +322,7 @@ impl ClusterFile {
         }
         let mut starts = notes.starts;
         starts.push(start);
-        starts.drain(..starts.len().saturating_sub(STARTS_MAX));
+        starts.drain(..starts.len().saturating_sub(OWN_STARTS_MAX));
         // A node with a full disk must still start and serve reads. A start that is missing from the file
         // does no harm, and neither does a missing `BASE_LEVEL`, because the next start assumes it again.
         self.rules.fetch_max(BASE_LEVEL, Ordering::Relaxed);
@@ -328,7 +333,27 @@ impl ClusterFile {
         if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot record this start of the node");
         }
-        Ok(starts)
+        Ok(starts.split_off(starts.len().saturating_sub(STARTS_MAX)))
+    }
+
+    /// Returns the recent starts of this node, whose log is durable up to `record`, and of the other members. Clients
+    /// compare them to detect that the cluster has returned to an earlier state (`node/client/src/witness.rs`).
+    pub(crate) fn start_report(&self, record: u64) -> StartReport {
+        // Both locks are held, so that no record comes from a later process than the last start in the report.
+        let (heard, notes) = (self.peer_reports(), self.lock());
+        let is_member =
+            |node: u64| node != self.node.0 && !notes.left.contains(&node) && !notes.is_lost(node);
+        let members = notes.met.iter().filter(|(node, _)| is_member(**node));
+        let members = members.map(|(node, met)| {
+            let record = heard.records.get(node).copied().unwrap_or_default();
+            reported(*node, record.max(met.record), &met.starts)
+        });
+        let nodes = std::iter::once(reported(self.node.0, record, &notes.starts)).chain(members);
+        let lost = notes.met.keys().rev().filter(|node| notes.is_lost(**node));
+        StartReport {
+            nodes: nodes.take(REPORTED_NODES_MAX).collect(),
+            lost: lost.take(REPORTED_NODES_MAX).copied().collect(),
+        }
     }
 
     /// Marks the cluster that this node founded as abandoned, so that every later start fails with the
@@ -772,6 +797,18 @@ impl ClusterFile {
     }
 }
 
+/// Converts the starts of `node` for a client. It omits the start that stands for a release which announced none.
+fn reported(node: u64, record: u64, starts: &[Start]) -> NodeStarts {
+    let announced = starts.iter().filter(|start| start.record != NOT_TOLD);
+    let starts = announced.map(|start| ProcessStart {
+        incarnation: start.incarnation,
+        process: start.process as u32,
+        record: start.record,
+    });
+    let starts = starts.collect();
+    NodeStarts { node, record, starts }
+}
+
 fn parse_notes(text: &[u8]) -> Result<Notes, String> {
     let notes: Notes = serde_json::from_slice(text).map_err(|error| error.to_string())?;
     if ![FIRST_FORMAT, FORMAT].contains(&notes.format) {
@@ -890,6 +927,38 @@ mod tests {
         assert_eq!(begin(12, 200), Err(Code::Identity));
         assert_eq!(begin(13, 119), Err(Code::Identity));
         assert!(begin(20, 120).is_ok(), "an older version ran meanwhile");
+    }
+
+    #[test]
+    fn a_report_has_the_last_own_starts_the_other_members_and_the_lost_nodes() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster_file = ClusterFile::open(directory.path(), NodeId(2)).unwrap();
+        cluster_file.lock().starts = (1..=40)
+            .map(|incarnation| Start {
+                incarnation,
+                process: 7,
+                record: 0,
+            })
+            .collect();
+        let starts = cluster_file.begin(41, 10).unwrap();
+        for node in 1..=4 {
+            let starts = starts.clone();
+            let peer = KnownPeer {
+                starts,
+                ..KnownPeer::of(7, 41)
+            };
+            cluster_file.lock().met.insert(node, peer);
+        }
+        cluster_file.record_position(NodeId(1), 20);
+        cluster_file.lock().left.insert(3);
+        cluster_file.lock().declare_lost(4);
+        let report = cluster_file.start_report(30);
+        let nodes = report.nodes.iter();
+        let nodes: Vec<_> = nodes
+            .map(|told| (told.node, told.record, told.starts.len()))
+            .collect();
+        assert_eq!(nodes, [(2, 30, OWN_STARTS_MAX), (1, 20, STARTS_MAX)]);
+        assert_eq!(report.lost, [4]);
     }
 
     #[test]
