@@ -151,15 +151,17 @@ rejected = graph("Connections refused", (
 
 BACKUP_AGE = "clamp_min(time() - max by (repository) (flotilla_backup_success_timestamp_seconds), 0)"
 BACKUP_INTERVAL = "max by (repository) (flotilla_backup_expected_interval_seconds)"
+BACKUP_FAULTS = "sum by (repository) (max by (repository, fault) (flotilla_backup_fault))"
 backups = table("Backups", (
-    "The age of the last successful backup to each repository. 'Expected every' is the value of `--expect-every`, and "
-    "'Intervals' is the age divided by it.",
-    "no row, or more than 3 intervals.",
+    "The age of each repository's newest backup that can be restored. 'Expected every' is the value of "
+    "`--expect-every`, and 'Intervals' is the age divided by it. 'Faults' counts the problems that backup commands found.",
+    "no row, a fault, or more than 1.5 intervals.",
     "run `flotilla status`, and see the runbook FlotillaBackupLate.",
 ), {"repository": "Repository"}, {
     "Age": column(BACKUP_AGE, "s"),
     "Expected every": column(BACKUP_INTERVAL, "s"),
-    "Intervals": column(f"{BACKUP_AGE} / {BACKUP_INTERVAL}", colours=steps("green", orange=2, red=3), decimals=1),
+    "Intervals": column(f"{BACKUP_AGE} / {BACKUP_INTERVAL}", colours=steps("green", orange=1.25, red=1.5), decimals=1),
+    "Faults": column(BACKUP_FAULTS, colours=steps("green", red=1)),
 }, "No backup is recorded, or no node responds", "-Intervals")
 
 BOARD = board("storage", "Storage and network", "Slow and refused writes, the use of disk and memory, and the links between nodes.", [

@@ -622,22 +622,111 @@ tests:
       - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="b",repository="s3://b/prod"}', values: 0x9}
       - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla",instance="b",repository="s3://b/prod"}', values: 120x9}
       # This repository has no schedule, and its newer backup must not hide the late one.
-      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="/once"}', values: 0x6 420x2}
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="/once"}', values: 0x3 240x5}
       - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla-2",instance="a",repository="s3://b/prod"}', values: 0+60x9}
       - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla-2",instance="a",repository="s3://b/prod"}', values: 60x9}
       - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla-2",instance="b",repository="s3://b/prod"}', values: 0x9}
       - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla-2",instance="b",repository="s3://b/prod"}', values: 60x9}
     alert_rule_test:
-      - {eval_time: 7m, alertname: FlotillaBackupLate}
-      - eval_time: 8m
+      - {eval_time: 4m, alertname: FlotillaBackupLate}
+      - eval_time: 5m
         alertname: FlotillaBackupLate
         exp_alerts:
           - exp_labels: {severity: critical, job: flotilla, repository: "s3://b/prod"}
             exp_annotations:
-              summary: "The last backup of flotilla to s3://b/prod is 8m 0s old"
-              description: "No backup has succeeded for three expected intervals. Read the output of the job that takes the backups."
+              summary: "The last backup of flotilla to s3://b/prod is 5m 0s old"
+              description: "The newest backup that can be restored is older than 1.5 expected intervals. Read the output of the job that takes the backups."
               runbook_url: docs/operating/runbooks.md#flotillabackuplate
       - {eval_time: 9m, alertname: FlotillaBackupLate}
+
+  - name: a chain is damaged, a full backup replaces it after ten minutes, and a verification succeeds later
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/prod",fault="unusable"}', values: 0 1x9 0x9}
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/prod",fault="damaged"}', values: 0 1x14 0x4}
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="b",repository="/prod",fault="damaged"}', values: 0 1x14 0x4}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FlotillaBackupFault}
+      - eval_time: 2m
+        alertname: FlotillaBackupFault
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, repository: /prod, fault: damaged}
+            exp_annotations:
+              summary: "The backups of flotilla in /prod have the fault `damaged`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+      - eval_time: 6m
+        alertname: FlotillaBackupFault
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, repository: /prod, fault: damaged}
+            exp_annotations:
+              summary: "The backups of flotilla in /prod have the fault `damaged`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+          - exp_labels: {severity: critical, job: flotilla, repository: /prod, fault: unusable}
+            exp_annotations:
+              summary: "The backups of flotilla in /prod are unusable"
+              description: "The newest backup cannot be restored, or the repository is gone or cannot be read. Run `flotilla status`, and take a full backup."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+      - eval_time: 11m
+        alertname: FlotillaBackupFault
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, repository: /prod, fault: damaged}
+            exp_annotations:
+              summary: "The backups of flotilla in /prod have the fault `damaged`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+      - {eval_time: 16m, alertname: FlotillaBackupFault}
+
+  - name: one repository is gone, another is unreachable for three minutes, and a third has all other faults
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/gone",fault="unreachable"}', values: 1x6}
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/brief",fault="unreachable"}', values: 0 1x2 0x2}
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/other",fault="unverified"}', values: 0x3 1x2}
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/other",fault="clock"}', values: 0x3 1x2}
+      - {series: 'flotilla_backup_fault{job="flotilla",instance="a",repository="/other",fault="chains"}', values: 0x3 1x2}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: FlotillaBackupFault}
+      - eval_time: 5m
+        alertname: FlotillaBackupFault
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla, repository: /gone, fault: unreachable}
+            exp_annotations:
+              summary: "The backups of flotilla in /gone are unreachable"
+              description: "The newest backup cannot be restored, or the repository is gone or cannot be read. Run `flotilla status`, and take a full backup."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+          - exp_labels: {severity: warning, job: flotilla, repository: /other, fault: unverified}
+            exp_annotations:
+              summary: "The backups of flotilla in /other have the fault `unverified`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+          - exp_labels: {severity: warning, job: flotilla, repository: /other, fault: clock}
+            exp_annotations:
+              summary: "The backups of flotilla in /other have the fault `clock`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+          - exp_labels: {severity: warning, job: flotilla, repository: /other, fault: chains}
+            exp_annotations:
+              summary: "The backups of flotilla in /other have the fault `chains`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+
+  - name: a backup is a day ahead until the next one replaces it, while another is ahead by less than five minutes
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="/prod"}', values: 86400x2 180}
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="/near"}', values: 290+60x3}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: FlotillaBackupFault
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, repository: /prod, fault: clock}
+            exp_annotations:
+              summary: "The backups of flotilla in /prod have the fault `clock`"
+              description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+              runbook_url: docs/operating/runbooks.md#flotillabackupfault
+      - {eval_time: 3m, alertname: FlotillaBackupFault}
 
   - name: a restore is interrupted and resumed after more than an hour, while one into another cluster finishes in time
     interval: 1m

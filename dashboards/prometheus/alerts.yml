@@ -318,14 +318,38 @@ groups:
         # A node that is cut off from the meta group exports an old time, so the newest time of all nodes counts.
         expr: |
           time() - max by (job, repository) (flotilla_backup_success_timestamp_seconds)
-          > 3 * max by (job, repository) (flotilla_backup_expected_interval_seconds)
+          > 1.5 * max by (job, repository) (flotilla_backup_expected_interval_seconds)
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "The last backup of {{ $labels.job }} to {{ $labels.repository }} is {{ humanizeDuration $value }} old"
-          description: "No backup has succeeded for three expected intervals. Read the output of the job that takes the backups."
+          description: "The newest backup that can be restored is older than 1.5 expected intervals. Read the output of the job that takes the backups."
           runbook_url: docs/operating/runbooks.md#flotillabackuplate
+      - alert: FlotillaBackupFault
+        expr: max by (job, repository, fault) (flotilla_backup_fault{fault=~"unreachable|unusable"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backups of {{ $labels.job }} in {{ $labels.repository }} are {{ $labels.fault }}"
+          description: "The newest backup cannot be restored, or the repository is gone or cannot be read. Run `flotilla status`, and take a full backup."
+          runbook_url: docs/operating/runbooks.md#flotillabackupfault
+      - alert: FlotillaBackupFault
+        # If the cluster and the machine that takes the backups are both ahead, only the clock of Prometheus shows it.
+        expr: |
+          max by (job, repository, fault) (flotilla_backup_fault{fault=~"damaged|unverified|clock|chains"}) > 0
+          or label_replace(
+            max by (job, repository) (flotilla_backup_success_timestamp_seconds) - time() > 300,
+            "fault", "clock", "", ""
+          )
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backups of {{ $labels.job }} in {{ $labels.repository }} have the fault `{{ $labels.fault }}`"
+          description: "Some backups cannot be relied on. Run `flotilla status` to see what is wrong."
+          runbook_url: docs/operating/runbooks.md#flotillabackupfault
       - alert: FlotillaRestoreUnfinished
         expr: max by (job) (flotilla_replicas_fenced) > 0
         for: 1h

@@ -25,12 +25,19 @@
 //! The procedures that work on every key or byte return boxed futures, and are not generic. The body of an
 //! `async fn` is compiled in the crate that awaits it, and the command line is compiled with little optimization.
 
+mod backlog;
 pub mod create;
 pub mod cut;
+mod disk_size;
 mod encryption;
 mod error;
+mod findings;
+mod folder;
+mod feed;
 pub mod follow;
 pub mod format;
+mod full;
+pub mod inspection;
 mod job;
 pub mod lines;
 mod lock;
@@ -43,6 +50,7 @@ mod rate_limit;
 pub mod repository;
 pub mod restore;
 pub mod share;
+mod span_set;
 mod stop;
 pub mod target;
 mod task;
@@ -52,6 +60,8 @@ pub mod verify;
 
 pub use encryption::{Encryption, Identity};
 pub use error::{Error, ErrorKind, Result};
+pub use findings::Findings;
+pub use folder::Folder;
 pub use job::{Job, UserSource};
 pub use part::{PART_BYTES, PartReader, PartWriter};
 pub use progress::Progress;

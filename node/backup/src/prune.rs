@@ -1,12 +1,14 @@
 //! Deletes the backups that are no longer needed, and the files that failed commands have left.
 //!
-//! [`Plan::new`] decides from one listing of the repository, and [`Plan::apply`] deletes. Manifests go before
-//! other files, and children before their parents. So whenever a prune is interrupted, every backup that is
-//! still listed can be restored, and the next prune deletes the rest.
+//! [`Plan::new`] decides from one listing of the repository, and hashes the backups that are to replace the deleted
+//! ones. [`Plan::apply`] then deletes manifests before other files, and children before their parents. So whenever
+//! a prune is interrupted, every backup that is still listed can be restored, and the next prune deletes the rest.
 
 mod retention;
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::findings::Findings;
+use crate::folder::Folder;
 use crate::format::{BackupId, Manifest};
 use crate::job::Kind;
 use crate::lock;
@@ -28,19 +30,12 @@ pub struct Plan {
     pub backups: Vec<Folder>,
     /// The folders without a manifest that belong to no running backup.
     pub leftovers: Vec<Folder>,
-    /// The temporary files of killed processes, outside these folders.
+    /// The temporary files and old locks outside these folders, which their processes could not delete.
     pub temporary: Vec<Object>,
     /// The number of backups that stay.
     pub kept: usize,
-}
-
-/// The folder of a backup.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Folder {
-    /// The ID in the folder's name.
-    pub id: BackupId,
-    /// All objects in the folder.
-    pub objects: Vec<Object>,
+    /// The results for the backups that were hashed.
+    pub findings: Findings,
 }
 
 /// The commands that hold a live lock in the repository.
@@ -50,14 +45,14 @@ struct Writers {
 }
 
 impl Plan {
-    /// Plans to delete the backups from before `cutoff_ms`. It keeps the newest backup, the last two full ones,
-    /// and every backup that a kept one needs.
+    /// Plans to delete the backups from before `cutoff_ms`. It keeps the newest sound backup, the last two sound
+    /// full ones, and every backup that a kept one needs. `progress` counts the bytes that are hashed.
     ///
     /// # Errors
     ///
     /// Fails if the repository is unreachable, or if a manifest cannot be read. It is then unknown which other
     /// backups that one needs.
-    pub async fn new(repository: &Repository, cutoff_ms: u64) -> Result<Plan> {
+    pub async fn new(repository: &Repository, cutoff_ms: u64, progress: &Progress) -> Result<Plan> {
         let objects = repository.list("").await?;
         // The locks are read after the listing, so a backup that was running then is running now or has ended.
         let writers = Writers::of(repository).await?;
@@ -65,8 +60,9 @@ impl Plan {
         let listed = folders.values().filter(|folder| folder.manifest().is_some());
         let manifests =
             readable_manifests(repository, listed.map(|folder| folder.id.clone()).collect()).await?;
-        let has_all_files = |manifest: &Manifest| folders[&manifest.id].has_all_files(manifest);
-        let kept = retention::kept(&manifests, cutoff_ms, writers.is_following, has_all_files);
+        let kept_beside = |sound: &_| retention::kept(&manifests, cutoff_ms, writers.is_following, sound);
+        let (kept, findings) =
+            kept_after_hashing(repository, &folders, &manifests, kept_beside, progress).await?;
 
         let incrementals = folders.values().filter(|folder| !folder.id.is_full());
         let followed_ms = incrementals
@@ -87,6 +83,7 @@ impl Plan {
             leftovers,
             temporary: Vec::new(),
             kept: manifests.len() - expired.len(),
+            findings,
         };
         let planned: BTreeSet<&str> = plan.objects().map(|object| object.path.as_str()).collect();
         let others = objects
@@ -97,6 +94,10 @@ impl Plan {
             others.filter(|object| is_temporary(&object.path)).collect(),
         )
         .await?;
+        for kind in [Kind::Create, Kind::Follow] {
+            let superseded = lock::superseded(repository, kind.lock_folder()).await?;
+            plan.temporary.extend(superseded);
+        }
         Ok(plan)
     }
 
@@ -134,47 +135,6 @@ impl Plan {
     }
 }
 
-impl Folder {
-    /// Returns the size of the folder's objects in bytes.
-    pub fn bytes(&self) -> u64 {
-        self.objects.iter().map(|object| object.bytes).sum()
-    }
-
-    /// Groups a sorted listing by backup.
-    fn group(objects: &[Object]) -> BTreeMap<BackupId, Folder> {
-        let mut folders = BTreeMap::new();
-        for (id, object) in objects
-            .iter()
-            .filter_map(|object| Some((object.in_backup()?.0, object)))
-        {
-            let folder = folders.entry(id.clone()).or_insert(Folder {
-                id,
-                objects: Vec::new(),
-            });
-            folder.objects.push(object.clone());
-        }
-        folders
-    }
-
-    fn find(&self, name: &str) -> Option<&Object> {
-        let path = self.id.path(name);
-        let at = self.objects.binary_search_by(|object| object.path.cmp(&path));
-        at.ok().map(|at| &self.objects[at])
-    }
-
-    fn manifest(&self) -> Option<&Object> {
-        self.find(Manifest::FILE)
-    }
-
-    fn has_all_files(&self, manifest: &Manifest) -> bool {
-        let mut files = manifest.contents.files();
-        files.all(|file| {
-            self.find(&file.name)
-                .is_some_and(|object| object.bytes == file.bytes)
-        })
-    }
-}
-
 impl Writers {
     async fn of(repository: &Repository) -> Result<Writers> {
         let is_running = async |kind: Kind| {
@@ -200,6 +160,36 @@ impl Writers {
             .map(|object| object.modified_ms + slack_ms)
             .max();
         (self.is_creating && folder.id.is_full()) || (self.is_following && touched_ms >= followed_ms)
+    }
+}
+
+/// Returns the backups to keep, and the results of hashing those that must be sound. If one of them is damaged, an
+/// older one takes its place and is hashed in turn. Nothing is hashed while all backups are kept.
+async fn kept_after_hashing(
+    repository: &Repository,
+    folders: &BTreeMap<BackupId, Folder>,
+    manifests: &Manifests,
+    kept_beside: impl Fn(&BTreeSet<BackupId>) -> BTreeSet<BackupId>,
+    progress: &Progress,
+) -> Result<(BTreeSet<BackupId>, Findings)> {
+    let mut findings = Findings::default();
+    loop {
+        let may_be_intact = |manifest: &Manifest| {
+            let listed = folders[&manifest.id].first_fault(repository, manifest);
+            listed.is_none() && findings.get(&manifest.id).flatten().is_none()
+        };
+        let sound = retention::must_be_sound(manifests, crate::target::now_ms(), may_be_intact);
+        let kept = kept_beside(&sound);
+        let unread: Vec<&BackupId> = sound.iter().filter(|id| findings.get(id).is_none()).collect();
+        if unread.is_empty() || manifests.keys().all(|id| kept.contains(id)) {
+            return Ok((kept, findings));
+        }
+        let mut files = Vec::new();
+        for id in unread {
+            findings.add(id, None);
+            files.extend(manifests[id].contents.files().map(|file| (id, file)));
+        }
+        findings.hash(repository, &files, progress).await?;
     }
 }
 

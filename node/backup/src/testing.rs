@@ -80,6 +80,7 @@ impl Fixture {
             parent: parent.map(|parent| parent.id.clone()),
             scope: Scope::default(),
             recipients: self.encryption.recipients().to_vec(),
+            witness: Default::default(),
             cursor: Vec::new(),
         }
     }
@@ -99,6 +100,24 @@ impl Fixture {
     /// Writes a complete backup with one record.
     pub(crate) async fn add(&self, time_ms: u64, parent: Option<&Manifest>) -> Manifest {
         self.add_with(time_ms, parent, &[string(0, "key", "value")]).await
+    }
+
+    /// Writes a full backup and its descendants at the given times.
+    pub(crate) async fn add_chain(&self, times: &[u64]) -> Vec<Manifest> {
+        let mut chain = Vec::new();
+        for time in times {
+            chain.push(self.add(*time, chain.last()).await);
+        }
+        chain
+    }
+
+    /// Sets the time of the last write of the object at `path`, in milliseconds since 1970.
+    pub(crate) fn set_modified(&self, path: &str, time_ms: u64) {
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(time_ms);
+        std::fs::File::open(self.file(path))
+            .unwrap()
+            .set_modified(time)
+            .unwrap();
     }
 
     /// Returns the records of one backup up to the first error, and that error.

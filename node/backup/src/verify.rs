@@ -5,6 +5,7 @@
 
 use crate::encryption::Identity;
 use crate::error::{Error, ErrorKind, Result};
+use crate::findings::Findings;
 use crate::format::{BackupId, Manifest, Part};
 use crate::part::PartReader;
 use crate::progress::Progress;
@@ -25,6 +26,8 @@ pub struct Verification {
     /// The newest sound backup of the repository. If only one chain was to be checked and it is sound, this is
     /// its last backup.
     pub newest_sound: Option<BackupId>,
+    /// The results for the files of all backups that were read, for [`Findings::update_marks`].
+    pub findings: Findings,
 }
 
 /// The result of checking one backup.
@@ -67,6 +70,7 @@ pub fn verify<'a>(
             readers: Semaphore::new(FILES_AT_ONCE),
             manifests: repository.survey(repository.ids().await?).await?,
             verdicts: BTreeMap::new(),
+            findings: Findings::default(),
         };
         let all: Vec<BackupId> = verifier.manifests.keys().cloned().collect();
         let wanted = match id {
@@ -91,6 +95,7 @@ pub fn verify<'a>(
         Ok(Verification {
             verdicts,
             newest_sound,
+            findings: verifier.findings,
         })
     })
 }
@@ -103,6 +108,7 @@ struct Verifier<'a> {
     readers: Semaphore,
     manifests: BTreeMap<BackupId, Result<Manifest>>,
     verdicts: BTreeMap<BackupId, Verdict>,
+    findings: Findings,
 }
 
 impl Verifier<'_> {
@@ -131,7 +137,7 @@ impl Verifier<'_> {
             .map(|manifest| manifest.contents.stored_bytes());
         self.progress
             .set_total(bytes.fold(self.progress.bytes(), u64::saturating_add));
-        let mut checked = BTreeMap::new();
+        let mut checked: BTreeMap<BackupId, Verdict> = BTreeMap::new();
         let mut checks = stream::iter(ids)
             .map(|id| self.check(id))
             .buffer_unordered(FILES_AT_ONCE);
@@ -139,6 +145,11 @@ impl Verifier<'_> {
             checked.extend(verdict?.map(|verdict| (verdict.id.clone(), verdict)));
         }
         drop(checks);
+        for (id, verdict) in &checked {
+            let is_damage = |fault: &&Error| fault.kind() != ErrorKind::NewerFormat;
+            self.findings
+                .add(id, verdict.faults.iter().find(is_damage).cloned());
+        }
         // A backup without a verdict was pruned meanwhile.
         for id in ids.iter().filter(|id| !checked.contains_key(id)) {
             self.manifests.remove(id);

@@ -1,14 +1,17 @@
 //! `flotilla backup`, and the arguments that all commands with a repository share.
 
 mod create;
+mod findings;
 mod follow;
 mod forget;
 mod ls;
 mod progress;
 mod prune;
+mod report;
 mod verify;
 
 pub(super) use progress::with_progress;
+pub(super) use report::warn_of_future;
 
 use super::connect::denied;
 use super::output::Format;
@@ -38,15 +41,19 @@ pub(super) enum BackupCommand {
     ///
     /// Needs no cluster. Checks the hash of every file, and decodes every record unless the backup is encrypted and
     /// --identity is missing. Exits with code 71 if a file is damaged or missing, and names the newest sound backup.
+    ///
+    /// Marks damaged backups, so that `flotilla backup follow` starts a new chain. With --endpoints, it also reports
+    /// the result to the cluster, for `flotilla status` and the alerts.
     Verify(verify::VerifyArguments),
     /// Delete old backups, and the files that failed backups have left.
     ///
-    /// Needs no cluster. Always keeps the newest backup, the last two full ones, and every backup that a kept one
-    /// needs. Deletes nothing if a manifest cannot be read.
+    /// Needs no cluster. Always keeps the newest sound backup, the last two sound full ones, and every backup that a
+    /// kept one needs. Checks their hashes before it deletes others, and reports damage as `flotilla backup verify`
+    /// does. Deletes nothing if a manifest cannot be read.
     Prune(prune::PruneArguments),
     /// Stop tracking the age of the backups in a retired repository.
     ///
-    /// Removes the repository from `flotilla status` and from the metrics, which resolves its alert. Deletes no
+    /// Removes the repository from `flotilla status` and from the metrics, which resolves its alerts. Deletes no
     /// backup. The next backup to the repository adds it again. Exits with code 3 if it is not recorded.
     Forget(forget::ForgetArguments),
 }
@@ -61,7 +68,8 @@ pub(super) struct RepositoryArguments {
     pub(super) s3: S3Arguments,
 }
 
-/// The settings for a repository in S3. The credentials and the region come from the `AWS_` variables.
+/// The settings for a repository in S3. The credentials and the region come from the `AWS_` variables
+/// or a profile.
 #[derive(Clone, Debug, Args)]
 pub(super) struct S3Arguments {
     /// The URL of the S3 server [default: $AWS_ENDPOINT_URL, else Amazon's for $AWS_REGION].

@@ -48,6 +48,12 @@ pub(super) struct ConnectArguments {
 }
 
 impl ConnectArguments {
+    /// Returns `true` if the endpoints were given or a `dev` profile exists. A command that does not need a cluster
+    /// connects only then.
+    pub(super) fn names_a_cluster(&self) -> bool {
+        !self.endpoints.is_empty() || matches!(self.profile(Path::new(DEV_DIRECTORY)), Ok(Some(_)))
+    }
+
     /// Returns `true` if the CA certificate, the client certificate and the key were all given.
     fn has_all_files(&self) -> bool {
         self.ca.is_some() && self.cert.is_some() && self.key.is_some()

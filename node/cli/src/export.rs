@@ -101,6 +101,7 @@ async fn of_backup(
     let selection = Selection::choose(repository, identity, &arguments.choice.choice(), &scope.into())
         .await
         .map_err(backup_failure)?;
+    super::backup::warn_of_future(&selection.repository).await;
     let time_ms = selection.backup.time_ms();
     export::from_backup(selection, sink, progress)
         .await

@@ -10,10 +10,11 @@ use clap::Args;
 use flotilla_client::protocol::spans::KeySpan;
 use flotilla_client::{Client, ClockRow, ClockVerdict, Status};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_meta::LastBackup;
+use flotilla_meta::{BackupFault, BackupState};
 use flotilla_placement::health::Verdict;
 use flotilla_placement::redundancy::outlook;
 use flotilla_placement::words::counted;
+use flotilla_server::admin::feeds::FeedSummary;
 use flotilla_server::admin::inquiry::Question;
 use flotilla_server::admin::warnings::{has_fence, warnings};
 use flotilla_server::admin::{backups, exposures};
@@ -42,10 +43,11 @@ struct ClusterStatus {
     /// The status of the connected node.
     asked: Status,
     clocks: Vec<ClockRow>,
-    /// The last backup of each repository, or `None` if the meta group did not respond.
-    backups: Option<Vec<LastBackup>>,
+    /// The backups of each repository, or `None` if the meta group did not respond.
+    backups: Option<Vec<BackupState>>,
     /// The names of the restores that have not finished.
     restores: BTreeSet<String>,
+    feeds: FeedSummary,
     /// The time at which the data was read, in milliseconds since 1970.
     now: u64,
 }
@@ -94,6 +96,7 @@ async fn read(client: &Client) -> Result<ClusterStatus, Failure> {
         ),
         strict_access: own.and_then(|own| own.strict_access),
         restores,
+        feeds: FeedSummary::of(&stats),
         clocks: clocks.unwrap_or_default(),
         outlook: cluster_state.and_then(|cluster_state| outlook(&cluster_state.ok()?, &verdict)),
         verdict,
@@ -137,14 +140,16 @@ fn clock_json(clock: &ClockRow) -> serde_json::Value {
     json!({ "node": clock.node, "aheadMs": clock.ahead_ms, "verdict": verdict })
 }
 
-fn backups_json(all: &[LastBackup], now: u64) -> Vec<serde_json::Value> {
-    let item = |backup: &LastBackup| {
+fn backups_json(all: &[BackupState], now: u64) -> Vec<serde_json::Value> {
+    let item = |state: &BackupState| {
+        let (backup, faults) = (&state.last, backups::faults(state, now));
         json!({
             "repository": backup.repository,
             "timeMs": backup.time_ms,
             "ageMs": now.saturating_sub(backup.time_ms),
             "expectEveryMs": backup.expect_every_ms,
             "late": backups::is_late(backup, now),
+            "faults": faults.into_iter().map(BackupFault::name).collect::<Vec<_>>(),
         })
     };
     all.iter().map(item).collect()
@@ -157,7 +162,7 @@ fn backups_text(status: &ClusterStatus) -> Vec<String> {
         Some([]) => vec!["none recorded".to_owned()],
         Some(all) => all
             .iter()
-            .map(|backup| backups::summary(backup, status.now))
+            .map(|backup| backups::summary(&backup.last, status.now))
             .collect(),
     }
 }
@@ -192,6 +197,7 @@ fn render_json(status: &ClusterStatus) -> String {
         "zones": verdict.zones_json(),
         "backups": status.backups.as_deref().map(|all| backups_json(all, status.now)),
         "restores": status.restores,
+        "feeds": status.feeds,
         "strictAccess": status.strict_access,
     });
     json_list("ClusterStatusList", vec![item])
@@ -238,12 +244,9 @@ fn render_text(status: &ClusterStatus) -> String {
             .iter()
             .map(|backup| format!("backup    {backup}")),
     );
-    lines.extend(
-        status
-            .restores
-            .iter()
-            .map(|name| format!("restore   unfinished: {name}")),
-    );
+    let (restores, feeds) = (status.restores.iter(), status.feeds.text(status.now));
+    lines.extend(restores.map(|name| format!("restore   unfinished: {name}")));
+    lines.extend(feeds.map(|feeds| format!("feeds     {feeds}")));
     lines.extend(
         status
             .strict_access
@@ -309,9 +312,10 @@ mod tests {
             clocks,
             backups: Some(Vec::new()),
             restores: BTreeSet::new(),
+            feeds: FeedSummary::default(),
             now: 100 * HOUR_MS,
         };
-        let backup = |repository: &str, hour: u64, expect_every_ms| LastBackup {
+        let backup = |repository: &str, hour: u64, expect_every_ms| flotilla_meta::LastBackup {
             repository: repository.to_owned(),
             time_ms: hour * HOUR_MS,
             expect_every_ms,
@@ -324,11 +328,17 @@ mod tests {
                 warnings: vec!["node 2: its clock is wrong".to_owned()],
                 exposures: vec!["nodes 1, 2: listen.http serves other hosts in plain text".to_owned()],
                 strict_access: Some(true),
-                backups: Some(vec![
+                backups: Some(BackupState::of_records(&[
                     backup("/backups", 4, None),
+                    BackupFault::Damaged.record("/backups", 1),
                     backup("s3://bucket/prod", 97, Some(24 * HOUR_MS)),
-                ]),
+                ])),
                 restores: ["backup 20261226T140200.000Z-full-5f3a9c01 into database 1".to_owned()].into(),
+                feeds: FeedSummary {
+                    names: ["cart:".to_owned()].into(),
+                    node_bytes_max: 106 << 20,
+                    oldest_change_ms: Some(94 * HOUR_MS),
+                },
                 ..status(&drained, clocks([Right, Wrong, Right]))
             },
             ClusterStatus {

@@ -31,6 +31,7 @@
 
 pub mod answer;
 mod apply;
+mod backup_state;
 pub mod command;
 pub mod condition;
 pub mod descriptor;
@@ -50,6 +51,7 @@ mod rows;
 
 pub use answer::{Answer, KnownRange, News, NodeList, Overview, Placement, Refused, Summary};
 pub use apply::Applier;
+pub use backup_state::{BackupFault, BackupState};
 pub use command::{Command, Reported};
 pub use condition::Condition;
 pub use evaluate::evaluate;

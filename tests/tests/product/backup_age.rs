@@ -1,4 +1,4 @@
-//! Tests that `status`, the metrics and the web page report the age of the last backup.
+//! Tests that `status`, the metrics and the web page report the age of the last backup, and its faults.
 
 use flotilla_tests::cluster::{Cluster, ask, get, wait_until};
 use serde_json::{Value, json};
@@ -71,4 +71,71 @@ fn a_backup_is_reported_across_a_restart_until_it_is_forgotten() {
     succeed(&cluster, &["backup", "forget", &repository]);
     assert_eq!(backups(&cluster), json!([]));
     wait_until("the metric is gone", || node.metric(SUCCESS).is_nan());
+}
+
+/// Returns the files of a repository whose names end with `suffix`, from the oldest backup to the newest.
+fn files(repository: &str, suffix: &str) -> Vec<std::path::PathBuf> {
+    let entries = |path: &std::path::Path| {
+        std::fs::read_dir(path)
+            .expect("a folder")
+            .map(|it| it.expect("an entry").path())
+    };
+    let folders = entries(repository.as_ref());
+    let mut files: Vec<_> = folders.flat_map(|folder| entries(&folder)).collect();
+    files.retain(|file| file.to_string_lossy().ends_with(suffix));
+    files.sort();
+    files
+}
+
+#[test]
+fn the_last_backup_is_the_newest_one_that_can_be_restored() {
+    let cluster = Cluster::start(1, 2, &[]);
+    let (node, repository) = (
+        &cluster.nodes[0],
+        &cluster.dir.path().join("daily").display().to_string(),
+    );
+    let state = || {
+        let backup = backups(&cluster)[0].take();
+        assert_eq!(backup["expectEveryMs"], 86_400_000);
+        (backup["timeMs"].as_u64().unwrap(), backup["faults"].clone())
+    };
+    let create = || {
+        succeed(&cluster, &["backup", "create", repository, "--expect-every=24h"]);
+        state()
+    };
+    let verify = || {
+        ask(cluster.dir.path(), node, &["backup", "verify", repository])
+            .status
+            .code()
+    };
+    succeed(&cluster, &["kv", "put", "key", "value"]);
+    let ((first, _), (second, _)) = (create(), create());
+    assert_eq!((verify(), state()), (Some(0), (second, json!([]))));
+
+    let part = &files(repository, ".part.zst")[1];
+    let intact = std::fs::read(part).unwrap();
+    std::fs::write(part, vec![0; intact.len()]).unwrap();
+    assert_eq!(
+        (verify(), state()),
+        (Some(71), (first, json!(["unusable", "damaged"])))
+    );
+    assert!(
+        status(&cluster, "table").contains(&format!("warning   the newest backup in {repository} cannot"))
+    );
+    wait_until("the metrics show the faults and the older backup", || {
+        node.metric("flotilla_backup_fault") == 2.0 && (node.metric(SUCCESS) * 1000.0).round() == first as f64
+    });
+    let (_, page) = get(node.http_port, "/ui/cluster.json").unwrap();
+    assert!(page.contains("are damaged or missing"), "{page}");
+
+    let (third, faults) = create();
+    assert!(third > second && faults == json!(["damaged"]), "{third} {faults}");
+    std::fs::write(part, intact).unwrap();
+    assert_eq!((verify(), state()), (Some(0), (third, json!([]))));
+
+    std::fs::remove_dir_all(repository).unwrap();
+    let gone = json!(["unreachable", "unusable", "damaged", "unverified"]);
+    assert_eq!((verify(), state()), (Some(3), (0, gone)));
+    succeed(&cluster, &["backup", "forget", repository]);
+    assert_eq!(backups(&cluster), json!([]));
 }

@@ -1,56 +1,69 @@
-//! Finds and tracks the chain that `follow` extends.
+//! Finds and tracks the chain that `follow` extends, and notices when that chain can no longer be restored.
 
-use crate::Repository;
 use crate::error::{ErrorKind, Result};
-use crate::format::Manifest;
-use crate::job::Job;
-use futures_util::StreamExt;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::findings::Findings;
+use crate::folder::Folder;
+use crate::format::{BackupId, Manifest};
+use crate::inspection::{Inspection, Inspector};
+use crate::{Progress, Repository};
+use std::collections::BTreeSet;
 
 /// The end of a chain.
 #[derive(Debug)]
 pub(super) struct Chain {
-    root: Manifest,
+    root: BackupId,
     newest: Manifest,
     incrementals: u64,
+    inspector: Inspector,
+    /// The paths and times of the files that were modified after their manifests, but match their hashes.
+    rewritten: BTreeSet<(String, u64)>,
 }
 
 impl Chain {
     /// Returns the chain that consists of the full backup `root`.
     pub(super) fn new(root: Manifest) -> Chain {
         Chain {
-            newest: root.clone(),
-            root,
+            root: root.id.clone(),
+            newest: root,
             incrementals: 0,
+            inspector: Inspector::default(),
+            rewritten: BTreeSet::new(),
         }
     }
 
-    /// Returns the chain of the newest full backup that has a cursor. The backups of `create` have none.
-    /// Returns `None` if files of that backup or of the chain's newest one are missing.
-    ///
-    /// The chain ends before any manifest that is damaged or missing, so new backups do not depend on that one.
+    /// Returns the chain of the newest full backup that has a cursor. The backups of `create` have none. Returns
+    /// `None` if there is no such chain, or if it is broken.
     pub(super) async fn find(repository: &Repository) -> Result<Option<Chain>> {
-        let ids = repository.ids().await?;
-        for (at, id) in ids.iter().enumerate().rev().filter(|(_, id)| id.is_full()) {
-            let root = readable(repository.manifest(id).await)?;
-            let Some(mut chain) = root.filter(|root| !root.cursor.is_empty()).map(Chain::new) else {
-                continue;
-            };
-            let mut lengths = BTreeMap::from([(id.clone(), 0)]);
-            let mut later = repository.manifests(ids[at + 1..].to_vec());
-            while let Some((id, manifest)) = later.next().await {
-                if let Some(newest) = readable(manifest)?
-                    && let Some(length) = newest.parent.as_ref().and_then(|parent| lengths.get(parent))
-                {
-                    (chain.newest, chain.incrementals) = (newest, length + 1);
-                    lengths.insert(id, chain.incrementals);
-                }
+        let (mut roots, now_ms) = (repository.ids().await?, crate::target::now_ms());
+        roots.retain(BackupId::is_full);
+        // A chain from the future is the last choice, because it would otherwise hide all chains that followed it.
+        roots.sort_by_key(|id| !id.is_future(now_ms));
+        for id in roots.iter().rev() {
+            if let Some(root) = readable(repository.manifest(id).await)?
+                && !root.cursor.is_empty()
+            {
+                return Chain::new(root).with_descendants(repository, now_ms).await;
             }
-            let is_whole =
-                is_complete(repository, &chain.root).await? && is_complete(repository, &chain.newest).await?;
-            return Ok(is_whole.then_some(chain));
         }
         Ok(None)
+    }
+
+    /// Extends a chain of one backup to its newest descendant. Returns `None` if it is broken.
+    async fn with_descendants(mut self, repository: &Repository, now_ms: u64) -> Result<Option<Chain>> {
+        let backups = self.inspect(repository).await?;
+        // A backup that has lost its parent does not show which chain it was in, so it counts for this one.
+        let last = backups.iter().rfind(|(id, backup)| match &backup.origin {
+            Some((root, _)) => *root == self.root,
+            None => !id.is_future(now_ms),
+        });
+        let Some((id, Some((_, incrementals)))) = last.map(|(id, backup)| (id, &backup.origin)) else {
+            return Ok(None);
+        };
+        let Some(newest) = readable(repository.manifest(id).await)? else {
+            return Ok(None);
+        };
+        (self.newest, self.incrementals) = (newest, *incrementals);
+        Ok(self.has_intact_files(repository, &backups).await?.then_some(self))
     }
 
     /// Returns the manifest of the backup that the next one builds on.
@@ -74,24 +87,55 @@ impl Chain {
         BTreeSet::from_iter(&self.newest.recipients) == BTreeSet::from_iter(recipients)
     }
 
-    /// Returns `true` if the chain's full backup and its newest one are still in the repository. A rule of the
-    /// bucket may delete old files. Fails if the repository itself is gone.
-    pub(super) async fn exists(&self, job: &Job) -> Result<bool> {
-        Ok(is_complete(&job.repository, &self.newest).await?
-            && is_complete(&job.repository, &self.root).await?)
+    /// Returns `false` if the newest backup is found to be unusable. Each call checks that backup's own files, and
+    /// the whole chain is inspected whenever an inspection is due. Fails if the repository itself is gone.
+    pub(super) async fn is_restorable(&mut self, repository: &Repository) -> Result<bool> {
+        let id = self.newest.id.clone();
+        if !self.inspector.is_due() {
+            let objects = repository.list(&id.to_string()).await?;
+            let folder = Folder { id, objects };
+            return Ok(folder.manifest().is_some() && folder.first_fault(repository, &self.newest).is_none());
+        }
+        let backups = self.inspect(repository).await?;
+        let origin = backups.get(&id).and_then(|newest| newest.origin.as_ref());
+        Ok(origin.is_some() && self.has_intact_files(repository, &backups).await?)
     }
-}
 
-/// Returns `true` if the manifest of a backup and all files that it lists exist.
-async fn is_complete(repository: &Repository, manifest: &Manifest) -> Result<bool> {
-    let objects = repository.list(&manifest.id.to_string()).await?;
-    let paths: BTreeSet<&str> = objects.iter().map(|object| object.path.as_str()).collect();
-    let mut names = manifest
-        .contents
-        .files()
-        .map(|file| file.name.as_str())
-        .chain([Manifest::FILE]);
-    Ok(names.all(|name| paths.contains(manifest.id.path(name).as_str())))
+    async fn inspect(&mut self, repository: &Repository) -> Result<Inspection> {
+        let findings = Findings::default();
+        self.inspector
+            .inspect(repository, Some(&self.root), &findings)
+            .await
+    }
+
+    /// Hashes the chain's files that were modified after their manifests, which Flotilla never does. Returns
+    /// `false` if one of them is damaged.
+    async fn has_intact_files(&mut self, repository: &Repository, backups: &Inspection) -> Result<bool> {
+        let (mut files, mut versions) = (Vec::new(), Vec::new());
+        for (id, backup) in backups {
+            let is_member = backup.origin.as_ref().is_some_and(|(root, _)| *root == self.root);
+            let manifest = backup.manifest.iter().filter(|_| is_member);
+            for file in manifest.flat_map(|manifest| manifest.contents.files()) {
+                if let Some(object) = backup.folder.find(&file.name)
+                    && object.modified_ms > backup.written_ms
+                    && let version = (object.path.clone(), object.modified_ms)
+                    && !self.rewritten.contains(&version)
+                {
+                    files.push((id, file));
+                    versions.push(version);
+                }
+            }
+        }
+        let mut findings = Findings::default();
+        findings.hash(repository, &files, &Progress::default()).await?;
+        if findings.faults().next().is_some() {
+            // The chain must end even if the mark cannot be written.
+            let _ = findings.update_marks(repository).await;
+            return Ok(false);
+        }
+        self.rewritten.extend(versions);
+        Ok(true)
+    }
 }
 
 /// Returns `None` for a manifest that is damaged, has a newer format or was deleted.
@@ -103,66 +147,4 @@ fn readable(manifest: Result<Manifest>) -> Result<Option<Manifest>> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::S3Options;
-    use crate::format::BackupId;
-    use flotilla_client::protocol::spans::{KeySpan, Position};
-
-    async fn add(
-        repository: &Repository,
-        time_ms: u64,
-        parent: Option<&BackupId>,
-        positions: usize,
-    ) -> BackupId {
-        let manifest = Manifest {
-            id: parent.map_or(BackupId::full(time_ms), |_| BackupId::incremental(time_ms)),
-            cluster: String::new(),
-            parent: parent.cloned(),
-            scope: Default::default(),
-            recipients: Vec::new(),
-            contents: Default::default(),
-            cursor: vec![
-                Position {
-                    span: KeySpan::ALL,
-                    version: time_ms
-                };
-                positions
-            ],
-        };
-        repository.commit(&manifest).await.unwrap();
-        manifest.id
-    }
-
-    #[tokio::test]
-    async fn the_newest_sound_backup_of_the_newest_chain_is_continued() {
-        let directory = tempfile::tempdir().unwrap();
-        let repository =
-            &Repository::open(directory.path().to_str().unwrap(), &S3Options::default()).unwrap();
-        let found = async || {
-            Chain::find(repository)
-                .await
-                .unwrap()
-                .map(|chain| (chain.newest.id, chain.incrementals))
-        };
-        add(repository, 1, None, 0).await;
-        assert_eq!(found().await, None);
-
-        let old = add(repository, 2, None, 1).await;
-        let new = add(repository, 3, None, 1).await;
-        add(repository, 4, Some(&old), 1).await;
-        add(repository, 5, None, 0).await;
-        assert_eq!(found().await, Some((new.clone(), 0)));
-
-        let first = add(repository, 6, Some(&new), 1).await;
-        let second = add(repository, 7, Some(&first), 1).await;
-        let third = add(repository, 8, Some(&second), 1).await;
-        assert_eq!(found().await, Some((third, 3)));
-
-        repository
-            .put(&second.path(Manifest::FILE), "damaged".into())
-            .await
-            .unwrap();
-        assert_eq!(found().await, Some((first, 1)));
-    }
-}
+mod tests;

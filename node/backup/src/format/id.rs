@@ -8,6 +8,8 @@ use std::str::FromStr;
 const TIME_PATTERN: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// The last millisecond of the year 9999. A later time would not sort as text.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
+/// The difference between two clocks from which one of them counts as wrong, in milliseconds.
+pub const CLOCK_TOLERANCE_MS: u64 = 300_000;
 
 /// The ID of a backup, such as `20261226T140200.000Z-full-5f3a9c01`.
 ///
@@ -40,6 +42,20 @@ impl BackupId {
     /// Returns the time of the backup's cut, in milliseconds since 1970.
     pub fn time_ms(&self) -> u64 {
         self.time_ms
+    }
+
+    /// Returns `true` if the backup's time is so far after `now_ms` that a clock is or was wrong.
+    pub fn is_future(&self, now_ms: u64) -> bool {
+        is_future(self.time_ms, now_ms)
+    }
+
+    /// Returns the time by which the backup is ordered among others. That is its own time, unless both this
+    /// machine's `now_ms` and the storage's `written_ms` show that the cluster's clock was ahead.
+    pub(crate) fn taken_ms(&self, written_ms: u64, now_ms: u64) -> u64 {
+        match self.is_future(now_ms) {
+            true => self.time_ms.min(written_ms),
+            false => self.time_ms,
+        }
     }
 
     /// Returns `true` if the backup needs no other backup.
@@ -87,6 +103,11 @@ impl fmt::Display for BackupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
+}
+
+/// Returns `true` if `time_ms` is more than [`CLOCK_TOLERANCE_MS`] after `now_ms`.
+pub fn is_future(time_ms: u64, now_ms: u64) -> bool {
+    time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS
 }
 
 /// Formats milliseconds since 1970 as in `2026-12-26T14:02:00.000Z`.

@@ -12,9 +12,9 @@ mod json;
 mod manifest;
 pub(crate) mod record;
 
-pub use id::{BackupId, format_time};
+pub use id::{BackupId, CLOCK_TOLERANCE_MS, format_time, is_future};
 pub use index::{Index, Part};
-pub use manifest::{Contents, Counts, Manifest, Scope, StoredFile};
+pub use manifest::{Contents, Counts, LeftOut, Manifest, Scope, StoredFile};
 pub use record::{Key, Record, State};
 
 use crate::error::{Error, ErrorKind};

@@ -9,42 +9,54 @@ const FULL_BACKUPS_KEPT: usize = 2;
 /// The manifests of all backups in a repository.
 pub(super) type Manifests = BTreeMap<BackupId, Manifest>;
 
-/// Returns the backups to keep, including parents whose manifests are missing.
+/// Returns the newest backup and the last full ones among those that may be restorable, with their ancestors.
 ///
-/// A backup that lacks a file or an ancestor must not displace an older one that can be restored. So the newest
-/// backup and the last full ones are chosen twice: among all backups, and among the restorable ones.
-pub(super) fn kept(
+/// A backup that is damaged, lacks an ancestor or is from the future must not displace an older one.
+pub(super) fn must_be_sound(
     manifests: &Manifests,
-    cutoff_ms: u64,
-    is_following: bool,
-    has_all_files: impl Fn(&Manifest) -> bool,
+    now_ms: u64,
+    may_be_intact: impl Fn(&Manifest) -> bool,
 ) -> BTreeSet<BackupId> {
     let mut restorable = BTreeSet::new();
     for id in children_first(manifests, &BTreeSet::new()).into_iter().rev() {
         let manifest = &manifests[&id];
-        if has_all_files(manifest)
-            && manifest
-                .parent
-                .as_ref()
-                .is_none_or(|parent| restorable.contains(parent))
-        {
+        let parent = manifest.parent.as_ref();
+        if may_be_intact(manifest) && parent.is_none_or(|parent| restorable.contains(parent)) {
             restorable.insert(id);
         }
     }
+    let present = restorable.iter().filter(|id| !id.is_future(now_ms));
+    with_ancestors(manifests, latest(present))
+}
+
+/// Returns the backups to keep, including parents whose manifests are missing. These are the young ones, the latest
+/// ones even if they are damaged, and the `sound` ones.
+pub(super) fn kept(
+    manifests: &Manifests,
+    cutoff_ms: u64,
+    is_following: bool,
+    sound: &BTreeSet<BackupId>,
+) -> BTreeSet<BackupId> {
     let young = manifests.keys().filter(|id| id.time_ms() >= cutoff_ms);
     let extended = manifests.keys().rfind(|id| is_following && !id.is_full());
-    let mut kept = BTreeSet::new();
-    for id in young
-        .chain(extended)
-        .chain(latest(manifests.keys()))
-        .chain(latest(restorable.iter()))
-    {
+    with_ancestors(
+        manifests,
+        young.chain(extended).chain(latest(manifests.keys())).chain(sound),
+    )
+}
+
+fn with_ancestors<'a>(
+    manifests: &'a Manifests,
+    ids: impl Iterator<Item = &'a BackupId>,
+) -> BTreeSet<BackupId> {
+    let mut all = BTreeSet::new();
+    for id in ids {
         let mut next = Some(id);
-        while let Some(id) = next.filter(|id| kept.insert((*id).clone())) {
+        while let Some(id) = next.filter(|id| all.insert((*id).clone())) {
             next = manifests.get(id).and_then(|manifest| manifest.parent.as_ref());
         }
     }
-    kept
+    all
 }
 
 /// Returns the last of the sorted `ids`, and the last full backups among them.

@@ -11,16 +11,9 @@ fn times(folders: &[Folder]) -> Vec<u64> {
 }
 
 async fn plan(fixture: &Fixture, cutoff_ms: u64) -> Plan {
-    Plan::new(&fixture.repository, cutoff_ms).await.unwrap()
-}
-
-/// Writes a full backup and its descendants at the given times.
-async fn chain(fixture: &Fixture, times: &[u64]) -> Vec<Manifest> {
-    let mut chain = Vec::new();
-    for time in times {
-        chain.push(fixture.add(*time, chain.last()).await);
-    }
-    chain
+    Plan::new(&fixture.repository, cutoff_ms, &Progress::default())
+        .await
+        .unwrap()
 }
 
 /// Sets the time of all objects in `folder` two hours back.
@@ -50,7 +43,7 @@ async fn young_backups_keep_their_ancestors_and_children_go_first() {
     let fixture = Fixture::new();
     // The clock was set back within the first chain.
     for times in [&[10, 12, 11][..], &[20, 21, 22], &[30, 31], &[40, 41, 42]] {
-        chain(&fixture, times).await;
+        fixture.add_chain(times).await;
     }
     assert_eq!(times(&plan(&fixture, 22).await.backups), [11, 12, 10]);
     let all_old = plan(&fixture, 99).await;
@@ -74,7 +67,7 @@ async fn young_backups_keep_their_ancestors_and_children_go_first() {
 #[tokio::test]
 async fn a_prune_that_fails_midway_leaves_only_whole_chains() {
     let fixture = Fixture::new();
-    let old = chain(&fixture, &[1, 2, 3]).await;
+    let old = fixture.add_chain(&[1, 2, 3]).await;
     fixture.add(4, None).await;
     fixture.add(5, None).await;
     let plan = plan(&fixture, 99).await;
@@ -99,7 +92,7 @@ async fn an_incomplete_backup_does_not_displace_a_restorable_one() {
     for time in 1..=3 {
         fixture.add(time, None).await;
     }
-    let broken = chain(&fixture, &[4, 5, 6]).await;
+    let broken = fixture.add_chain(&[4, 5, 6]).await;
     fixture.repository.delete(&first_part(&broken[0])).await.unwrap();
     fixture
         .repository
@@ -111,14 +104,60 @@ async fn an_incomplete_backup_does_not_displace_a_restorable_one() {
 }
 
 #[tokio::test]
+async fn a_backup_with_changed_bytes_does_not_displace_a_sound_one() {
+    let fixture = Fixture::new();
+    fixture.add(1, None).await;
+    fixture.add(2, None).await;
+    let followed = fixture.add_chain(&[3, 4, 5]).await;
+    for damaged in [
+        followed[2].clone(),
+        fixture.add(6, None).await,
+        fixture.add(7, None).await,
+    ] {
+        fixture.flip(&first_part(&damaged), 200);
+    }
+    let plan = plan(&fixture, 99).await;
+    assert_eq!(
+        (times(&plan.backups), plan.findings.faults().count()),
+        (vec![5, 1], 3)
+    );
+}
+
+#[tokio::test]
+async fn only_the_backups_that_replace_deleted_ones_are_hashed() {
+    let (fixture, mut sizes) = (Fixture::new(), Vec::new());
+    for time in 1..=4 {
+        sizes.push(fixture.add(time, None).await.contents.stored_bytes());
+    }
+    for (cutoff_ms, hashed) in [(0, 0), (2, sizes[2] + sizes[3])] {
+        let progress = Progress::default();
+        Plan::new(&fixture.repository, cutoff_ms, &progress)
+            .await
+            .unwrap();
+        assert_eq!(progress.bytes(), hashed);
+    }
+}
+
+#[tokio::test]
+async fn backups_from_the_future_do_not_displace_the_last_ones() {
+    let (fixture, tomorrow) = (Fixture::new(), crate::target::now_ms() + 86_400_000);
+    for time in [tomorrow, tomorrow + 1, 1, 2, 3] {
+        fixture.add(time, None).await;
+    }
+    assert_eq!(times(&plan(&fixture, 99).await.backups), [1]);
+}
+
+#[tokio::test]
 async fn a_damaged_manifest_prevents_all_deletions() {
     let fixture = Fixture::new();
-    let old = chain(&fixture, &[1, 100]).await;
+    let old = fixture.add_chain(&[1, 100]).await;
     fixture.add(2, None).await;
     fixture.add(3, None).await;
     let path = old[1].id.path(Manifest::FILE);
     fixture.flip(&path, 900);
-    let error = Plan::new(&fixture.repository, 99).await.unwrap_err();
+    let error = Plan::new(&fixture.repository, 99, &Progress::default())
+        .await
+        .unwrap_err();
     assert!(
         error.kind() == ErrorKind::Damaged && error.to_string().contains(&path),
         "{error}"
@@ -129,7 +168,7 @@ async fn a_damaged_manifest_prevents_all_deletions() {
 async fn leftovers_stay_while_a_running_command_may_own_them() {
     let fixture = Fixture::new();
     let records = [string(0, "key", "value")];
-    let followed = chain(&fixture, &[1, 2]).await;
+    let followed = fixture.add_chain(&[1, 2]).await;
     for (time, parent, is_old) in [
         (3, None, true),
         (4, followed.last(), true),

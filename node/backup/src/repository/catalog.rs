@@ -1,6 +1,6 @@
 //! Finds the backups in a repository, and commits new ones.
 //!
-//! A backup is chosen by its ID alone, and only then is its manifest read. So a damaged manifest affects only the
+//! A backup is chosen from a listing, and only then is its manifest read. So a damaged manifest affects only the
 //! chains that contain it, and it is reported instead of being passed over for an older backup.
 
 use super::{Object, Repository};
@@ -61,12 +61,16 @@ impl Repository {
     ///
     /// Fails if the repository cannot be listed.
     pub async fn ids(&self) -> Result<Vec<BackupId>> {
-        let objects = self.list("").await?;
-        let files = objects.iter().filter_map(Object::in_backup);
-        Ok(files
-            .filter(|(_, name)| *name == Manifest::FILE)
-            .map(|(id, _)| id)
-            .collect())
+        Ok(self.listed().await?.into_iter().map(|(id, _)| id).collect())
+    }
+
+    /// Returns the IDs like [`Repository::ids`], each with the time at which its manifest was written.
+    async fn listed(&self) -> Result<Vec<(BackupId, u64)>> {
+        let backup = |object: &Object| {
+            let (id, name) = object.in_backup()?;
+            (name == Manifest::FILE).then_some((id, object.modified_ms))
+        };
+        Ok(self.list("").await?.iter().filter_map(backup).collect())
     }
 
     /// Returns the manifest of a backup.
@@ -125,28 +129,19 @@ impl Repository {
         Ok(manifests)
     }
 
-    /// Returns the manifest of the newest backup, or `None` if the repository has no backup.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the repository cannot be listed, or if that manifest cannot be read.
-    pub async fn newest(&self) -> Result<Option<Manifest>> {
-        match self.ids().await?.last() {
-            Some(id) => self.manifest(id).await.map(Some),
-            None => Ok(None),
-        }
-    }
-
     /// Returns the manifest of the newest backup that is not later than `time_ms`. Pass `u64::MAX` for the newest.
+    /// A backup from the future does not take precedence over those that were taken after it was written.
     ///
     /// # Errors
     ///
     /// Fails with `NotFound` if there is no such backup, and otherwise like [`Repository::manifest`].
     pub async fn at(&self, time_ms: u64) -> Result<Manifest> {
-        let ids = self.ids().await?;
-        match (ids.iter().rfind(|id| id.time_ms() <= time_ms), ids.first()) {
-            (Some(id), _) => self.manifest(id).await,
-            (None, Some(oldest)) => {
+        let (listed, now_ms) = (self.listed().await?, crate::target::now_ms());
+        let eligible = listed.iter().filter(|(id, _)| id.time_ms() <= time_ms);
+        let newest = eligible.max_by_key(|(id, written_ms)| id.taken_ms(*written_ms, now_ms));
+        match (newest, listed.first()) {
+            (Some((id, _)), _) => self.manifest(id).await,
+            (None, Some((oldest, _))) => {
                 let (wanted, oldest) = (format_time(time_ms), format_time(oldest.time_ms()));
                 let message = format!("no backup is as old as {wanted}: the oldest is of {oldest}");
                 Err(Error::new(ErrorKind::NotFound, message)

@@ -40,6 +40,7 @@ impl Repository {
             counts: index.counts(),
             indexes: vec![self.write_file(backup, name, index.encode(), encryption).await?],
             parts: index.parts.into_iter().map(|part| part.file).collect(),
+            left_out: Vec::new(),
         })
     }
 
@@ -135,7 +136,7 @@ impl Repository {
     }
 
     /// Returns the error for a file of a backup that does not exist.
-    pub(super) fn missing(&self, path: &str) -> Error {
+    pub(crate) fn missing(&self, path: &str) -> Error {
         Error::new(ErrorKind::Damaged, format!("{} is missing", self.locate(path)))
             .with_hint("run `flotilla backup verify` to find the newest sound backup")
     }

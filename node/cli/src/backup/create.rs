@@ -1,8 +1,8 @@
 //! `flotilla backup create`, and the arguments and steps that it shares with `flotilla backup follow`.
 
+use super::report::Reporter;
 use super::{RepositoryArguments, ls, with_progress};
 use crate::backup::backup_failure;
-use crate::backup_note::{BackupNote, note_success};
 use crate::bulk::{self, KeyArguments, block_on, connect_cluster, interruption};
 use crate::connect::ConnectArguments;
 use crate::output::{self, Format, json_list};
@@ -52,7 +52,7 @@ pub(super) struct JobArguments {
     /// Copy at most this many bytes of keys and values a second, such as 100MB.
     #[arg(long, value_name = "SIZE", value_parser = bulk::rate)]
     rate: Option<u64>,
-    /// Raise the alert FlotillaBackupLate if the repository gets no backup for three times this long.
+    /// Raise the alert FlotillaBackupLate if the repository gets no backup for 1.5 times this long.
     ///
     /// The cluster remembers the interval until `flotilla backup forget` removes it.
     #[arg(long, value_name = "DURATION", value_parser = values::some_time)]
@@ -71,21 +71,17 @@ impl JobArguments {
             rate: RateLimit::new(self.rate),
             progress: Progress::default(),
             stop: Stop::default(),
+            warn: |problem| output::remark(&format!("warning: {problem}")),
         })
     }
 
-    /// Records in the cluster that the backup of `time_ms` is complete. A failure is only a warning.
-    pub(super) async fn note(&self, job: &Job, time_ms: u64) {
-        let note = BackupNote {
-            repository: absolute_location(&job.repository),
-            time_ms,
-            expect_every: self.expect_every,
-        };
-        if let Err(failure) = note_success(&job.cluster.client(), note).await {
-            output::remark(&format!(
-                "warning: the backup is complete, but `flotilla status` will not show it: {failure}"
-            ));
-        }
+    /// Returns the reporter that records the backups of `job` in the cluster.
+    pub(super) fn reporter(&self, job: &Job) -> Reporter {
+        Reporter::new(
+            &job.repository,
+            absolute_location(&job.repository),
+            self.expect_every,
+        )
     }
 }
 
@@ -144,27 +140,45 @@ pub(super) fn run(arguments: &CreateArguments, format: Format) -> Result<(), Fai
     let share = arguments.share.unwrap_or(Share::WHOLE);
     block_on(async {
         let job = arguments.job.job(&arguments.connection).await?;
+        let reporter = arguments.job.reporter(&job);
         let work = with_progress(
             "copying",
             &job.progress,
-            create(&job, share, arguments.share_wait),
+            create(
+                &job,
+                &absolute_location(&job.repository),
+                share,
+                arguments.share_wait,
+            ),
         );
-        let manifest = stopping_on_signal(&job.stop, work).await?;
-        output::print(&render(&manifest, format));
-        if share.is_first() {
-            arguments.job.note(&job, manifest.time_ms()).await;
+        let outcome = stopping_on_signal(&job.stop, work).await;
+        if let Ok(manifest) = &outcome {
+            output::print(&render(manifest, format));
         }
-        Ok(())
+        if share.is_first() {
+            reporter
+                .report_outcome(&job, outcome.as_ref().map(Manifest::time_ms))
+                .await;
+        }
+        outcome.map(drop)
     })
 }
 
 /// Describes a complete backup in one line.
 pub(super) fn render(manifest: &Manifest, format: Format) -> String {
+    let mut fences: Vec<&str> = manifest
+        .contents
+        .left_out
+        .iter()
+        .map(|part| &part.fence[..])
+        .collect();
+    fences.dedup();
     if format == Format::Json {
-        return json_list(
-            "Backup",
-            vec![ls::item(&(manifest.id.clone(), Ok(manifest.clone())))],
-        );
+        let mut item = ls::item(&(manifest.id.clone(), Ok(manifest.clone())));
+        if !fences.is_empty() {
+            item["leftOut"] = fences.into();
+        }
+        return json_list("Backup", vec![item]);
     }
     let (id, counts) = (&manifest.id, manifest.contents.counts);
     let keys = counted(
@@ -172,5 +186,12 @@ pub(super) fn render(manifest: &Manifest, format: Format) -> String {
         if id.is_full() { "key" } else { "changed key" },
     );
     let (bytes, stored) = (size(counts.bytes), size(manifest.contents.stored_bytes()));
-    format!("created backup {id}: {keys}, {bytes}, stored as {stored}")
+    let created = format!("created backup {id}: {keys}, {bytes}, stored as {stored}");
+    match fences.is_empty() {
+        true => created,
+        false => format!(
+            "{created}; warning: it leaves out the keys that are being loaded ({})",
+            fences.join("; ")
+        ),
+    }
 }

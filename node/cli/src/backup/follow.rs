@@ -10,7 +10,7 @@ use flotilla_backup::follow::{FollowEvent, FollowOptions, feed_name, follow};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 /// The shortest interval. Each backup takes a cut, which briefly delays the responses of all nodes.
 const EVERY_MIN: Duration = Duration::from_millis(100);
@@ -22,9 +22,9 @@ pub(crate) struct FollowArguments {
     /// The interval between two backups, which is the precision of `flotilla restore --at`.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = values::some_time)]
     every: Duration,
-    /// How long the cluster keeps a change. After a longer outage, the next backup is a full one.
+    /// How long the cluster keeps a change. After a longer outage, the changed ranges are copied in full.
     ///
-    /// It must be at least twice --every, and longer than a full backup takes.
+    /// It must be at least twice --every.
     #[arg(long = "keep-changes", alias = "keep", value_name = "DURATION", default_value = "6h", value_parser = values::some_time)]
     keep: Duration,
     /// The size of the changes that each range keeps at most, even if they are younger than --keep-changes.
@@ -35,7 +35,7 @@ pub(crate) struct FollowArguments {
     full_after: u64,
     /// Start with a full backup even if the repository has a chain to continue.
     ///
-    /// Pass this once after you have put back copies of the data directories.
+    /// Pass this once after you have put back copies of the data directories, if a node runs 0.1.2.
     #[arg(long)]
     new_chain: bool,
     #[command(flatten)]
@@ -71,19 +71,14 @@ pub(super) fn run(arguments: &FollowArguments, format: Format) -> Result<(), Fai
             is_new_chain: arguments.new_chain,
         };
         let (sender, events) = mpsc::unbounded_channel();
-        let (completed, mut newest) = watch::channel(0);
-        // Only the newest time is noted, so a meta group that does not respond delays neither backups nor reports.
-        let notes = async {
-            while newest.changed().await.is_ok() {
-                let time_ms = *newest.borrow_and_update();
-                arguments.job.note(&job, time_ms).await;
-            }
-        };
+        // The reports have a queue of their own, so a slow meta group delays neither the backups nor the output.
+        let (printed, unreported) = mpsc::unbounded_channel();
+        let reports = arguments.job.reporter(&job).report_events(&job, unreported);
         let work = async {
             tokio::join!(
                 follow(&job, &options, sender),
-                report(events, completed, format),
-                notes
+                print(events, printed, format),
+                reports
             )
             .0
         };
@@ -98,26 +93,24 @@ pub(super) fn run(arguments: &FollowArguments, format: Format) -> Result<(), Fai
     })
 }
 
-/// Prints each backup on stdout and everything else on stderr, and sends the time of each backup to `completed`.
-async fn report(
+/// Prints each backup on stdout and everything else on stderr, and passes each event on to `printed`.
+async fn print(
     mut events: mpsc::UnboundedReceiver<FollowEvent>,
-    completed: watch::Sender<u64>,
+    printed: mpsc::UnboundedSender<FollowEvent>,
     format: Format,
 ) {
     while let Some(event) = events.recv().await {
-        match event {
+        match event.clone() {
             FollowEvent::Continuing(id) => output::remark(&format!("continuing after backup {id}")),
-            FollowEvent::StartingChain(why) => {
+            FollowEvent::StartingChain(why) | FollowEvent::ChainBroken(why) => {
                 output::remark(&format!("starting a new chain with a full backup: {why}"))
             }
-            FollowEvent::Completed(manifest) => {
-                output::print(&render(&manifest, format));
-                completed.send_modify(|newest| *newest = manifest.time_ms().max(*newest));
-            }
+            FollowEvent::Completed(manifest) => output::print(&render(&manifest, format)),
             FollowEvent::Failed(error) => output::print_failure(
                 &backup_failure(error.context("a backup has failed and will be retried")),
                 format,
             ),
         }
+        let _ = printed.send(event);
     }
 }

@@ -1,11 +1,11 @@
 //! `flotilla backup forget`, which removes a retired repository from the cluster's record of last backups.
 
+use crate::backup_note;
 use crate::connect::{ConnectArguments, with_client};
 use crate::output::{self, Format, json_list};
-use crate::{backup_note, order};
 use clap::Args;
 use flotilla_config::exit::{Code, Failure};
-use flotilla_meta::{Command, LastBackup};
+use flotilla_meta::BackupState;
 use serde_json::json;
 use std::path::Path;
 
@@ -20,11 +20,9 @@ pub(crate) struct ForgetArguments {
 
 pub(super) fn run(arguments: &ForgetArguments, format: Format) -> Result<(), Failure> {
     let repository = with_client(&arguments.connection, async |client| {
-        let repository = find(&backup_note::recorded(&client).await?, &arguments.name)?;
-        let command = Command::ForgetBackup {
-            repository: repository.clone(),
-        };
-        order::send(&client, &command).await.map(|_| repository)
+        let state = find(&backup_note::recorded(&client).await?, &arguments.name)?;
+        backup_note::forget(&client, &state).await?;
+        Ok(state.last.repository)
     })?;
     output::print(&match format {
         Format::Json => json_list(
@@ -38,18 +36,21 @@ pub(super) fn run(arguments: &ForgetArguments, format: Format) -> Result<(), Fai
     Ok(())
 }
 
-/// Returns the recorded name of the repository that `name` denotes. Accepts a final slash and a relative path.
+/// Returns the recorded state of the repository that `name` denotes. Accepts a final slash and a relative path.
 /// The repository is not opened, because it may no longer exist.
-fn find(recorded: &[LastBackup], name: &str) -> Result<String, Failure> {
-    let names: Vec<&str> = recorded.iter().map(|backup| backup.repository.as_str()).collect();
+fn find(recorded: &[BackupState], name: &str) -> Result<BackupState, Failure> {
+    let names: Vec<&str> = recorded
+        .iter()
+        .map(|state| state.last.repository.as_str())
+        .collect();
     let absolute = std::path::absolute(name).ok();
-    let is_equivalent = |known: &&&str| {
-        let known = Path::new(**known);
+    let is_equivalent = |known: &&str| {
+        let known = Path::new(*known);
         known == Path::new(name) || Some(known) == absolute.as_deref()
     };
-    let exact = names.iter().find(|known| **known == name);
-    match exact.or_else(|| names.iter().find(is_equivalent)) {
-        Some(found) => Ok((*found).to_owned()),
+    let exact = names.iter().position(|known| *known == name);
+    match exact.or_else(|| names.iter().position(is_equivalent)) {
+        Some(at) => Ok(recorded[at].clone()),
         None => {
             let hint = match names.is_empty() {
                 true => "no backup is recorded, so there is nothing to forget".to_owned(),
@@ -72,12 +73,12 @@ mod tests {
             .join("daily")
             .display()
             .to_string();
-        let recorded = [here.as_str(), "s3://bucket/prod"].map(|name| LastBackup {
-            repository: name.to_owned(),
-            time_ms: 1,
-            expect_every_ms: None,
-        });
-        let found = |name: &str| find(&recorded, name).map_err(|failure| failure.code);
+        let recorded = [here.as_str(), "s3://bucket/prod"].map(BackupState::empty);
+        let found = |name: &str| {
+            find(&recorded, name)
+                .map(|state| state.last.repository)
+                .map_err(|failure| failure.code)
+        };
         assert_eq!(found("./daily/"), Ok(here.clone()));
         assert_eq!(found("s3://bucket/prod/"), Ok("s3://bucket/prod".to_owned()));
         assert_eq!(

@@ -1,17 +1,27 @@
 //! `flotilla backup prune`, which deletes old backups.
 
+use super::findings::publish;
+use super::report::Observations;
 use super::{RepositoryArguments, with_progress};
 use crate::backup::backup_failure;
-use crate::connect::runtime;
+use crate::connect::{ConnectArguments, runtime};
 use crate::output::{self, Align, Column, Format, json_list};
 use clap::Args;
-use flotilla_backup::Progress;
 use flotilla_backup::prune::Plan;
-use flotilla_config::exit::Failure;
+use flotilla_backup::{Findings, Progress, Repository};
+use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
+use flotilla_placement::words::counted;
 use indicatif::HumanBytes;
 use serde_json::json;
+use std::io::{self, IsTerminal, Write};
+use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};
+
+/// The retention below which the command asks or warns, because the unit is probably a mistake.
+const KEEP_USUAL_MIN: Duration = Duration::from_secs(3600);
+/// The numbers that are as plausible for months of retention as for minutes.
+const MONTHS: RangeInclusive<u8> = 1..=24;
 
 const COLUMNS: [Column; 3] = [
     ("NAME", Align::Left),
@@ -24,35 +34,100 @@ pub(crate) struct PruneArguments {
     #[command(flatten)]
     repository: RepositoryArguments,
     /// Keep the backups that are younger than this, such as 14d or 36h.
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = retention)]
     keep: Duration,
     /// List what would be deleted, and delete nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask for confirmation if --keep is less than an hour.
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// Parses the value of --keep. Rejects a text such as `6m`, which means months in the retention rules of restic.
+fn retention(text: &str) -> Result<Duration, String> {
+    let number = text
+        .trim()
+        .strip_suffix('m')
+        .and_then(|number| number.trim().parse().ok());
+    match number.filter(|number| MONTHS.contains(number)) {
+        Some(number) => Err(format!(
+            "`{text}` is ambiguous, because other backup tools read it as months: write {number}min for minutes, \
+             or {}d for months of 30 days",
+            u32::from(number) * 30
+        )),
+        None => values::duration(text),
+    }
 }
 
 pub(super) fn run(arguments: &PruneArguments, format: Format) -> Result<(), Failure> {
     let repository = arguments.repository.open()?;
+    runtime()?.block_on(async {
+        let mut seen = Observations::default();
+        let outcome = prune(arguments, &repository, &mut seen.findings, format).await;
+        if !arguments.dry_run {
+            publish(&repository, &arguments.connection, &seen, format).await;
+        }
+        outcome
+    })
+}
+
+/// Plans and applies the prune, and stores the results of the files that it has hashed in `findings`.
+async fn prune(
+    arguments: &PruneArguments,
+    repository: &Repository,
+    findings: &mut Findings,
+    format: Format,
+) -> Result<(), Failure> {
     let cutoff = UNIX_EPOCH
         .elapsed()
         .unwrap_or_default()
         .saturating_sub(arguments.keep);
-    let plan = runtime()?.block_on(async {
-        let (plan, progress) = (
-            Plan::new(&repository, cutoff.as_millis() as u64)
-                .await
-                .map_err(backup_failure)?,
-            Progress::default(),
-        );
-        if !arguments.dry_run {
-            with_progress("deleting", &progress, plan.apply(&repository, &progress))
-                .await
-                .map_err(backup_failure)?;
+    let (hashed, deleted) = (Progress::default(), Progress::default());
+    let planning = Plan::new(repository, cutoff.as_millis() as u64, &hashed);
+    let plan = with_progress("checking", &hashed, planning)
+        .await
+        .map_err(backup_failure)?;
+    findings.clone_from(&plan.findings);
+    for fault in findings.faults().filter(|_| format != Format::Json) {
+        output::remark(&format!("warning: older backups are kept, because {fault}"));
+    }
+    if !arguments.dry_run {
+        if arguments.keep < KEEP_USUAL_MIN && !plan.backups.is_empty() && !arguments.yes {
+            confirm(arguments.keep, plan.backups.len(), format)?;
         }
-        Ok::<_, Failure>(plan)
-    })?;
+        let deleting = plan.apply(repository, &deleted);
+        with_progress("deleting", &deleted, deleting)
+            .await
+            .map_err(backup_failure)?;
+    }
     output::print(&render(&plan, arguments.dry_run, format));
     Ok(())
+}
+
+/// Asks whether to delete `count` backups after the short time `keep`. Without a terminal it only warns, so that
+/// scheduled jobs need no --yes.
+fn confirm(keep: Duration, count: usize, format: Format) -> Result<(), Failure> {
+    let (seconds, backups) = (keep.as_secs_f64(), counted(count, "backup"));
+    let warning = format!("--keep is only {seconds} s, so this deletes {backups}");
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        if format != Format::Json {
+            output::remark(&format!("warning: {warning}"));
+        }
+        return Ok(());
+    }
+    let _ = write!(io::stderr(), "{warning}.\nContinue? [y/N] ");
+    let mut answer = String::new();
+    let is_read = io::stdin().read_line(&mut answer).is_ok();
+    if is_read && matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(
+        Failure::new(Code::Conflict, format!("deleting {backups} was not confirmed"))
+            .hint("nothing was changed; use --yes to skip the confirmation"),
+    )
 }
 
 /// Returns the name, the kind and the size of everything that `plan` deletes.
@@ -93,4 +168,19 @@ fn render(plan: &Plan, is_dry_run: bool, format: Format) -> String {
         HumanBytes(plan.bytes()),
         plan.kept
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_that_may_mean_months_is_rejected() {
+        for (text, days) in [("1M", "30d"), ("1m", "30d"), ("6 m", "180d"), ("24m", "720d")] {
+            assert!(retention(text).unwrap_err().contains(days), "{text}");
+        }
+        for (text, minutes) in [("6min", 6), ("30m", 30), ("1h6m", 66), ("0m", 0)] {
+            assert_eq!(retention(text), Ok(Duration::from_secs(minutes * 60)), "{text}");
+        }
+    }
 }

@@ -1,14 +1,17 @@
 //! `flotilla backup verify`, which checks the files of backups.
 
+use super::findings::publish;
+use super::report::{Observations, warn_of_future};
 use super::{IdentityArguments, RepositoryArguments, with_progress};
 use crate::backup::backup_failure;
-use crate::connect::runtime;
+use crate::connect::{ConnectArguments, runtime};
 use crate::output::{self, Format, json_list};
 use clap::Args;
-use flotilla_backup::Progress;
 use flotilla_backup::format::BackupId;
 use flotilla_backup::verify::{Verdict, Verification, verify};
-use flotilla_config::exit::Failure;
+use flotilla_backup::{Progress, Repository};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_meta::BackupFault::{Damaged, Unverified};
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
@@ -20,28 +23,70 @@ pub(crate) struct VerifyArguments {
     id: Option<BackupId>,
     #[command(flatten)]
     identity: IdentityArguments,
+    #[command(flatten)]
+    connection: ConnectArguments,
 }
 
 pub(super) fn run(arguments: &VerifyArguments, format: Format) -> Result<(), Failure> {
     let repository = arguments.repository.open()?;
-    let verification = runtime()?.block_on(async {
-        let (identity, progress) = (arguments.identity.load().await?, Progress::default());
-        let work = verify(&repository, arguments.id.as_ref(), identity.as_ref(), &progress);
-        with_progress("verifying", &progress, work)
-            .await
-            .map_err(backup_failure)
-    })?;
+    runtime()?.block_on(async {
+        let outcome = check(arguments, &repository).await;
+        if let Ok(verification) = &outcome {
+            print(verification, format);
+            if format != Format::Json {
+                warn_of_future(&repository).await;
+            }
+        }
+        let seen = observations(&outcome, arguments.id.is_none());
+        publish(&repository, &arguments.connection, &seen, format).await;
+        failure(&outcome?).map_or(Ok(()), Err)
+    })
+}
+
+async fn check(arguments: &VerifyArguments, repository: &Repository) -> Result<Verification, Failure> {
+    let (identity, progress) = (arguments.identity.load().await?, Progress::default());
+    let work = verify(repository, arguments.id.as_ref(), identity.as_ref(), &progress);
+    with_progress("verifying", &progress, work)
+        .await
+        .map_err(backup_failure)
+}
+
+/// Returns the facts for the cluster. Only a check of all backups, for which `is_whole` is set, resolves faults.
+fn observations(outcome: &Result<Verification, Failure>, is_whole: bool) -> Observations {
+    let mut seen = Observations::default();
+    match outcome {
+        Ok(verification) => {
+            seen.findings = verification.findings.clone();
+            let code = failure(verification).map(|failure| failure.code);
+            let is_unverified = code == Some(Code::NewerFormat);
+            let faults = [
+                (Unverified, is_unverified),
+                (Damaged, code.is_some() && !is_unverified),
+            ];
+            seen.faults.extend(
+                faults
+                    .into_iter()
+                    .filter(|(_, is_present)| *is_present || is_whole),
+            );
+        }
+        // A wrong --id says nothing about the backups.
+        Err(failure) if failure.code == Code::NotFound && !is_whole => {}
+        Err(_) => seen.faults.push((Unverified, true)),
+    }
+    seen
+}
+
+fn print(verification: &Verification, format: Format) {
     output::print(&match format {
         Format::Json => {
             let items = verification
                 .verdicts
                 .iter()
-                .map(|verdict| item(verdict, &verification));
+                .map(|verdict| item(verdict, verification));
             json_list("BackupVerdict", items.collect())
         }
-        Format::Table | Format::Wide => report(&verification),
+        Format::Table | Format::Wide => report(verification),
     });
-    failure(&verification).map_or(Ok(()), Err)
 }
 
 fn item(verdict: &Verdict, verification: &Verification) -> Value {

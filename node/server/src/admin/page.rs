@@ -3,6 +3,7 @@
 //! The meta group is needed only for the list of completed operations, so the page works without it.
 //! Iterating over thousands of ranges takes milliseconds, so that work runs off the gateways' thread.
 
+use super::feeds::FeedSummary;
 use super::heat::rounded;
 use super::inquiry::{Question, Responses};
 use super::stats::Stats;
@@ -13,7 +14,7 @@ use crate::gateway::native::Admin;
 use crate::gateway::page::{PageSource, PendingJson};
 use flotilla_client::NodeRow;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_meta::{LastBackup, NodeState, Operation, OperationKind, OperationState};
+use flotilla_meta::{BackupState, NodeState, Operation, OperationKind, OperationState};
 use flotilla_placement::health::{TROUBLES, Verdict};
 use flotilla_request::time::wall_clock;
 use flotilla_service::slow::escape_key;
@@ -42,8 +43,8 @@ impl Overview {
 
     fn cluster_of(&self, told: &Responses<Stats>, operations: &[Operation], verdict: &Verdict) -> Value {
         let now = wall_clock();
-        let last_backups = self.backups.borrow().clone();
-        let late = backups::warnings(last_backups.as_deref().unwrap_or_default(), now).collect();
+        let last_backups = self.backups.borrow().as_deref().map(BackupState::of_records);
+        let of_backups = backups::warnings(last_backups.as_deref().unwrap_or_default(), now).collect();
         let node = |node: NodeRow| {
             let facts = verdict.facts.nodes.get(&node.id);
             let stats = told.get(&node.id).and_then(|stats| stats.clone().ok());
@@ -66,11 +67,12 @@ impl Overview {
             "node": self.node.0,
             "now": now,
             "healthy": verdict.is_healthy(),
-            "problems": ([verdict.problems.clone(), warnings(told, now), late].concat()),
+            "problems": ([verdict.problems.clone(), warnings(told, now), of_backups].concat()),
             "notes": verdict.notes,
             "replicas": verdict.replicas_text(),
             "zones": verdict.zones_text(),
             "backups": last_backups.map(|all| backup_notes(&all, now)).unwrap_or_default(),
+            "feeds": FeedSummary::of(told).text(now).map(|text| format!("feeds: {text}")),
             "ranges": verdict.counts(),
             "nodes": self.nodes().into_iter().map(node).collect::<Vec<_>>(),
             "operations": operations.iter().map(operation).collect::<Vec<_>>(),
@@ -154,12 +156,12 @@ impl Overview {
     }
 }
 
-fn backup_notes(all: &[LastBackup], now: u64) -> Vec<String> {
+fn backup_notes(all: &[BackupState], now: u64) -> Vec<String> {
     match all {
         [] => vec!["no backup is recorded".to_owned()],
         _ => all
             .iter()
-            .map(|backup| format!("last backup {}", backups::summary(backup, now)))
+            .map(|backup| format!("last backup {}", backups::summary(&backup.last, now)))
             .collect(),
     }
 }

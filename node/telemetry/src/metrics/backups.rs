@@ -1,35 +1,45 @@
-//! Metrics of the last backup of each repository.
+//! Metrics of the last backup and the faults of each repository.
 
 use super::Maker;
-use flotilla_meta::LastBackup;
-use prometheus::GaugeVec;
+use flotilla_meta::{BackupFault, BackupState, LastBackup};
+use prometheus::{GaugeVec, IntGaugeVec};
 use std::sync::{Mutex, PoisonError};
 
-/// The backup metrics. They have one series for each repository that the meta group has recorded.
+/// The backup metrics. They have series for each repository that the meta group has recorded.
 #[derive(Debug)]
 pub struct Backups {
     success: GaugeVec,
     interval: GaugeVec,
-    /// The records that are currently exported.
-    exported: Mutex<Vec<LastBackup>>,
+    faults: IntGaugeVec,
+    /// The states that are currently exported.
+    exported: Mutex<Vec<BackupState>>,
 }
 
 impl Backups {
-    /// Exports `backups`, and removes the series of all other repositories.
-    pub fn export(&self, backups: &[LastBackup]) {
+    /// Exports the meta group's `records`, and removes the series of all other repositories.
+    pub fn export(&self, records: &[LastBackup]) {
+        let states = BackupState::of_records(records);
         let mut exported = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
         // The families are not reset, because a concurrent scrape would then miss series that still exist.
-        for old in exported.iter() {
-            let new = backups.iter().find(|new| new.repository == old.repository);
+        for BackupState { last: old, .. } in exported.iter() {
+            let new = states
+                .iter()
+                .map(|state| &state.last)
+                .find(|new| new.repository == old.repository);
             // An error only means that the series does not exist.
             if new.is_none() {
                 let _ = self.success.remove_label_values(&[&old.repository]);
+                for fault in BackupFault::ALL {
+                    let _ = self
+                        .faults
+                        .remove_label_values(&[old.repository.as_str(), fault.name()]);
+                }
             }
             if new.is_none_or(|new| new.expect_every_ms.is_none()) {
                 let _ = self.interval.remove_label_values(&[&old.repository]);
             }
         }
-        for backup in backups {
+        for BackupState { last: backup, faults } in &states {
             let set = |family: &GaugeVec, milliseconds: u64| {
                 family
                     .with_label_values(&[&backup.repository])
@@ -39,8 +49,14 @@ impl Backups {
             if let Some(every) = backup.expect_every_ms {
                 set(&self.interval, every);
             }
+            for fault in BackupFault::ALL {
+                let series = self
+                    .faults
+                    .with_label_values(&[backup.repository.as_str(), fault.name()]);
+                series.set(faults.contains(&fault).into());
+            }
         }
-        *exported = backups.to_vec();
+        *exported = states;
     }
 }
 
@@ -49,8 +65,8 @@ impl Maker<'_> {
         Backups {
             success: self.float_gauges(
                 "flotilla_backup_success_timestamp_seconds",
-                "Time of the state that the last successful backup to a repository holds, in seconds since \
-                 1970. Absent until the first backup.",
+                "Time of the state in a repository's newest backup that can be restored, in seconds since \
+                 1970, or 0 if none can. Absent until the first backup.",
                 "repository",
             ),
             interval: self.float_gauges(
@@ -58,6 +74,12 @@ impl Maker<'_> {
                 "Expected time between two backups to a repository, as set with `--expect-every`. Absent if \
                  none was set.",
                 "repository",
+            ),
+            faults: self.gauges(
+                "flotilla_backup_fault",
+                "1 if a backup command has reported this fault of a repository: `unreachable`, `unusable`, \
+                 `damaged`, `unverified`, `clock` or `chains`.",
+                &["repository", "fault"],
             ),
             exported: Mutex::default(),
         }
@@ -88,6 +110,7 @@ mod tests {
             let lines = text
                 .lines()
                 .filter_map(|line| line.strip_prefix("flotilla_backup_"));
+            let lines = lines.filter(|line| !line.ends_with(" 0"));
             lines.map(str::to_owned).collect::<Vec<_>>()
         };
         let both = [
@@ -97,6 +120,14 @@ mod tests {
         ];
         assert_eq!(series(&[("a", Some(60_000)), ("b", None)]), both);
         assert_eq!(series(&[("a", None)]), [both[1]]);
-        assert_eq!(series(&[]), [""; 0]);
+        let damaged = [r#"fault{fault="damaged",repository="a"} 1"#, both[1]];
+        assert_eq!(series(&[("a", None), ("a [fault: damaged]", Some(1))]), damaged);
+        assert_eq!(series(&[("a", None)]), [both[1]]);
+        series(&[]);
+        assert!(
+            !String::from_utf8(metrics.render())
+                .unwrap()
+                .contains("flotilla_backup_")
+        );
     }
 }

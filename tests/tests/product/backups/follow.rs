@@ -134,3 +134,104 @@ fn a_new_chain_starts_when_changes_are_lost() {
     assert_caught_up(&site, &follower);
     assert_eq!(full_backups(&follower), 1);
 }
+
+#[test]
+fn a_new_chain_starts_when_a_file_in_the_middle_is_lost() {
+    let site = Site::start(1);
+    let middle_file = |follower: &Process| {
+        next_backup(follower);
+        let middle = next_backup(follower);
+        next_backup(follower);
+        let is_index = |file: &String| file.starts_with(&middle.to_string()) && file.ends_with(".index.json");
+        let index = site.files("chain").into_iter().find(is_index).expect("an index");
+        site.path("chain").join(index)
+    };
+    let has_warning = |text: &str| site.run("status").stdout.contains(text);
+    let follower = site.spawn(FOLLOW);
+    for chains in [2, 3] {
+        std::fs::remove_file(middle_file(&follower)).unwrap();
+        wait_until("a new chain", || full_backups(&follower) == chains);
+    }
+    wait_until("the warnings", || {
+        has_warning("are damaged or missing") && has_warning("keep breaking")
+    });
+
+    let file = middle_file(&follower);
+    follower.end(Signal::TERM);
+    std::fs::remove_file(file).unwrap();
+    site.client.put(b"key", b"value").unwrap();
+    let follower = site.spawn(FOLLOW);
+    assert_caught_up(&site, &follower);
+    assert_eq!(full_backups(&follower), 1);
+}
+
+#[test]
+fn the_feed_is_read_between_backups_so_a_busy_key_does_not_end_the_chain() {
+    const FAILURE: &str = "a backup has failed and will be retried";
+    let site = Site::start(1);
+    std::fs::create_dir(site.path("storage")).unwrap();
+    point_chain_to(&site, "storage");
+    let follower = site.spawn(&format!("{FOLLOW} --max-bytes 100KB"));
+    next_backup(&follower);
+    point_chain_to(&site, "ca.crt");
+    for round in 0..3 {
+        site.client.put(b"busy", &[round; 70_000]).unwrap();
+        // The failures count the intervals of the process, which reads the feed after every five of them.
+        let failures = follower.remarks(FAILURE);
+        wait_until("the feed is read", || follower.remarks(FAILURE) >= failures + 15);
+    }
+    wait_until("the first changes are trimmed", || {
+        site.history_bytes() <= 100_000
+    });
+    point_chain_to(&site, "storage");
+    assert_caught_up(&site, &follower);
+    assert_eq!(full_backups(&follower), 1);
+}
+
+#[test]
+fn only_the_range_that_has_overflowed_is_copied() {
+    let site = Site::start(1);
+    site.split("m");
+    let keys = ["a", "deleted", "kept", "l", "quiet", "z"];
+    site.client.put_many(&keys.map(|key| (key, "1"))).unwrap();
+    let follow = format!("{FOLLOW} --max-bytes 100KB");
+    let follower = site.spawn(&follow);
+    next_backup(&follower);
+    follower.end(Signal::TERM);
+    for key in ["a", "deleted", "l", "z"] {
+        site.client.delete(key.as_bytes()).unwrap();
+    }
+    for round in 0..3 {
+        site.client.put(b"busy", &[round; 70_000]).unwrap();
+    }
+    wait_until("the first changes are trimmed", || {
+        site.history_bytes() <= 100_000
+    });
+    let follower = site.spawn(&follow);
+    follower.wait_for_remark("copying all keys of 1 of 2 ranges");
+    assert_caught_up(&site, &follower);
+    assert_eq!(full_backups(&follower), 0);
+    // The backup has two keys and three deletions of the first range, and one deletion of the second.
+    assert!(follower.end(Signal::TERM).stdout.contains(": 6 changed keys"));
+}
+
+/// The cluster then reaches the versions of the last backup again with other keys, so only the witness can tell.
+#[test]
+fn a_new_chain_starts_after_the_data_directories_are_put_back() {
+    let mut site = Site::start(1);
+    let write = |site: &Site, key: &[u8]| wait_until("the write", || site.client.put(key, b"1").is_ok());
+    let follower = site.spawn(FOLLOW);
+    next_backup(&follower);
+    site.cluster.copy_directories();
+    write(&site, b"lost");
+    assert_caught_up(&site, &follower);
+    assert_eq!(full_backups(&follower), 1);
+    follower.end(Signal::TERM);
+
+    site.cluster.put_directories_back();
+    write(&site, b"new");
+    let follower = site.spawn(FOLLOW);
+    follower.wait_for_remark("its data directories were put back");
+    assert_caught_up(&site, &follower);
+    assert_eq!(full_backups(&follower), 1);
+}

@@ -1,0 +1,42 @@
+//! Passes the findings of `verify` and `prune` on to the repository, and to the cluster if one is configured.
+//!
+//! These commands must work without a cluster and with a read-only repository, so a failure here is only a warning.
+
+use super::create::absolute_location;
+use super::report::{Observations, Reporter};
+use crate::connect::{ConnectArguments, connect};
+use crate::output::{self, Format};
+use flotilla_backup::Repository;
+
+/// Updates the marks of damaged backups, and the cluster's record of the repository.
+pub(super) async fn publish(
+    repository: &Repository,
+    connection: &ConnectArguments,
+    seen: &Observations,
+    format: Format,
+) {
+    let mut warnings = Vec::new();
+    if let Err(error) = seen.findings.update_marks(repository).await {
+        warnings.push(format!(
+            "cannot update the marks of damaged backups: {error}; if `flotilla backup follow` extends a damaged \
+             chain, restart it with --new-chain"
+        ));
+    }
+    if connection.names_a_cluster() {
+        let name = absolute_location(repository);
+        let mut reporter = Reporter::new(repository, name.clone(), None);
+        let report = async { reporter.report(&connect(connection).await?, seen).await };
+        let unreported = |why: String| format!("`flotilla status` will not show this result: {why}");
+        match report.await {
+            Ok(Some(found)) => warnings.extend(found),
+            Ok(None) => warnings.push(unreported(format!(
+                "the cluster has no record of a backup to {name}"
+            ))),
+            Err(failure) => warnings.push(unreported(failure.message)),
+        }
+    }
+    // With JSON, programs expect nothing but an error document on standard error.
+    for warning in warnings.iter().filter(|_| format != Format::Json) {
+        output::remark(&format!("warning: {warning}"));
+    }
+}
