@@ -18,7 +18,8 @@ commands. `flotilla COMMAND --help` prints the same text, and `-h` prints a summ
 
 Commands print results on standard output and errors on standard error. [Exit codes](exit-codes.md) lists the
 codes that scripts can rely on. A flag overrides its environment variable, and an empty variable counts as
-unset. A duration needs a unit, as in `250ms`, `5s` or `10m`.
+unset. Durations and sizes are written [like those of options](config.md), as in `250ms`, `1h30m`, `2w` or
+`1.5GiB`.
 ";
 
 /// Returns the subcommands that the page documents.

@@ -19,9 +19,11 @@ others itself.
 
 Values are written as follows:
 
-* Sizes look like `4096`, `64KiB`, `64MiB`, `1GiB` or `1TiB`. `64M` means `64MiB`. `KB`, `MB`, `GB` and `TB`
+* Sizes look like `4096`, `64KiB`, `64MiB`, `1.5GiB` or `1TiB`. `64M` means `64MiB`. `KB`, `MB`, `GB` and `TB`
   are powers of ten.
-* Durations look like `250ms`, `10s`, `5m` or `1h`.
+* Durations look like `250ms`, `10s`, `5m`, `1h30m`, `1.5d`, `2w` or `1y`, which is 365 days. Months are
+  rejected because their length varies, and so is `1M`, which other tools read as a minute or as a month.
+* A unit may be written out and may follow a space, as in `2 weeks`.
 * A `true|false` flag without a value means `true`.
 * Lists are comma-separated text or TOML arrays.
 * In TOML, you can write `listen.quic = \"...\"`, or put `quic` under `[listen]`.

@@ -3,6 +3,10 @@
 //! An error from this module describes only the problem. The `options` module adds the option's key and the
 //! source of the value.
 
+mod quantities;
+
+pub use quantities::{duration, rate, size};
+
 use bytes::Bytes;
 use flotilla_meta::limits::{LABELS_MAX, WORD_BYTES_MAX};
 use multiraft::NodeId;
@@ -10,38 +14,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
-
-/// The units of sizes and their factors. A single letter is a power of 1024, as in systemd units, Java flags
-/// and most other tools.
-const SIZE_UNITS: [(&str, u64); 18] = [
-    ("", 1),
-    ("B", 1),
-    ("K", 1 << 10),
-    ("M", 1 << 20),
-    ("G", 1 << 30),
-    ("T", 1 << 40),
-    ("Ki", 1 << 10),
-    ("Mi", 1 << 20),
-    ("Gi", 1 << 30),
-    ("Ti", 1 << 40),
-    ("KiB", 1 << 10),
-    ("MiB", 1 << 20),
-    ("GiB", 1 << 30),
-    ("TiB", 1 << 40),
-    ("KB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    ("TB", 1_000_000_000_000),
-];
-
-const TIME_UNITS: [(&str, u64); 6] = [
-    ("us", 1),
-    ("ms", 1_000),
-    ("s", 1_000_000),
-    ("m", 60_000_000),
-    ("h", 3_600_000_000),
-    ("d", 86_400_000_000),
-];
 
 /// Parses a whole number in the range `least..=most`.
 pub fn count(text: &str, least: u64, most: u64) -> Result<u64, String> {
@@ -64,19 +36,6 @@ pub fn positive<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     }
 }
 
-/// Parses a size in bytes, such as `64MiB`, `512M`, `1 GB` or `4096`.
-pub fn size(text: &str) -> Result<u64, String> {
-    scaled(text, &SIZE_UNITS).ok_or_else(|| format!("`{text}` is not a size: write it like 64MiB or 4096"))
-}
-
-/// Parses a duration, such as `250ms`, `10s` or `5m`. The unit is required.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let micros = scaled(text, &TIME_UNITS);
-    micros
-        .map(Duration::from_micros)
-        .ok_or_else(|| format!("`{text}` is not a duration: write it like 250ms, 10s or 5m"))
-}
-
 /// Parses a duration that must be greater than zero.
 pub fn some_time(text: &str) -> Result<Duration, String> {
     match duration(text)? {
@@ -85,16 +44,6 @@ pub fn some_time(text: &str) -> Result<Duration, String> {
         )),
         some => Ok(some),
     }
-}
-
-fn scaled(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let (_, factor) = units
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case(unit.trim()))?;
-    number.parse::<u64>().ok()?.checked_mul(*factor)
 }
 
 /// Parses `true` or `false`, ignoring case. Also accepts `on`/`off`, `yes`/`no` and `1`/`0`.
@@ -254,29 +203,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_take_units_of_both_kinds() {
-        assert_eq!(size("64MiB"), Ok(64 << 20));
-        assert_eq!(size("64 mib"), Ok(64 << 20));
-        assert_eq!(size("1GB"), Ok(1_000_000_000));
-        assert_eq!(size("4096"), Ok(4096));
-        assert_eq!(
-            [size("512M"), size("1g"), size("2Ti")],
-            [Ok(512 << 20), Ok(1 << 30), Ok(2 << 40)]
-        );
-        for bad in [
-            "",
-            "MiB",
-            "-1",
-            "1.5GiB",
-            "64Mb/s",
-            "99999999999999999999",
-            "99999999999GiB",
-        ] {
-            assert!(size(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
     fn switches_accept_the_usual_spellings_of_booleans() {
         for (text, on) in [
             ("True", true),
@@ -303,17 +229,6 @@ mod tests {
         }
         for bad in ["", "loud", "info,", "transport_quic", "info,transport_quic=loud"] {
             assert!(log_filter(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn durations_need_a_unit() {
-        assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
-        assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
-        assert_eq!(duration("5m"), Ok(Duration::from_secs(300)));
-        assert_eq!(duration("14d"), Ok(Duration::from_secs(14 * 86_400)));
-        for bad in ["10", "s", "1.5s", "10 days", ""] {
-            assert!(duration(bad).is_err(), "{bad}");
         }
     }
 
