@@ -4,6 +4,7 @@
 
 use flotilla_backup::format::fuzzing as backup;
 use flotilla_backup::lines::fuzzing as lines;
+use flotilla_backup::repository::fuzzing as repository;
 use flotilla_backup::share::fuzzing as share;
 use flotilla_cli::fuzzing::{RecoveryFiles, UserFiles};
 use flotilla_client::fuzzing as client;
@@ -269,6 +270,7 @@ pub const TARGETS: &[Target] = &[
         share::coordination,
         share::coordination_seeds,
     ),
+    target("aws_profiles", repository::profiles, repository::profiles_seeds),
     target("store_identity", store::identity, store::identity_seeds),
     target("store_group_row", store::group_row, store::group_row_seeds),
     target("store_data_row", store::data_row, store::data_row_seeds),

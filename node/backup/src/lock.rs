@@ -4,6 +4,9 @@
 //! object every few seconds. To take a lock that is free or stale, a process creates the next number, which only
 //! one process can do. Ages are measured by the clock of the storage, so the machines' clocks need not agree.
 //!
+//! The holder releases a lock by deleting its object. If the credentials may not delete, it marks the object as
+//! released instead, and `prune` later deletes all objects but the highest.
+//!
 //! A lock only prevents wasted work. If two processes ever hold it, each still writes sound backups, because
 //! every backup has a folder of its own. Two processes for the same share use the same file names, but
 //! neither replaces or deletes a part.
@@ -29,6 +32,10 @@ use tokio::time::timeout;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time without a renewal after which a lock is stale.
 const STALE_AFTER: Duration = Duration::from_secs(30);
+/// The time after which a step of a renewal is abandoned, so that one stalled request does not make a lock stale.
+const RENEWAL_STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most objects of earlier holders that a new holder deletes before its first renewal.
+const CLEAN_UP_OBJECTS_MAX: usize = 8;
 /// The time for which a process tries to release a lock, before it leaves the lock to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -43,6 +50,9 @@ pub(crate) struct Claim {
     pid: u32,
     /// The identity of the running kernel and of the PID namespace, if the system reveals them.
     pid_space: Option<String>,
+    /// Whether the process has released the lock, but could not delete its object.
+    #[serde(default)]
+    is_released: bool,
 }
 
 /// The process that took a lock last.
@@ -88,7 +98,7 @@ impl Lock {
                 format!("wait for it to end; the lock of a killed process expires within {STALE_AFTER:?}");
             Error::new(ErrorKind::Conflict, message).with_hint(hint)
         };
-        let number = match holder(repository, folder).await? {
+        let number = match last_holder(repository, folder).await? {
             Some(holder) if holder.is_live => return Err(running(format!("as {}", holder.claim))),
             Some(stale) => stale.number.saturating_add(1),
             None => 1,
@@ -105,13 +115,8 @@ impl Lock {
             }
             other => other?,
         }
-        for (_, stale) in objects(repository, folder)
-            .await?
-            .iter()
-            .filter(|(other, _)| *other < number)
-        {
-            repository.delete(&stale.path).await?;
-        }
+        // Older objects do no harm, so they may stay if the repository is slow or the credentials may not delete.
+        let _ = timeout(RENEWAL_STEP_TIMEOUT, lease.delete_older()).await;
         let (release, released) = oneshot::channel();
         Ok(Lock {
             token: lease.claim.token.clone(),
@@ -137,41 +142,82 @@ impl Lease {
         format!("{}/{}", self.folder, self.number)
     }
 
-    /// Renews the lock until `released` completes, and then deletes it. One task does both, so that no renewal can
-    /// follow the deletion. Errors are ignored, because the backup itself reports a repository that fails.
+    /// Deletes a few objects of earlier holders, and stops at the first that cannot be deleted.
+    async fn delete_older(&self) -> Result<()> {
+        let objects = objects(&self.repository, &self.folder).await?;
+        let older = objects.iter().filter(|(number, _)| *number < self.number);
+        for (_, object) in older.take(CLEAN_UP_OBJECTS_MAX).collect::<Vec<_>>() {
+            self.repository.delete(&object.path).await?;
+        }
+        Ok(())
+    }
+
+    /// Renews the lock until `released` completes, and then frees it. One task does both, so that no renewal starts
+    /// after the release. Errors are ignored, because the backup itself reports a repository that fails.
     async fn keep(self, mut released: oneshot::Receiver<()>, stop: Stop) {
         loop {
             let is_released = timeout(HEARTBEAT_INTERVAL, &mut released).await.is_ok();
-            match newest(&self.repository, &self.folder).await {
-                Ok(Some((_, _, other))) if other.token != self.claim.token => {
+            match timeout(RENEWAL_STEP_TIMEOUT, newest(&self.repository, &self.folder)).await {
+                Ok(Ok(Some((_, _, other)))) if other.token != self.claim.token => {
                     let lock = self.repository.locate(&self.folder);
                     let message =
                         format!("{other} has taken over the lock {lock}, which was not renewed in time");
                     return stop.trigger(Error::new(ErrorKind::Conflict, message));
                 }
-                Ok(_) if is_released => drop(self.repository.delete(&self.path()).await),
-                Ok(_) => drop(self.repository.put(&self.path(), self.claim.encode()).await),
-                Err(_) => {}
+                Ok(Ok(_)) if is_released => drop(self.free().await),
+                Ok(Ok(_)) => drop(timeout(RENEWAL_STEP_TIMEOUT, self.write(&self.claim)).await),
+                Ok(Err(_)) | Err(_) => {}
             }
             if is_released {
                 return;
             }
         }
     }
+
+    /// Deletes the lock's object, or marks it as released if that fails.
+    async fn free(&self) -> Result<()> {
+        if self.repository.delete(&self.path()).await.is_ok() {
+            return Ok(());
+        }
+        let released = Claim {
+            is_released: true,
+            ..self.claim.clone()
+        };
+        self.write(&released).await
+    }
+
+    async fn write(&self, claim: &Claim) -> Result<()> {
+        self.repository.put(&self.path(), claim.encode()).await
+    }
 }
 
 /// Returns the process that holds the lock in `folder` or has died with it, or `None` if the lock is free.
 pub(crate) async fn holder(repository: &Repository, folder: &str) -> Result<Option<Holder>> {
+    let last = last_holder(repository, folder).await?;
+    Ok(last.filter(|holder| !holder.claim.is_released))
+}
+
+/// Returns the process whose object counts, even if it has released the lock.
+async fn last_holder(repository: &Repository, folder: &str) -> Result<Option<Holder>> {
     let Some((number, modified_ms, claim)) = newest(repository, folder).await? else {
         return Ok(None);
     };
-    let is_live = !claim.has_ended_here()
+    let is_live = !claim.is_released
+        && !claim.has_ended_here()
         && Duration::from_millis(repository.now_ms().await?.saturating_sub(modified_ms)) < STALE_AFTER;
     Ok(Some(Holder {
         claim,
         is_live,
         number,
     }))
+}
+
+/// Returns the objects of the lock in `folder` that no longer count, because one has a higher number.
+pub(crate) async fn superseded(repository: &Repository, folder: &str) -> Result<Vec<Object>> {
+    let mut objects = objects(repository, folder).await?;
+    objects.sort_by_key(|(number, _)| *number);
+    objects.pop();
+    Ok(objects.into_iter().map(|(_, object)| object).collect())
 }
 
 /// Returns the number, the time of the last renewal and the content of the object that counts.
@@ -204,6 +250,7 @@ impl Claim {
             host: host.unwrap_or_default().trim().to_owned(),
             pid: std::process::id(),
             pid_space: pid_space(),
+            is_released: false,
         }
     }
 

@@ -3,6 +3,7 @@
 //! The steps share one server, because it needs seconds to start. Every command gets static keys and an endpoint
 //! on loopback. The unit tests of `flotilla-backup` check that a command without keys creates no client.
 
+mod restricted;
 mod seaweed;
 
 use flotilla_tests::cluster::{Cluster, flotilla, wait_until};
@@ -30,21 +31,29 @@ impl Drop for BackgroundCommand {
     }
 }
 
+/// Prepares a command for `cluster`, without any setting for S3. `REPO` in `line` stands for the repository.
+fn client_command(cluster: &Cluster, line: &str) -> Command {
+    let mut command = Command::new(flotilla());
+    command.args(line.replace("REPO", REPOSITORY).split(' '));
+    command.env_clear().current_dir(cluster.dir.path());
+    command.env(
+        "FLOTILLA_ENDPOINTS",
+        format!("127.0.0.1:{}", cluster.nodes[0].quic_port),
+    );
+    command.envs([
+        ("FLOTILLA_CA", "ca.crt"),
+        ("FLOTILLA_CERT", "client.crt"),
+        ("FLOTILLA_KEY", "client.key"),
+        ("FLOTILLA_TIMEOUT", "30s"),
+    ]);
+    command
+}
+
 impl Scene {
-    /// Prepares a command for `cluster` and the server. `REPO` in `line` stands for the repository.
+    /// Prepares a command for `cluster` and the server.
     fn command_for(&self, cluster: &Cluster, line: &str) -> Command {
-        let mut command = Command::new(flotilla());
-        command.args(line.replace("REPO", REPOSITORY).split(' '));
-        command.env_clear().current_dir(cluster.dir.path());
-        command.env(
-            "FLOTILLA_ENDPOINTS",
-            format!("127.0.0.1:{}", cluster.nodes[0].quic_port),
-        );
+        let mut command = client_command(cluster, line);
         command.envs([
-            ("FLOTILLA_CA", "ca.crt"),
-            ("FLOTILLA_CERT", "client.crt"),
-            ("FLOTILLA_KEY", "client.key"),
-            ("FLOTILLA_TIMEOUT", "30s"),
             ("AWS_ACCESS_KEY_ID", KEY_ID),
             ("AWS_SECRET_ACCESS_KEY", SECRET),
             ("AWS_ENDPOINT_URL", &self.server.http()),
@@ -185,6 +194,9 @@ fn wrong_settings_are_explained(scene: &Scene) {
     }
     let untrusted = format!("backup ls REPO --s3-endpoint {}", scene.server.https());
     assert_failed(scene.command(&untrusted).output(), 6, &["certificate", "--s3-ca"]);
+    let mut trusted = scene.command(&untrusted);
+    trusted.env("AWS_CA_BUNDLE", "ca.crt");
+    succeed(trusted);
     // The objects of `prod` do not belong to a prefix that is a part of that name.
     assert_failed(
         scene.command("backup verify s3://backups/pro").output(),

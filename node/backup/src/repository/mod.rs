@@ -7,6 +7,10 @@
 mod catalog;
 mod directory;
 mod files;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+#[cfg(any(feature = "s3", feature = "fuzzing"))]
+mod ini;
 #[cfg(feature = "s3")]
 mod s3;
 
@@ -16,7 +20,7 @@ use bytes::Bytes;
 use directory::Directory;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The beginning of the name of an object that exists only during a write, or that a killed process has left.
 const TEMPORARY_PREFIX: &str = ".tmp-";
@@ -48,6 +52,8 @@ pub struct Object {
 pub struct Repository {
     location: Arc<str>,
     storage: Storage,
+    /// The folder of a probe that could not be deleted. Later probes replace it, so that they do not accumulate.
+    lasting_probe: Arc<OnceLock<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -112,10 +118,15 @@ impl Repository {
             None => Storage::Directory(Directory::new(location)),
         };
         let trimmed = Some(location.trim_end_matches('/')).filter(|rest| !rest.is_empty());
-        Ok(Repository {
-            location: trimmed.unwrap_or(location).into(),
+        Ok(Repository::new(trimmed.unwrap_or(location), storage))
+    }
+
+    fn new(location: &str, storage: Storage) -> Repository {
+        Repository {
+            location: location.into(),
             storage,
-        })
+            lasting_probe: Arc::default(),
+        }
     }
 
     /// Returns the repository's location. It contains no secret.
@@ -128,7 +139,7 @@ impl Repository {
         format!("{}/{path}", self.location.trim_end_matches('/'))
     }
 
-    /// Checks that objects can be listed, written and deleted. Creates a missing directory, but never a bucket.
+    /// Checks that objects can be listed and written. Creates a missing directory, but never a bucket.
     ///
     /// # Errors
     ///
@@ -150,14 +161,24 @@ impl Repository {
         }
     }
 
-    /// Writes, lists and deletes a small object, and returns the time at which it was written.
+    /// Writes and lists a small object, and returns the time at which it was written. Deletes the object if the
+    /// credentials allow that, and otherwise leaves it to `prune`.
     async fn probe(&self) -> Result<u64> {
-        let folder = format!("{TEMPORARY_PREFIX}{}", random_tag());
-        on_storage!(self, prepare(&folder))?;
-        let path = format!("{folder}/probe");
-        self.put_new(&path, Bytes::from_static(b"probe\n")).await?;
-        let listed = self.list(&folder).await;
-        self.delete(&path).await?;
+        let content = Bytes::from_static(b"probe\n");
+        let listed = if let Some(folder) = self.lasting_probe.get() {
+            self.put(&format!("{folder}/probe"), content).await?;
+            self.list(folder).await
+        } else {
+            let folder = format!("{TEMPORARY_PREFIX}{}", random_tag());
+            on_storage!(self, prepare(&folder))?;
+            let path = format!("{folder}/probe");
+            self.put_new(&path, content).await?;
+            let listed = self.list(&folder).await;
+            if self.delete(&path).await.is_err() {
+                self.lasting_probe.get_or_init(|| folder);
+            }
+            listed
+        };
         let unlisted = || {
             Error::new(
                 ErrorKind::Failed,

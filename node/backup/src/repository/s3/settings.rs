@@ -7,43 +7,36 @@
 use crate::error::{Error, ErrorKind, Result};
 use crate::repository::S3Options;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
-use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, RetryConfig};
+use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-/// The number of attempts for a request, unless `AWS_MAX_ATTEMPTS` is set. Their pauses add up to about 15 seconds.
-const ATTEMPTS: usize = 10;
-/// The time after the first attempt of a request from which no further one starts.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(45);
+/// The number of attempts for a request, unless `AWS_MAX_ATTEMPTS` is set.
+const ATTEMPTS: u32 = 10;
+/// The variable that chooses the algorithm for the checksums of uploads.
+const CHECKSUM_ALGORITHM: &str = "AWS_CHECKSUM_ALGORITHM";
 
 /// The environment's variables by name.
 pub(in crate::repository) type Variables = BTreeMap<String, String>;
 
-/// Returns the builder for a client whose requests time out after `timeout`, unless `AWS_TIMEOUT` is set.
-pub(super) fn builder(
-    options: &S3Options,
-    variables: &Variables,
-    timeout: Duration,
-) -> Result<AmazonS3Builder> {
-    let mut client = ClientOptions::new().with_timeout(timeout);
-    for certificate in options
-        .ca
-        .as_deref()
-        .map(read_certificates)
-        .transpose()?
-        .unwrap_or_default()
-    {
+/// Returns the builder for a client that sends no checksums and makes one attempt for each request. The client
+/// has no timeout unless `AWS_TIMEOUT` is set.
+pub(super) fn builder(options: &S3Options, variables: &Variables) -> Result<AmazonS3Builder> {
+    let mut client = ClientOptions::new().with_timeout_disabled();
+    for certificate in authorities(options, variables)? {
         client = client.with_root_certificate(certificate);
     }
+    let no_retries = RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
+    };
     let mut builder = AmazonS3Builder::new()
         .with_client_options(client)
-        .with_retry(retries(variables)?);
-    for (name, value) in variables
-        .iter()
-        .filter(|(name, value)| name.starts_with("AWS_") && !value.trim().is_empty())
-    {
+        .with_retry(no_retries);
+    for (name, value) in variables.iter().filter(|(name, value)| {
+        name.starts_with("AWS_") && *name != CHECKSUM_ALGORITHM && !value.trim().is_empty()
+    }) {
         if let Ok(setting) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(setting, printable(name, value)?);
         }
@@ -69,7 +62,8 @@ pub(super) fn builder(
     Ok(builder.with_config(Setting::DisableBulkDelete, "true"))
 }
 
-fn invalid(message: impl Into<String>) -> Error {
+/// Returns the error for a wrong setting.
+pub(super) fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::Configuration, message)
 }
 
@@ -92,8 +86,8 @@ fn check_credentials(builder: &AmazonS3Builder, options: &S3Options) -> Result<(
     };
     Err(
         invalid(format!("there are no credentials for S3: {missing} not set")).with_hint(
-            "set both variables, or set neither and pass --s3-instance-role to fetch the credentials of this \
-         machine's or container's role",
+            "set both variables, select a profile with AWS_PROFILE, or pass --s3-instance-role to fetch the \
+             credentials of this machine's or container's role",
         ),
     )
 }
@@ -137,29 +131,50 @@ pub(super) fn is_word(text: &str) -> bool {
         .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
-fn retries(variables: &Variables) -> Result<RetryConfig> {
-    let attempts = match variables.get("AWS_MAX_ATTEMPTS").map(|text| text.trim()) {
-        None | Some("") => ATTEMPTS,
-        Some(text) => text
-            .parse()
-            .ok()
-            .filter(|attempts| *attempts > 0)
-            .ok_or_else(|| {
-                invalid(format!(
-                    "AWS_MAX_ATTEMPTS is `{text}`, but must be a whole number above zero"
-                ))
-            })?,
+/// Returns the number of attempts for each request.
+pub(super) fn attempts(variables: &Variables) -> Result<u32> {
+    let Some(text) = variables.get("AWS_MAX_ATTEMPTS").map(|text| text.trim()) else {
+        return Ok(ATTEMPTS);
     };
-    let backoff = BackoffConfig {
-        init_backoff: Duration::from_millis(250),
-        max_backoff: Duration::from_secs(5),
-        base: 3.0,
-    };
-    Ok(RetryConfig {
-        backoff,
-        max_retries: attempts - 1,
-        retry_timeout: RETRY_TIMEOUT,
+    text.parse().ok().filter(|attempts| *attempts > 0).ok_or_else(|| {
+        invalid(format!(
+            "AWS_MAX_ATTEMPTS is `{text}`, but must be a whole number above zero"
+        ))
     })
+}
+
+/// Makes the client of `builder` send a checksum with each upload.
+pub(super) fn with_checksums(builder: AmazonS3Builder, variables: &Variables) -> AmazonS3Builder {
+    // The signature needs the SHA-256 hash anyway.
+    let algorithm = variables
+        .get(CHECKSUM_ALGORITHM)
+        .map_or("sha256", |name| name.trim());
+    builder.with_config(Setting::Checksum, algorithm)
+}
+
+/// Returns `true` if uploads have a checksum even if the server does not demand it.
+pub(super) fn prefers_checksums(variables: &Variables) -> bool {
+    let choice = variables.get("AWS_REQUEST_CHECKSUM_CALCULATION");
+    variables.contains_key(CHECKSUM_ALGORITHM)
+        || !choice.is_some_and(|choice| choice.trim().eq_ignore_ascii_case("when_required"))
+}
+
+/// Returns `path` with the home directory in place of a leading `~`.
+pub(super) fn expand_home(path: &str, variables: &Variables) -> PathBuf {
+    match (path.strip_prefix("~/"), variables.get("HOME")) {
+        (Some(rest), Some(home)) => Path::new(home).join(rest),
+        _ => path.into(),
+    }
+}
+
+/// Returns the certificate authorities that the client trusts besides those of the system.
+fn authorities(options: &S3Options, variables: &Variables) -> Result<Vec<Certificate>> {
+    match (&options.ca, variables.get("AWS_CA_BUNDLE")) {
+        (Some(file), _) => read_certificates(file),
+        (None, Some(file)) => read_certificates(&expand_home(file.trim(), variables))
+            .map_err(|error| error.with_hint("correct AWS_CA_BUNDLE, or ca_bundle in the AWS profile")),
+        (None, None) => Ok(Vec::new()),
+    }
 }
 
 fn read_certificates(file: &Path) -> Result<Vec<Certificate>> {
@@ -187,7 +202,7 @@ mod tests {
         let variables = variables
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        builder(options, &variables.collect(), Duration::from_secs(1))
+        builder(options, &variables.collect())
     }
 
     #[test]
@@ -215,6 +230,30 @@ mod tests {
         assert_eq!(
             builder.get_config_value(&Setting::SecretAccessKey).unwrap(),
             "hidden"
+        );
+    }
+
+    #[test]
+    fn an_unusable_ca_bundle_is_an_error_unless_the_flag_overrides_it() {
+        let variables = [
+            KEYS[0],
+            KEYS[1],
+            ("HOME", "/absent"),
+            ("AWS_CA_BUNDLE", "~/ca.pem"),
+        ];
+        let error = configure(&S3Options::default(), &variables).unwrap_err();
+        assert!(
+            error.to_string().contains("/absent/ca.pem") && error.hint().unwrap().contains("AWS_CA_BUNDLE")
+        );
+        let options = S3Options {
+            ca: Some("/absent/flag.pem".into()),
+            ..S3Options::default()
+        };
+        assert!(
+            configure(&options, &variables)
+                .unwrap_err()
+                .to_string()
+                .contains("flag.pem")
         );
     }
 

@@ -1,0 +1,62 @@
+//! Parses the INI format of the files `~/.aws/credentials` and `~/.aws/config`.
+
+/// One `key = value` of a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Entry<'a> {
+    /// The text between the brackets of the section's header.
+    pub(super) section: &'a str,
+    /// The key without a value under which this entry is indented, or the empty text.
+    pub(super) parent: &'a str,
+    pub(super) key: &'a str,
+    pub(super) value: &'a str,
+}
+
+/// Returns the entries of `text` in their order. Fails with the number of the first malformed line. The error
+/// does not quote the line, because it may hold a secret.
+pub(super) fn parse(text: &str) -> Result<Vec<Entry<'_>>, usize> {
+    let (mut entries, mut section) = (Vec::new(), None);
+    // The last key without a value, and its indentation.
+    let mut group: Option<(&str, usize)> = None;
+    for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1usize..) {
+        let indentation = line.len() - line.trim_start().len();
+        let line = without_comment(line).trim();
+        if line.is_empty() {
+            continue;
+        }
+        if let Some(header) = line.strip_prefix('[') {
+            (section, group) = (Some(header.split_once(']').ok_or(number)?.0.trim()), None);
+            continue;
+        }
+        let (key, value) = line.split_once(['=', ':']).ok_or(number)?;
+        let (key, value) = (key.trim(), unquote(value));
+        if key.is_empty() || key.contains(char::is_whitespace) {
+            return Err(number);
+        }
+        group = group.filter(|(_, outer)| indentation > *outer);
+        if group.is_none() && value.is_empty() {
+            group = Some((key, indentation));
+            continue;
+        }
+        entries.push(Entry {
+            section: section.ok_or(number)?,
+            parent: group.map_or("", |(parent, _)| parent),
+            key,
+            value,
+        });
+    }
+    Ok(entries)
+}
+
+/// Returns `text` without surrounding blanks, and without the quotes that enclose it.
+pub(super) fn unquote(text: &str) -> &str {
+    let text = text.trim();
+    let inside = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or_else(|| inside('\'')).unwrap_or(text)
+}
+
+/// Removes a comment, which starts with `#` or `;` at the start of the line or after a blank.
+fn without_comment(line: &str) -> &str {
+    let mut marks = line.match_indices(['#', ';']).map(|(at, _)| &line[..at]);
+    let before = marks.find(|before| before.is_empty() || before.ends_with(char::is_whitespace));
+    before.unwrap_or(line)
+}
