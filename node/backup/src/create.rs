@@ -3,40 +3,65 @@
 //! The procedure checks the cluster and the repository, pins a cut, copies it with several streams, and writes
 //! the manifest last. If it fails or is stopped, it releases the cut and deletes the backup's files. In a
 //! shared backup, only the first process does that.
+//!
+//! If the cut is lost, the backup continues as `full.rs` describes. It adds a feed only for that case, because a feed
+//! makes all writes more expensive.
 
-use crate::cut::PinnedCut;
-use crate::error::Result;
-use crate::format::{BackupId, Contents, Manifest};
+use crate::error::{Error, Result};
+use crate::format::{BackupId, Manifest};
 use crate::job::{Job, Kind};
 use crate::share::{self, Share, copy_share};
-use flotilla_client::protocol::spans::Position;
+use crate::{feed, full};
+use flotilla_client::Cursor;
 use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
 
+/// The time for which the temporary feed keeps a change, and the size of the changes that it keeps in each range.
+const FEED_KEEP: Duration = Duration::from_secs(10 * 60);
+const FEED_BYTES_MAX: u64 = 64 << 20;
+
 /// Creates a full backup, or one share of it, and returns its manifest once the whole backup is complete.
 ///
-/// The processes of a shared backup may start in any order, but at most `share_wait` apart.
+/// The processes of a shared backup may start in any order, but at most `share_wait` apart. `location` is the absolute
+/// location of the repository, after which the temporary feed is named.
 ///
 /// # Errors
 ///
 /// Fails with `Conflict` before it writes anything if the repository belongs to another cluster or scope, if
-/// another such backup is running, or if a restore has fenced some of the keys. Fails if the cluster, the
+/// another such backup is running, or if a restore has fenced the keys. Fails if the cluster stays unavailable, if the
 /// repository or another share fails, and with the reason of [`Job::stop`].
-pub fn create<'a>(job: &'a Job, share: Share, share_wait: Duration) -> LocalBoxFuture<'a, Result<Manifest>> {
+pub fn create<'a>(
+    job: &'a Job,
+    location: &str,
+    share: Share,
+    share_wait: Duration,
+) -> LocalBoxFuture<'a, Result<Manifest>> {
+    let feed_name = feed::name("backup-create", location);
     Box::pin(async move {
         let cluster = job.stop.guard(job.check()).await?;
         if !share.is_first() {
             return share::contribute(job, &cluster, share, share_wait).await;
         }
         let lock = job.lock(Kind::Create, &cluster).await?;
-        let copy = async |cut: &PinnedCut, id: &BackupId| match share == Share::WHOLE {
-            true => job.stop.guard(copy_share(job, cut, id, share)).await,
-            false => {
-                let plan = share::Plan::new(job, &cluster, &lock, cut, id, share);
-                share::lead(job, cut, &plan, share_wait).await
+        let write = async {
+            // A process that was killed may have left its feed. The backup does not depend on the removal.
+            let _ = job.stop.guard(feed::remove(job, &feed_name)).await;
+            let cut = full::pin(job).await?;
+            let id = BackupId::full(cut.cut().time_ms);
+            let contents = match share == Share::WHOLE {
+                true => job.stop.guard(copy_share(job, &cut, &id, share)).await,
+                false => {
+                    let plan = share::Plan::new(job, &cluster, &lock, &cut, &id, share);
+                    share::lead(job, &cut, &plan, share_wait).await
+                }
+            };
+            cut.release().await;
+            match full::complete(job, &cluster, &id, contents, &Cursor::default()).await {
+                Err(error) if error.is_disturbance() => resume(job, &cluster, &feed_name, &error).await,
+                outcome => outcome,
             }
         };
-        let outcome = full_backup(job, &cluster, |_| Vec::new(), copy).await;
+        let outcome = write.await;
         if let Ok(manifest) = &outcome
             && share != Share::WHOLE
         {
@@ -47,24 +72,15 @@ pub fn create<'a>(job: &'a Job, share: Share, share_wait: Duration) -> LocalBoxF
     })
 }
 
-/// Pins a cut, lets `copy` write its files, and completes the backup with the positions that `cursor` returns.
-/// `copy` must end when the job is stopped.
-pub(crate) async fn full_backup(
-    job: &Job,
-    cluster: &str,
-    cursor: impl FnOnce(&PinnedCut) -> Vec<Position>,
-    copy: impl AsyncFnOnce(&PinnedCut, &BackupId) -> Result<Contents>,
-) -> Result<Manifest> {
-    let take = async { Ok(PinnedCut::take(&job.cluster, &job.scope).await?) };
-    let cut = job.stop.guard(take).await?;
-    let id = BackupId::full(cut.cut().time_ms);
-    let contents = copy(&cut, &id).await;
-    cut.release().await;
-    if contents.is_err() {
-        job.delete_files(&id, |_| true).await;
+/// Writes the backup with the help of a temporary feed, after the first attempt has failed with `disturbance`.
+async fn resume(job: &Job, cluster: &str, feed_name: &str, disturbance: &Error) -> Result<Manifest> {
+    let settings = feed::settings(job, feed_name.to_owned(), FEED_KEEP, FEED_BYTES_MAX);
+    let outcome = full::resume(job, cluster, disturbance, Some(&settings)).await;
+    let outcome = outcome.map(|(manifest, _)| manifest);
+    if let Err(error) = job.stop.guard_with_grace(feed::remove(job, feed_name)).await {
+        (job.warn)(&format!(
+            "cannot remove the temporary feed: {error}; the next backup removes it, or run `flotilla feed rm {feed_name}`"
+        ));
     }
-    let manifest = job.manifest(cluster, &id, None, contents?, cursor(&cut));
-    // The files stay if this write fails, because it may still take effect. The backup is then complete.
-    job.repository.commit(&manifest).await?;
-    Ok(manifest)
+    outcome
 }

@@ -1,12 +1,16 @@
-//! Encrypts and decrypts files through the `age` program, so that this crate needs no cipher of its own.
+//! Encrypts and decrypts the files of backups through the `age` program.
+
+mod temporary;
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::task::Task;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use std::ffi::OsString;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use temporary::TemporaryKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
@@ -20,6 +24,8 @@ const ENCRYPTED_FILE: [&[u8]; 2] = [b"age-encryption.org/", b"-----BEGIN AGE ENC
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Encryption {
     recipients: Vec<String>,
+    /// The key that replaces the recipients for files that belong to no backup.
+    temporary: Option<TemporaryKey>,
 }
 
 impl Encryption {
@@ -35,12 +41,25 @@ impl Encryption {
         if recipients.iter().any(|text| text.contains("AGE-SECRET-KEY-")) {
             return Err(Error::new(ErrorKind::Configuration, "a recipient is a secret key").with_hint(hint));
         }
-        let encryption = Encryption { recipients };
+        let encryption = Encryption {
+            recipients,
+            temporary: None,
+        };
         match encryption.encrypt(Bytes::new()).await {
             Ok(_) => Ok(encryption),
             Err(error) if error.hint().is_some() => Err(error),
             Err(error) => Err(error.with_hint(hint)),
         }
+    }
+
+    /// Returns an encryption to a new key that is never stored, and the identity that decrypts its files.
+    pub(crate) fn temporary() -> (Encryption, Identity) {
+        let key = TemporaryKey::generate();
+        let encryption = Encryption {
+            recipients: Vec::new(),
+            temporary: Some(key.clone()),
+        };
+        (encryption, Identity(Secret::Temporary(key)))
     }
 
     /// Returns the public keys. The list is empty if files are not encrypted.
@@ -50,7 +69,7 @@ impl Encryption {
 
     /// Returns the suffix for the names of the files that are written with this encryption.
     pub(crate) fn suffix(&self) -> &'static str {
-        if self.recipients.is_empty() {
+        if self.recipients.is_empty() && self.temporary.is_none() {
             ""
         } else {
             crate::format::ENCRYPTED_SUFFIX
@@ -59,6 +78,9 @@ impl Encryption {
 
     /// Returns the encrypted form of `plain`, or `plain` itself if there is no recipient.
     pub(crate) async fn encrypt(&self, plain: Bytes) -> Result<Bytes> {
+        if let Some(key) = self.temporary.clone() {
+            return Ok(Task::blocking(move || key.encrypt(&plain)).join().await);
+        }
         if self.recipients.is_empty() {
             return Ok(plain);
         }
@@ -73,10 +95,15 @@ impl Encryption {
     }
 }
 
-/// A file with the secret keys that decrypt a backup.
+/// The secret keys that decrypt a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
-    file: PathBuf,
+pub struct Identity(Secret);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Secret {
+    /// An identity file for `age`.
+    File(PathBuf),
+    Temporary(TemporaryKey),
 }
 
 impl Identity {
@@ -100,14 +127,9 @@ impl Identity {
                 "pass a regular file without a passphrase, such as one that `age-keygen -o FILE` wrote",
             )
         })?;
-        let identity = Identity { file };
-        let probe = filter_all(identity.arguments("--encrypt"), Bytes::new()).await;
+        let probe = filter_all(identity_arguments("--encrypt", &file), Bytes::new()).await;
         probe.map_err(|error| error.context(context))?;
-        Ok(identity)
-    }
-
-    fn arguments(&self, action: &str) -> Vec<OsString> {
-        vec![action.into(), "--identity".into(), self.file.clone().into()]
+        Ok(Identity(Secret::File(file)))
     }
 
     /// Decrypts `input`, and sends the plain bytes to `output`. `age` authenticates each chunk before it writes it.
@@ -116,8 +138,23 @@ impl Identity {
         input: impl Stream<Item = Result<Bytes>>,
         output: mpsc::Sender<Bytes>,
     ) -> Result<()> {
-        filter(self.arguments("--decrypt"), input, output).await
+        let key = match &self.0 {
+            Secret::File(file) => return filter(identity_arguments("--decrypt", file), input, output).await,
+            Secret::Temporary(key) => key.clone(),
+        };
+        let (mut input, mut sealed) = (std::pin::pin!(input), Vec::new());
+        while let Some(chunk) = input.next().await {
+            sealed.extend_from_slice(&chunk?);
+        }
+        let plain = Task::blocking(move || key.decrypt(sealed)).join().await?;
+        // The send fails only if the consumer has failed, and the caller then reports that.
+        let _ = output.send(plain).await;
+        Ok(())
     }
+}
+
+fn identity_arguments(action: &str, file: &Path) -> Vec<OsString> {
+    vec![action.into(), "--identity".into(), file.into()]
 }
 
 /// Rejects a pipe, which only one run of `age` could read, and a file for which each run would prompt.

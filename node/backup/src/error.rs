@@ -80,6 +80,27 @@ impl Error {
         self.hint.clone()
     }
 
+    /// Converts the error of a request of a backup that is running. A node that is down or has just restarted gives
+    /// a [disturbance](Error::is_disturbance).
+    pub(crate) fn during_backup(error: SpanError) -> Error {
+        // A node that has just started may not know yet that all nodes support backups.
+        let is_starting = matches!(&error, SpanError::Request(error) if error.is_unsupported());
+        let is_temporary = is_starting || error.is_transient();
+        let error = Error::from(error);
+        match is_temporary {
+            true => Error {
+                kind: ErrorKind::Unavailable,
+                ..error
+            },
+            false => error,
+        }
+    }
+
+    /// Returns `true` if the cluster has caused the error, and a backup may succeed with another cut.
+    pub(crate) fn is_disturbance(&self) -> bool {
+        self.kind == ErrorKind::Unavailable
+    }
+
     /// Returns `true` if the error concerns one file of a backup, so that other backups may still be readable.
     pub fn is_unreadable(&self) -> bool {
         matches!(

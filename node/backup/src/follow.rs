@@ -3,28 +3,27 @@
 //! A feed keeps the changes of the keys. The chain starts with a full backup, whose manifest holds the positions
 //! of its cut. Each incremental backup holds the changes from its parent's positions to those of a new cut. All
 //! state is in the repository, so any machine can continue the chain.
+//!
+//! The feed is read continuously (`backlog.rs`), so a range needs to keep only the changes of an outage.
 
+mod backoff;
 mod chain;
-mod changes;
 mod incremental;
+mod overflow;
 
-use crate::create::full_backup;
-use crate::cut::PinnedCut;
+use crate::backlog::{Backlog, ExtendError};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::{BackupId, Manifest, sha256};
+use crate::format::{BackupId, Manifest};
 use crate::job::{Job, Kind};
-use crate::share::{Share, copy_share};
+use crate::{feed, full};
+use backoff::{Backoff, LASTING_CHAIN};
 use chain::Chain;
-use flotilla_client::Client;
-use flotilla_client::protocol::spans::{Feed, SpanRequest};
 use futures_util::future::LocalBoxFuture;
+use incremental::Tail;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
-use tokio::time::MissedTickBehavior;
-
-/// The greatest length of a feed's name in bytes.
-const FEED_NAME_BYTES_MAX: usize = 256;
+use tokio::time::{Instant, MissedTickBehavior};
 
 /// The settings of [`follow`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,35 +49,18 @@ pub enum FollowEvent {
     Continuing(BackupId),
     /// A full backup starts for the given reason.
     StartingChain(String),
+    /// The chain cannot be continued for the given reason, so a full backup starts.
+    ChainBroken(String),
     /// This backup is complete.
     Completed(Box<Manifest>),
     /// A backup has failed, and is tried again after the interval.
     Failed(Error),
 }
 
-/// The reason why a chain was not extended.
-#[derive(Debug, PartialEq, Eq)]
-enum ExtendError {
-    /// The chain can never be extended, for the given reason.
-    Broken(String),
-    /// A later attempt may succeed.
-    Failed(Error),
-}
-
-impl From<Error> for ExtendError {
-    fn from(error: Error) -> ExtendError {
-        ExtendError::Failed(error)
-    }
-}
-
 /// Returns the name of the feed for the repository at the absolute `location`. The same repository always gets the
 /// same feed, and an operator can recognize it.
 pub fn feed_name(location: &str) -> String {
-    let name = format!("backup:{location}");
-    match name.len() <= FEED_NAME_BYTES_MAX && !name.contains(char::is_control) {
-        true => name,
-        false => format!("backup:{}", sha256(location.as_bytes())),
-    }
+    feed::name("backup", location)
 }
 
 /// Writes a backup at each interval, and reports to `events`. Returns `Ok` when the job is stopped with an error of
@@ -104,7 +86,9 @@ pub fn follow<'a>(
                 events,
                 cluster,
                 chain: None,
+                tail: None,
                 full: None,
+                backoff: Backoff::default(),
             };
             let outcome = follower.run().await;
             // The job is stopped, so a full backup that is in progress only has to clean up.
@@ -130,8 +114,11 @@ struct Follower<'a> {
     cluster: String,
     /// The chain to extend, or `None` if a full backup is needed first.
     chain: Option<Chain>,
+    /// The changes since the chain's newest backup, once they are being read.
+    tail: Option<Tail>,
     /// The full backup that is in progress. The old chain grows meanwhile, so that no point in time is missing.
-    full: Option<JoinHandle<Result<Manifest>>>,
+    full: Option<JoinHandle<Result<(Manifest, Backlog)>>>,
+    backoff: Backoff,
 }
 
 impl Follower<'_> {
@@ -165,16 +152,28 @@ impl Follower<'_> {
         {
             self.report(FollowEvent::Failed(error));
         }
-        if let Some(chain) = &self.chain
-            && !self.job.stop.guard(chain.exists(self.job)).await?
+        if let Some(chain) = &mut self.chain
+            && !self
+                .job
+                .stop
+                .guard(chain.is_restorable(&self.job.repository))
+                .await?
         {
-            self.find_chain().await?;
+            self.break_chain("a file of the chain is damaged or missing".to_owned());
         }
         self.extend().await?;
         if self.chain.is_some() {
             return Ok(());
         }
         if self.full.is_none() {
+            if let Some(wait) = self.backoff.remaining(Instant::now()) {
+                let message = format!(
+                    "the next full backup must wait for {wait:.1?}, because the last ones have failed or their chains have ended early"
+                );
+                return Err(
+                    Error::new(ErrorKind::Failed, message).with_hint("the earlier messages give the causes")
+                );
+            }
             self.job.stop.guard(self.add_feed()).await?;
             self.spawn_full();
         }
@@ -186,19 +185,27 @@ impl Follower<'_> {
         let Some(chain) = &mut self.chain else {
             return Ok(());
         };
-        match incremental::incremental_backup(self.job, chain.newest()).await {
+        let extend = async {
+            let tail = Tail::after(self.job, chain.newest(), self.tail.take()).await?;
+            self.tail.insert(tail).extend(chain.newest()).await
+        };
+        match extend.await {
             Ok(manifest) => {
                 chain.push(manifest.clone());
                 let length = chain.incrementals();
                 self.report(FollowEvent::Completed(manifest.into()));
-                if length >= self.options.full_after && self.full.is_none() {
+                if length == LASTING_CHAIN.min(self.options.full_after) {
+                    self.backoff = Backoff::default();
+                }
+                let may_start = self.full.is_none() && self.backoff.remaining(Instant::now()).is_none();
+                if length >= self.options.full_after && may_start {
                     self.report(FollowEvent::StartingChain(format!(
                         "the chain has reached {length} incremental backups"
                     )));
                     self.spawn_full();
                 }
             }
-            Err(ExtendError::Broken(why)) => self.start_chain(why),
+            Err(ExtendError::Broken(why)) => self.break_chain(why),
             Err(ExtendError::Failed(error)) => return Err(error),
         }
         Ok(())
@@ -213,8 +220,7 @@ impl Follower<'_> {
             }
             Some(_) => self.start_chain("the recipients have changed".to_owned()),
             None => self.start_chain(
-                "the repository has no chain to continue, or files of its newest chain are missing"
-                    .to_owned(),
+                "the repository has no chain to continue, or its newest chain is damaged".to_owned(),
             ),
         }
         Ok(())
@@ -226,24 +232,28 @@ impl Follower<'_> {
         self.report(FollowEvent::StartingChain(why));
     }
 
+    /// Abandons a chain that cannot be continued.
+    fn break_chain(&mut self, why: String) {
+        (self.chain, self.tail) = (None, None);
+        self.report(FollowEvent::ChainBroken(why));
+    }
+
     fn spawn_full(&mut self) {
         let (job, cluster, events) = (self.job.clone(), self.cluster.clone(), self.events.clone());
         self.full = Some(tokio::spawn(async move {
-            let job = &job;
-            let cursor = |cut: &PinnedCut| incremental::positions(cut.cut(), &job.scope);
-            let copy = async |cut: &PinnedCut, id: &BackupId| {
-                job.stop.guard(copy_share(job, cut, id, Share::WHOLE)).await
-            };
-            let manifest = full_backup(job, &cluster, cursor, copy).await?;
+            let (manifest, backlog) = full::start_chain(&job, &cluster).await?;
             let _ = events.send(FollowEvent::Completed(manifest.clone().into()));
-            Ok(manifest)
+            Ok((manifest, backlog))
         }));
     }
 
     /// Waits for the full backup that is in progress, and continues from it.
     async fn finish_full(&mut self) -> Result<()> {
         if let Some(full) = self.full.take() {
-            let manifest = full.await.expect("the task of a full backup runs to its end")?;
+            let outcome = full.await.expect("the task of a full backup runs to its end");
+            self.backoff.count(self.options.every, Instant::now());
+            let (manifest, backlog) = outcome?;
+            self.tail = Some(Tail::new(&manifest, backlog));
             self.chain = Some(Chain::new(manifest));
         }
         Ok(())
@@ -261,25 +271,12 @@ impl Follower<'_> {
 
     /// Adds the feed, or updates its settings.
     async fn add_feed(&self) -> Result<()> {
-        let scope = crate::format::Scope::from(&self.job.scope);
-        let feed = &Feed {
-            name: self.options.feed.clone(),
-            database: scope.database,
-            prefix: scope.prefix.clone(),
-            keep_ms: u64::try_from(self.options.keep.as_millis()).unwrap_or(u64::MAX),
-            bytes_max: self.options.bytes_max,
-        };
-        for span in &scope.spans() {
-            let add = |client: Client| async move {
-                client
-                    .span_call_all(span, |part| SpanRequest::AddFeed(part, feed.clone()))
-                    .await
-            };
-            let added = self.job.cluster.retry(None, add).await;
-            added
-                .map_err(|error| Error::from(error).context(format!("cannot add the feed {}", feed.name)))?;
-        }
-        Ok(())
+        let FollowOptions { keep, bytes_max, .. } = *self.options;
+        feed::add(
+            self.job,
+            &feed::settings(self.job, self.options.feed.clone(), keep, bytes_max),
+        )
+        .await
     }
 
     fn report(&self, event: FollowEvent) {

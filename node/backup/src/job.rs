@@ -1,13 +1,13 @@
 //! The settings that all kinds of backups share, and the steps with which each of them begins and ends.
 
-use crate::cut::{Cluster, Scope};
+use crate::cut::{Cluster, Scope, fences};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::{self, BackupId, Contents, Manifest};
 use crate::lock::{self, Lock};
 use crate::stop::Stop;
 use crate::{Encryption, Progress, RateLimit, Repository};
 use flotilla_client::protocol::spans::Position;
-use flotilla_client::{Client, SpanError};
+use flotilla_client::{Client, SpanError, Witness};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
@@ -40,6 +40,8 @@ pub struct Job {
     pub progress: Progress,
     /// The signal that ends the work early.
     pub stop: Stop,
+    /// The function that reports a problem from which the work recovers by itself.
+    pub warn: fn(&str),
 }
 
 /// A command that writes backups. One process of each kind may use a repository at a time.
@@ -74,7 +76,7 @@ impl Kind {
 }
 
 impl Job {
-    /// Checks that every range responds, that none is fenced, and that the repository accepts this backup. Returns
+    /// Checks that every range responds, that some keys are not fenced, and that the repository accepts this backup. Returns
     /// the ID of the cluster.
     pub(crate) async fn check(&self) -> Result<String> {
         let cluster = self.cluster_id().await?;
@@ -93,6 +95,14 @@ impl Job {
             }
         }
         Ok(cluster)
+    }
+
+    /// Returns this job with a witness, which detects a rollback of the cluster between two of its requests.
+    pub(crate) fn with_witness(&self, witness: Witness) -> Job {
+        Job {
+            cluster: self.cluster.with_witness(witness),
+            ..self.clone()
+        }
     }
 
     /// Returns the users for an index, or `None` if the backup holds no users.
@@ -123,7 +133,7 @@ impl Job {
                 }
                 error => Error::from(error).context("a range does not respond"),
             })?;
-        let Some((restore, _)) = segments.into_iter().find_map(|segment| segment.fence) else {
+        let Some(restore) = fences::covering(segments, &self.scope) else {
             return Ok(());
         };
         let message = format!("a restore has fenced some of the keys ({restore})");
@@ -194,6 +204,7 @@ impl Job {
         contents: Contents,
         cursor: Vec<Position>,
     ) -> Manifest {
+        let witness = self.cluster.witness().filter(|_| !cursor.is_empty());
         Manifest {
             id: id.clone(),
             cluster: cluster.to_owned(),
@@ -202,6 +213,7 @@ impl Job {
             recipients: self.encryption.recipients().to_vec(),
             contents,
             cursor,
+            witness: witness.map(Witness::to_bytes).unwrap_or_default(),
         }
     }
 

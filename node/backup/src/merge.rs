@@ -8,6 +8,7 @@
 //! All keys here are the stored keys of the target, as the [`Mapping`] gives them.
 
 mod change;
+mod change_set;
 mod changes;
 mod mapping;
 mod runs;
@@ -16,9 +17,11 @@ mod sources;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use change_set::{ChangeSet, CutChanges};
 pub use mapping::Mapping;
 pub use selection::{Choice, Selection};
 
+use crate::disk_size::disk_bytes_max;
 use crate::format::{BackupId, Manifest, Part};
 use crate::pieces::Grouper;
 use crate::target::Limits;
@@ -56,6 +59,8 @@ pub struct Chain {
     pub(crate) version_max: u64,
     /// Limits that suffice for all records of the needed parts. The selected keys may need less.
     pub(crate) sufficient: Limits,
+    /// Disk space that suffices for one replica of all records of the needed parts.
+    pub(crate) disk_bytes_max: u64,
     /// Whether the needed parts hold a collection.
     pub(crate) has_collections: bool,
     /// Whether all keys that the backup covers are selected.
@@ -86,6 +91,11 @@ impl Chain {
             sections: divide(&selection.mapping, &indexes[0].0),
             version_max: indexes.iter().map(|(_, version)| *version).max().unwrap_or(0),
             sufficient: needs.fold(Limits::default(), Limits::max),
+            disk_bytes_max: indexes
+                .iter()
+                .flat_map(|(parts, _)| parts)
+                .map(|part| disk_bytes_max(part, selection.mapping.needs(part).key_bytes))
+                .fold(0, u64::saturating_add),
             has_collections: indexes
                 .iter()
                 .flat_map(|(parts, _)| parts)

@@ -6,7 +6,8 @@
 //! 4. The first process writes the manifest when it has all reports. The others wait for that, so that each
 //!    process succeeds only if the whole backup does.
 //!
-//! The locks show whether a process is alive, so a backup fails soon after any of its processes has died.
+//! The locks show whether a process is alive, so a backup fails soon after any of its processes has died. If a share
+//! loses the cut instead, the first process writes the backup alone under a new ID, and the others wait for that.
 
 mod copy;
 mod first;
@@ -15,9 +16,10 @@ pub mod fuzzing;
 mod other;
 mod slices;
 
-pub(crate) use copy::{copy_share, index_of};
+pub(crate) use copy::{STREAMS, copy_page, copy_share, index_of, next_page};
 pub(crate) use first::{delete_reports, lead};
 pub(crate) use other::contribute;
+pub(crate) use slices::slices;
 
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
@@ -131,6 +133,8 @@ pub(crate) enum Report {
     Copied(Contents),
     /// The share has failed for this reason.
     Failed(String),
+    /// The share cannot read the cut for this reason.
+    Disturbed(String),
 }
 
 impl Plan {

@@ -229,8 +229,8 @@ fn recipient(site: &Site) -> String {
 }
 
 #[test]
-fn a_backup_that_is_killed_or_loses_its_cut_leaves_nothing_complete() {
-    let mut site = site_with_many_ranges();
+fn a_backup_that_is_killed_leaves_nothing_complete() {
+    let site = site_with_many_ranges();
     let start = |site: &Site, repository: &str, rate: &str| {
         let process = site.spawn(&format!("backup create {repository} --rate {rate}"));
         site.wait_for_file(repository, ".part.zst");
@@ -257,12 +257,54 @@ fn a_backup_that_is_killed_or_loses_its_cut_leaves_nothing_complete() {
     killed.end(Signal::KILL);
     assert_eq!(site.ids("killed"), []);
     site.assert_current(&site.read("killed", &site.create("killed"), None));
+}
 
-    let reader = start(&site, "lost", "80KB");
-    site.cluster.nodes[0].kill();
-    site.cluster.nodes[0].spawn();
-    assert_fails(&reader.wait(), 5, "has restarted");
-    assert_eq!(site.ids("lost"), []);
+#[test]
+fn a_backup_keeps_its_progress_through_restarts_and_holds_its_last_cut() {
+    let mut site = site_with_many_ranges();
+    let backup = site.spawn(&format!(
+        "backup create r --rate 80KB --recipient {}",
+        recipient(&site)
+    ));
+    site.wait_for_file("r", ".part.zst.age");
+    // The backup is suspended, so that it cannot end before the restart.
+    backup.signal(Signal::STOP);
+    site.restart();
+    backup.signal(Signal::CONT);
+    backup.wait_for_remark("the full backup starts over");
+    wait_until("a staged part", || {
+        site.files("r").iter().any(|file| file.contains("/staged-"))
+    });
+
+    backup.signal(Signal::STOP);
+    site.client.with_database(1).delete(b"small").unwrap();
+    site.client.with_database(1).put(b"new", b"1").unwrap();
+    let pairs: Vec<_> = (0..48)
+        .step_by(5)
+        .map(|number| (format!("{number:02}"), "changed"))
+        .collect();
+    site.client.with_database(3).put_many(&pairs).unwrap();
+    site.restart();
+    backup.signal(Signal::CONT);
+    let ended = backup.wait();
+    let id = ended.created();
+    assert!(ended.stderr.contains("continues with a new cut"), "{ended:?}");
+    site.assert_current(&site.read("r", &id, Some("identity")));
+    let files = site.files("r");
+    assert!(!files.iter().any(|file| file.contains("/staged-")), "{files:?}");
+    assert!(!site.run("feed ls").stdout.contains("backup-create:"));
+}
+
+#[test]
+fn the_first_share_finishes_alone_after_a_restart() {
+    let mut site = site_with_many_ranges();
+    let shares =
+        ["1/2", "2/2 --rate 20KB"].map(|share| site.spawn(&format!("backup create r --share {share}")));
+    site.wait_for_file("r", "/shares/2/1");
+    site.restart();
+    let ids = shares.map(|share| share.wait().created());
+    assert_eq!(ids[0], ids[1]);
+    site.assert_current(&site.read("r", &ids[0], None));
 }
 
 #[test]

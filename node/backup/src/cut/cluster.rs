@@ -1,8 +1,9 @@
 //! The connections to the nodes of a cluster, and the retries of requests across them.
 
-use super::Scope;
+use super::{Scope, fences};
+use crate::format::LeftOut;
 use flotilla_client::protocol::spans::{Cut, KeySpan, SpanRequest, SpanResponse};
-use flotilla_client::{Client, ClientOptions, Error, NodeRow, SpanError};
+use flotilla_client::{Client, ClientOptions, Error, NodeRow, SpanError, Witness};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -25,6 +26,8 @@ pub struct Cluster {
     client: Client,
     options: ClientOptions,
     direct: Arc<Mutex<BTreeMap<u64, DirectConnection>>>,
+    /// The witness that checks the responses, if a rollback of the cluster must be detected.
+    witness: Option<Witness>,
 }
 
 /// The direct connection to one node.
@@ -47,9 +50,23 @@ impl Cluster {
             client,
             options,
             direct: Arc::default(),
+            witness: None,
         };
         cluster.refresh().await;
         cluster
+    }
+
+    /// Returns the same connections, whose cuts and changes `witness` checks.
+    pub(crate) fn with_witness(&self, witness: Witness) -> Cluster {
+        Cluster {
+            witness: Some(witness),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the witness of these connections, if they have one.
+    pub(crate) fn witness(&self) -> Option<&Witness> {
+        self.witness.as_ref()
     }
 
     /// Returns a connection that is up, if there is one. It prefers the connection that was given to `new`.
@@ -94,7 +111,11 @@ impl Cluster {
         let given = Some(&self.client).filter(|client| client.is_up());
         let others = direct.values().filter_map(DirectConnection::client_if_up);
         let mut turns = first.into_iter().chain(given).chain(others).cycle();
-        turns.nth(attempt).unwrap_or(&self.client).clone()
+        let client = turns.nth(attempt).unwrap_or(&self.client);
+        match &self.witness {
+            Some(witness) => client.with_witness(witness),
+            None => client.clone(),
+        }
     }
 
     /// Runs `request` until it succeeds, first on the `preferred` node and then on the others.
@@ -144,10 +165,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Takes a cut of `scope`, with retries on other coordinators.
+    /// Takes a cut of `scope`, with retries on other coordinators. Fails with `Fenced` if one of its keys is fenced.
     pub(crate) async fn cut(&self, scope: &Scope, pin: bool) -> Result<Cut, SpanError> {
-        let span = &scope.hull();
-        let attempt = |client: Client| async move { client.cut(span.clone(), pin).await };
+        let attempt = |client: Client| async move { fences::attempt(&client, scope, pin, false).await };
+        Ok(self.retry(None, attempt).await?.0)
+    }
+
+    /// Takes a cut of the keys of `scope` that are not fenced, and returns it with the others.
+    pub(crate) async fn cut_around(
+        &self,
+        scope: &Scope,
+        pin: bool,
+    ) -> Result<(Cut, Vec<LeftOut>), SpanError> {
+        let attempt = |client: Client| async move { fences::attempt(&client, scope, pin, true).await };
         self.retry(None, attempt).await
     }
 

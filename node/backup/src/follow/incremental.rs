@@ -1,86 +1,162 @@
 //! Writes an incremental backup, from the positions of its parent to those of a new cut.
 
-use super::ExtendError;
-use super::changes::RangeChanges;
+use super::overflow::{Overflow, bytes_to_copy};
 use crate::PartWriter;
-use crate::cut::{Scope, divide};
-use crate::error::Error;
-use crate::format::{BackupId, Contents, Manifest};
+use crate::backlog::{Backlog, ExtendError, Interval, Pause};
+use crate::cut::PinnedCut;
+use crate::error::Result;
+use crate::format::{BackupId, CLOCK_TOLERANCE_MS, Contents, LeftOut, Manifest};
 use crate::job::Job;
 use crate::share::index_of;
-use flotilla_client::protocol::spans::SpanRefusal;
-use flotilla_client::protocol::spans::{Cut, Position};
-use flotilla_client::{Client, Cursor, SpanError};
-use futures_util::{StreamExt, TryStreamExt, stream};
-use std::time::Duration;
+use flotilla_client::protocol::spans::Cut;
+use flotilla_client::{Cursor, Witness};
 
-/// The number of ranges whose first page of changes is requested ahead. Most ranges have only one page.
-const RANGES_AHEAD: usize = 16;
 /// The beginning of the names of an incremental backup's files.
 const STEM: &str = "1";
 
-/// Takes a cut, and writes the changes between `parent` and that cut as a new backup.
-pub(super) async fn incremental_backup(job: &Job, parent: &Manifest) -> Result<Manifest, ExtendError> {
-    let cursor = Cursor::from_positions(parent.cursor.iter().cloned()).map_err(|error| {
-        ExtendError::Broken(format!("backup {} has an invalid cursor: {error}", parent.id))
-    })?;
-    let take = async { Ok(job.cluster.cut(&job.scope, false).await?) };
-    let cut = job.stop.guard(take).await?;
-    // Backups are ordered by their times, so a coordinator whose clock is behind must not reverse two of them.
-    let id = BackupId::incremental(cut.time_ms.max(parent.time_ms() + 1));
-    let written = job
-        .stop
-        .guard(async { Ok(write_changes(job, &cursor, &cut, &id).await) })
-        .await;
-    let contents = match written.unwrap_or_else(|stopped| Err(stopped.into())) {
-        Ok(contents) => contents,
-        Err(error) => {
-            job.delete_files(&id, |_| true).await;
-            return Err(error);
+/// The changes since the newest backup of a chain.
+pub(super) struct Tail {
+    /// The ID of that backup.
+    parent: BackupId,
+    backlog: Backlog,
+    /// The size of the ranges that this process has copied into the chain, because their changes were lost.
+    copied_bytes: u64,
+}
+
+impl Tail {
+    /// Returns the tail whose `backlog` holds the changes since the cut of `parent`.
+    pub(super) fn new(parent: &Manifest, backlog: Backlog) -> Tail {
+        Tail {
+            parent: parent.id.clone(),
+            backlog,
+            copied_bytes: 0,
         }
-    };
-    let cursor = positions(&cut, &job.scope);
-    let manifest = job.manifest(&parent.cluster, &id, Some(parent.id.clone()), contents, cursor);
-    job.repository.commit(&manifest).await?;
-    Ok(manifest)
+    }
+
+    /// Returns `tail` if it can extend `parent`. Otherwise starts a new one, which reads the feed from there.
+    pub(super) async fn after(job: &Job, parent: &Manifest, tail: Option<Tail>) -> Result<Tail, ExtendError> {
+        if let Some(tail) = tail
+            && tail.parent == parent.id
+            && !tail.backlog.has_failed().await
+        {
+            return Ok(tail);
+        }
+        let cursor = Cursor::from_positions(parent.cursor.clone()).ok();
+        let Some((cursor, witness)) = cursor.zip(Witness::from_bytes(&parent.witness)) else {
+            return Err(ExtendError::Broken(format!(
+                "backup {} has an invalid cursor",
+                parent.id
+            )));
+        };
+        Ok(Tail::new(
+            parent,
+            Backlog::start(&job.with_witness(witness), cursor),
+        ))
+    }
+
+    /// Takes a cut, and writes the changes between `parent` and that cut as a new backup.
+    pub(super) async fn extend(&mut self, parent: &Manifest) -> Result<Manifest, ExtendError> {
+        let (job, pause) = (self.backlog.job(), self.backlog.pause().await);
+        let take = async { Ok(job.cluster.cut_around(&job.scope, false).await?) };
+        let (cut, left_out) = guard(job, take).await?;
+        // The IDs of a chain only grow, so all further ones would lie in the future too.
+        if parent.time_ms() > cut.time_ms.saturating_add(CLOCK_TOLERANCE_MS) {
+            return Err(ExtendError::Broken(format!(
+                "backup {} has a time in the future",
+                parent.id
+            )));
+        }
+        let lost = guard(job, pause.catch_up(&cut)).await?;
+        let manifest = if lost.is_empty() {
+            self.write(parent, pause, &cut, left_out, None).await?
+        } else {
+            let bytes = bytes_to_copy(parent, &cut, &lost, self.copied_bytes)?;
+            let take = async { Ok(PinnedCut::take_around(&job.cluster, &job.scope).await?) };
+            let pinned = guard(job, take).await?;
+            let write = async {
+                guard(job, pause.catch_up(pinned.cut())).await?;
+                let left_out = pinned.left_out().to_vec();
+                self.write(parent, pause, pinned.cut(), left_out, Some(&pinned))
+                    .await
+            };
+            let written = write.await;
+            pinned.release().await;
+            self.copied_bytes += written.as_ref().map_or(0, |_| bytes);
+            written?
+        };
+        self.parent = manifest.id.clone();
+        Ok(manifest)
+    }
+
+    /// Writes the backup of `cut`, with which the backlog has caught up. The cut must be pinned if keys are lost.
+    async fn write(
+        &self,
+        parent: &Manifest,
+        pause: Pause<'_>,
+        cut: &Cut,
+        left_out: Vec<LeftOut>,
+        pinned: Option<&PinnedCut>,
+    ) -> Result<Manifest, ExtendError> {
+        let (job, interval) = (self.backlog.job(), pause.seal(cut).await?);
+        // Backups are ordered by their times, so a coordinator whose clock is behind must not reverse two of them.
+        let id = BackupId::incremental(cut.time_ms.max(parent.time_ms() + 1));
+        let write = async {
+            let files = async {
+                let overflow = match pinned {
+                    Some(pinned) => Some(Overflow::open(job, parent, pinned, &interval.lost).await?),
+                    None => None,
+                };
+                write_files(job, &id, cut, &interval, overflow.as_ref()).await
+            };
+            let contents = guard(job, files).await;
+            if contents.is_err() {
+                job.delete_files(&id, |_| true).await;
+            }
+            let (contents, cursor) = (
+                Contents {
+                    left_out,
+                    ..contents?
+                },
+                interval.end.positions().to_vec(),
+            );
+            let manifest = job.manifest(&parent.cluster, &id, Some(parent.id.clone()), contents, cursor);
+            job.repository.commit(&manifest).await?;
+            Ok(manifest)
+        };
+        let written = write.await;
+        if written.is_err() {
+            self.backlog.put_back(interval).await;
+        }
+        written
+    }
 }
 
-/// Returns the positions of `cut` for the keys of `scope`, in key order and with equal neighbours joined.
-pub(super) fn positions(cut: &Cut, scope: &Scope) -> Vec<Position> {
-    let spans = scope.spans();
-    let positions = spans
-        .iter()
-        .flat_map(|span| divide(cut, span))
-        .map(|(range, span)| Position {
-            span,
-            version: cut.ranges[range].position.version,
-        });
-    // Without a cursor the backup is still sound, and the next one starts a new chain.
-    Cursor::from_positions(positions)
-        .unwrap_or_default()
-        .positions()
-        .to_vec()
+/// Runs `work` until it ends or the job is stopped.
+async fn guard<T>(job: &Job, work: impl Future<Output = Result<T, ExtendError>>) -> Result<T, ExtendError> {
+    job.stop.guard(async { Ok(work.await) }).await?
 }
 
-async fn write_changes(
+/// Writes the parts and the index of backup `id`.
+async fn write_files(
     job: &Job,
-    cursor: &Cursor,
-    cut: &Cut,
     id: &BackupId,
+    cut: &Cut,
+    interval: &Interval,
+    overflow: Option<&Overflow<'_>>,
 ) -> Result<Contents, ExtendError> {
-    let spans = job.scope.spans();
-    let ranges =
-        stream::iter(spans.iter().flat_map(|span| divide(cut, span))).map(|(range, span)| async move {
-            let mut changes = RangeChanges::new(cursor, cut, &cut.ranges[range], span)?;
-            read_page(job, &mut changes).await?;
-            Ok::<_, ExtendError>(changes)
-        });
-    let mut ranges = ranges.buffered(RANGES_AHEAD);
+    let changes = interval.changes.at(cut);
     let mut writer = PartWriter::new(&job.repository, &job.encryption, id, STEM);
-    while let Some(mut changes) = ranges.try_next().await? {
-        while read_page(job, &mut changes).await? {}
-        for record in changes.into_records()? {
-            writer.push(&record).await?;
+    for (span, is_lost) in job
+        .scope
+        .spans()
+        .iter()
+        .flat_map(|span| interval.lost.divide(span))
+    {
+        if is_lost {
+            let overflow = overflow.expect("the cut is pinned if keys are lost");
+            overflow.write(&span, &mut writer).await?;
+        } else {
+            changes.write(&span, &mut writer, &job.rate).await?;
         }
     }
     let index = index_of(cut, writer.finish().await?, job.read_users().await?);
@@ -88,22 +164,4 @@ async fn write_changes(
         .repository
         .write_index(id, STEM, index, &job.encryption)
         .await?)
-}
-
-/// Reads the next page into `changes`. Returns `false` if they were already complete.
-async fn read_page(job: &Job, changes: &mut RangeChanges<'_>) -> Result<bool, ExtendError> {
-    let Some(after) = changes.request() else {
-        return Ok(false);
-    };
-    let request = |client: Client| async move { client.changes(after.to_vec(), Duration::ZERO).await };
-    let page = job.cluster.retry(Some(changes.node()), request).await.map_err(|error| match error {
-        SpanError::Refused(SpanRefusal::NoFeed) => ExtendError::Broken("the feed was removed".to_owned()),
-        SpanError::Refused(SpanRefusal::Compacted) => ExtendError::Broken(
-            "the feed no longer has all changes since the last backup (if this recurs, raise --keep-changes or --max-bytes)"
-                .to_owned(),
-        ),
-        error => Error::from(error).context("cannot read the changes").into(),
-    })?;
-    job.rate.acquire(changes.apply(page)?).await;
-    Ok(true)
 }

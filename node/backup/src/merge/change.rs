@@ -1,8 +1,10 @@
 //! The state that one backup gives a key or a member, in the form in which a chain is merged.
 
-use crate::format::State;
+use crate::format::{Record, State};
 use crate::{Error, ErrorKind, Result};
 use bytes::Bytes;
+use flotilla_client::protocol::collections::Member;
+use flotilla_client::protocol::spans::Cut;
 
 /// A stored key, and the part of one of its members. The part is empty for the key itself, which so sorts first.
 pub(super) type Place = (Bytes, Bytes);
@@ -68,6 +70,49 @@ impl Change {
             ),
         };
         Change { key, part, value }
+    }
+
+    /// Returns the record from which [`Change::of`] makes this change.
+    pub(super) fn into_record(self) -> Record {
+        let state = match self.value {
+            value if !self.part.is_empty() => State::Member(Member {
+                part: self.part,
+                value: value.map(|value| value.bytes),
+            }),
+            None => State::Deleted,
+            Some(Value {
+                bytes,
+                deadline,
+                form: Form::Plain,
+            }) => State::String {
+                value: bytes,
+                deadline,
+            },
+            Some(Value {
+                bytes,
+                deadline,
+                form,
+            }) => State::Collection {
+                head: bytes,
+                deadline,
+                is_new: form == Form::NewHead,
+            },
+        };
+        Record::of_stored_key(&self.key, state)
+    }
+
+    /// Converts the deadline of a change from a feed to the clock of `cut`, and deletes a string that had expired. An
+    /// expired collection stays, because a transaction that has locked it may still extend its life.
+    pub(super) fn convert_deadline(&mut self, cut: &Cut) {
+        if let Some(value) = &mut self.value
+            && let Some(deadline) = value.deadline
+            && let Some(range) = cut.range_of(&self.key)
+        {
+            value.deadline = Some(cut.deadline(range, deadline));
+            if value.form == Form::Plain && deadline <= range.time_ms {
+                self.value = None;
+            }
+        }
     }
 
     /// Returns `true` if the change makes all older changes of its key and of that key's members obsolete.

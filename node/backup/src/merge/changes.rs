@@ -23,6 +23,7 @@ const BLOCK_BYTES: usize = 256 << 10;
 const FAN_IN: usize = 16;
 
 /// Collects changes in the order of their age.
+#[derive(Clone)]
 pub(super) struct Sorter {
     table_bytes_max: usize,
     table: Table,

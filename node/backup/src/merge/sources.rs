@@ -7,9 +7,10 @@ use crate::format::{BackupId, Part};
 use crate::{Error, ErrorKind, PartReader, Result};
 use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
-use flotilla_client::protocol::spans::KeySpan;
+use flotilla_client::protocol::spans::{Cut, KeySpan};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
+use std::sync::Arc;
 
 /// A sequence of changes.
 pub(super) enum Source {
@@ -98,15 +99,27 @@ pub(super) struct MergedSources {
     heads: BinaryHeap<(Reverse<Place>, usize)>,
     /// The last key that was replaced, and the source that replaced it. Its members in older sources are dropped.
     replaced: Option<(Bytes, usize)>,
+    /// The cut to whose clock the deadlines of all sources other than parts are converted.
+    cut: Option<Arc<Cut>>,
 }
 
 impl MergedSources {
     /// Starts to merge `sources`, which are ordered from the oldest to the newest.
     pub(super) async fn new(sources: Vec<Source>) -> Result<MergedSources> {
+        MergedSources::start(sources, None).await
+    }
+
+    /// Starts to merge `sources`, whose runs and tables hold the changes of a feed up to `cut`.
+    pub(super) async fn at_cut(sources: Vec<Source>, cut: Arc<Cut>) -> Result<MergedSources> {
+        MergedSources::start(sources, Some(cut)).await
+    }
+
+    async fn start(sources: Vec<Source>, cut: Option<Arc<Cut>>) -> Result<MergedSources> {
         let mut merged = MergedSources {
             sources: sources.into_iter().map(|source| (source, None)).collect(),
             heads: BinaryHeap::new(),
             replaced: None,
+            cut,
         };
         for index in 0..merged.sources.len() {
             merged.advance(index).await?;
@@ -147,7 +160,10 @@ impl MergedSources {
     async fn advance(&mut self, index: usize) -> Result<Option<Value>> {
         let (source, value) = &mut self.sources[index];
         let previous = value.take();
-        if let Some(change) = source.next().await? {
+        if let Some(mut change) = source.next().await? {
+            if let Some(cut) = self.cut.as_ref().filter(|_| !matches!(source, Source::Part(_))) {
+                change.convert_deadline(cut);
+            }
             *value = change.value;
             self.heads.push((Reverse((change.key, change.part)), index));
         }

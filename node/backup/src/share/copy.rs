@@ -8,13 +8,13 @@ use crate::error::{Error, Result};
 use crate::format::{BackupId, Contents, Index, Part, Record};
 use crate::job::Job;
 use crate::task::Task;
-use flotilla_client::protocol::spans::Cut;
+use flotilla_client::protocol::spans::{self, Cut};
 use futures_util::future::try_join_all;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The number of slices that one process copies at once. Each stream compresses on one core, and holds a few pages
 /// and up to three compressed parts in memory.
-const STREAMS: u64 = 4;
+pub(crate) const STREAMS: u64 = 4;
 
 /// The pages of the slices that no stream has taken yet. They are not read before that.
 type Queue = Arc<Mutex<std::vec::IntoIter<Pages>>>;
@@ -40,9 +40,14 @@ pub(crate) async fn copy_share(job: &Job, cut: &PinnedCut, id: &BackupId, share:
     let parts = join_all(streams.collect()).await?;
     let stem = share.number().to_string();
     let index = index_of(cut.cut(), parts, users);
-    job.repository
+    let mut contents = job
+        .repository
         .write_index(id, &stem, index, &job.encryption)
-        .await
+        .await?;
+    if share.is_first() {
+        contents.left_out = cut.left_out().to_vec();
+    }
+    Ok(contents)
 }
 
 /// Waits for all streams, and cancels the others as soon as one fails.
@@ -62,19 +67,30 @@ pub(crate) fn index_of(cut: &Cut, parts: Vec<Part>, users: Option<String>) -> In
 
 async fn copy_slices(job: Job, queue: Queue, mut writer: PartWriter) -> Result<Vec<Part>> {
     let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let unreadable = |error| Error::from(error).context("cannot read the cut");
     while let Some(mut pages) = take() {
-        while let Some(page) = pages.next().await.map_err(unreadable)? {
-            let (mut keys, mut bytes) = (0, 0);
-            for record in page.into_iter().flat_map(Record::of_cut) {
-                keys += u64::from(record.part().is_none());
-                bytes += record.bytes();
-                writer.push(&record).await?;
-            }
-            job.progress.add(bytes, keys);
-            job.rate.acquire(bytes).await;
+        while let Some(page) = next_page(&mut pages).await? {
+            copy_page(&job, page, &mut writer).await?;
         }
         writer.end_part().await?;
     }
     writer.finish().await
+}
+
+/// Returns the next page of a pinned cut. The loss of the cut or of a node is a disturbance.
+pub(crate) async fn next_page(pages: &mut Pages) -> Result<Option<Vec<spans::Record>>> {
+    let page = pages.next().await;
+    page.map_err(|error| Error::during_backup(error).context("cannot read the cut"))
+}
+
+/// Writes the records of one page, counts them as progress, and waits for the rate limit.
+pub(crate) async fn copy_page(job: &Job, page: Vec<spans::Record>, writer: &mut PartWriter) -> Result<()> {
+    let (mut keys, mut bytes) = (0, 0);
+    for record in page.into_iter().flat_map(Record::of_cut) {
+        keys += u64::from(record.part().is_none());
+        bytes += record.bytes();
+        writer.push(&record).await?;
+    }
+    job.progress.add(bytes, keys);
+    job.rate.acquire(bytes).await;
+    Ok(())
 }

@@ -63,6 +63,9 @@ async fn await_report(job: &Job, backup: &BackupId, share: Share, wait: Duration
         match (read(job, &share.report_path(backup)).await?, holder) {
             (Some(Report::Copied(contents)), _) => return Ok(contents),
             (Some(Report::Failed(why)), _) => return Err(failed(format!("has failed: {why}"))),
+            (Some(Report::Disturbed(why)), _) => {
+                return Err(Error::new(ErrorKind::Unavailable, why).context(format!("share {share}")));
+            }
             (None, Some(holder)) if holder.is_live => has_started = true,
             (None, Some(dead)) => {
                 return Err(failed(format!(

@@ -4,9 +4,10 @@ use super::copy::copy_share;
 use super::{PLAN, Pauses, Plan, Report, Settings, Share, read, write};
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::{Contents, Manifest};
+use crate::format::{CLOCK_TOLERANCE_MS, Contents, Manifest};
 use crate::job::{Job, Kind};
 use crate::lock;
+use crate::target::now_ms;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -48,7 +49,9 @@ async fn copy_and_report(job: &Job, plan: &Plan, share: Share) -> Result<Manifes
 
 /// Copies the share, unless the first process ends before that.
 async fn copy(job: &Job, plan: &Plan, share: Share) -> Result<Contents> {
-    let cut = PinnedCut::join(&job.cluster, plan.cut).await?;
+    let cut = PinnedCut::join(&job.cluster, plan.cut)
+        .await
+        .map_err(Error::during_backup)?;
     tokio::select! {
         contents = copy_share(job, &cut, &plan.backup, share) => contents,
         ended = await_end_of_first(job, plan) => Err(ended.err().unwrap_or_else(abandoned)),
@@ -68,19 +71,23 @@ async fn give_up(job: &Job, plan: &Plan, share: Share, error: Error) -> Result<M
     let report = async {
         let is_running = plan.is_published(job).await? && is_first_running(job, plan).await?;
         if is_running {
-            write(
-                job,
-                &share.report_path(&plan.backup),
-                &Report::Failed(error.to_string()),
-            )
-            .await?;
+            let report = match error.is_disturbance() {
+                true => Report::Disturbed(error.to_string()),
+                false => Report::Failed(error.to_string()),
+            };
+            write(job, &share.report_path(&plan.backup), &report).await?;
         }
         Ok::<bool, Error>(is_running)
     };
     let is_abandoned = timeout(REPORT_TIMEOUT, report).await == Ok(Ok(false));
-    // When the first process fails, it releases the cut. The resulting error here would hide the cause.
-    match is_abandoned && error.kind() != ErrorKind::Interrupted {
-        true => Err(abandoned()),
+    if error.is_disturbance() {
+        (job.warn)(&format!(
+            "share {share} leaves its keys to the first share: {error}"
+        ));
+    }
+    // If the first process has given the cut up, its outcome counts. A resulting error here would hide the cause.
+    match error.is_disturbance() || (is_abandoned && error.kind() != ErrorKind::Interrupted) {
+        true => job.stop.guard(await_manifest(job, plan)).await,
         false => Err(error),
     }
 }
@@ -104,12 +111,23 @@ async fn await_plan(job: &Job, share: Share, wait: Duration) -> Result<Plan> {
     }
 }
 
+/// Waits for the end of the first process, and returns the manifest that it has written.
 async fn await_manifest(job: &Job, plan: &Plan) -> Result<Manifest> {
     await_end_of_first(job, plan).await?;
     match job.repository.manifest(&plan.backup).await {
-        Err(error) if error.kind() == ErrorKind::NotFound => Err(abandoned()),
-        outcome => outcome,
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        outcome => return outcome,
     }
+    // After a disturbance, the backup has the ID of a later cut. Unlike a backup of `follow`, it has no cursor.
+    for id in job.repository.ids().await? {
+        if id.is_full() && id > plan.backup {
+            let manifest = job.repository.manifest(&id).await?;
+            if manifest.cursor.is_empty() && manifest.time_ms() <= now_ms() + CLOCK_TOLERANCE_MS {
+                return Ok(manifest);
+            }
+        }
+    }
+    Err(abandoned())
 }
 
 async fn await_end_of_first(job: &Job, plan: &Plan) -> Result<()> {

@@ -14,15 +14,15 @@ const RANGE_COST_BYTES: u64 = 16 << 10;
 
 /// Consecutive keys in the order of records.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Slice {
+pub(crate) struct Slice {
     /// The keys. Each span lies within one range.
-    pub(super) spans: Vec<KeySpan>,
+    pub(crate) spans: Vec<KeySpan>,
     /// The estimated size of the keys and values.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 /// Divides `spans` into at most `streams` slices of about equal cost, or into more if those would be large.
-pub(super) fn slices(cut: &Cut, spans: &[KeySpan], streams: u64) -> Vec<Slice> {
+pub(crate) fn slices(cut: &Cut, spans: &[KeySpan], streams: u64) -> Vec<Slice> {
     let known: Vec<u64> = cut.ranges.iter().filter_map(|range| range.bytes).collect();
     let average = known.iter().sum::<u64>() / known.len().max(1) as u64;
     let mut is_counted = vec![false; cut.ranges.len()];

@@ -10,7 +10,8 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 /// The command. Its feed covers all keys, so it keeps little history. Otherwise the large values would make
-/// snapshots, merges and audits slow. After a long outage, the command therefore starts a new chain.
+/// snapshots, merges and audits slow. After a long outage, the command therefore copies ranges again, or
+/// starts a new chain.
 const FOLLOW: [&str; 6] = [
     "backup",
     "follow",

@@ -2,7 +2,7 @@
 
 use flotilla_backup::format::{BackupId, State};
 use flotilla_backup::{Identity, PartReader, Repository, S3Options};
-use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
+use flotilla_client::protocol::spans::{KeySpan, SpanRequest, SpanResponse};
 use flotilla_client::{Client, ClientOptions, Tls, blocking};
 use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, flotilla, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
@@ -132,6 +132,25 @@ impl Site {
         });
     }
 
+    /// Returns the size of the changes that the first range keeps.
+    pub(super) fn history_bytes(&self) -> u64 {
+        let described = self.runtime.block_on(async {
+            let client = Client::connect(self.options.clone()).await.expect("a connection");
+            client.span_call(SpanRequest::Describe(KeySpan::ALL)).await
+        });
+        match described {
+            Ok(SpanResponse::Segments { history_bytes, .. }) => history_bytes,
+            other => panic!("the range is not described: {other:?}"),
+        }
+    }
+
+    /// Kills the first node, starts it again, and waits until it serves reads.
+    pub(super) fn restart(&mut self) {
+        self.cluster.nodes[0].kill();
+        self.cluster.nodes[0].spawn();
+        wait_until("the restart", || self.client.get(b"any").is_ok());
+    }
+
     fn repository(&self, name: &str) -> Repository {
         Repository::open(
             self.path(name).to_str().expect("a valid location"),
@@ -229,7 +248,7 @@ impl Process {
 
     /// Sends `signal`, and waits for the exit.
     pub(super) fn end(self, signal: Signal) -> CommandOutcome {
-        kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
+        self.signal(signal);
         self.wait()
     }
 
@@ -247,6 +266,16 @@ impl Process {
     /// Returns the backups that the process has reported so far.
     pub(super) fn backups(&self) -> Vec<BackupId> {
         backups(&content(&self.stdout))
+    }
+
+    /// Returns how often the process has written `text` to stderr.
+    pub(super) fn remarks(&self, text: &str) -> usize {
+        content(&self.stderr).matches(text).count()
+    }
+
+    /// Sends `signal` without waiting for its effect.
+    pub(super) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
     }
 
     pub(super) fn wait_for_remark(&self, text: &str) {

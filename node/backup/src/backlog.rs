@@ -1,0 +1,297 @@
+//! Reads a feed continuously, and keeps its changes until a backup stores them.
+//!
+//! A range keeps only a limited size of changes, and it keeps every whole value of a key that changes often. A
+//! [`Backlog`] therefore fetches the changes in the background, and keeps only the last one of each key.
+//!
+//! A backup needs exactly the changes up to its cut. It [pauses](Backlog::pause) the background task *before* it takes
+//! the cut, so nothing that was fetched is newer than the cut. It then fetches the remaining changes, and *seals* them
+//! into an [`Interval`]. The backlog continues from the cut while the backup is written. If that fails, the backup
+//! puts the interval back.
+//!
+//! A span whose changes the feed no longer has is *lost*. The backup must copy all its keys from the cut instead.
+//! A cut has a *gap* where a restore has fenced keys. The interval leaves those keys as they were, so the backlog
+//! returns to their earlier positions.
+
+mod state;
+#[cfg(test)]
+mod tests;
+
+use crate::cut::{Scope, divide};
+use crate::error::{Error, ErrorKind, Result};
+use crate::job::Job;
+use crate::merge::ChangeSet;
+use crate::span_set::SpanSet;
+use crate::task::Task;
+use flotilla_client::protocol::spans::{Changes, Cut, KeySpan, Position, SpanRefusal};
+use flotilla_client::{Client, Cursor, SpanError};
+use futures_util::{StreamExt, stream};
+use state::State;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, timeout_at};
+
+/// The number of ranges whose changes are requested at once.
+const RANGES_AT_ONCE: usize = 16;
+/// The pause between two rounds of the background task.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// The time for which a round reads one range. A range that is unavailable delays the others by no more than this.
+const RANGE_TIME_MAX: Duration = Duration::from_secs(3);
+/// The number of quiet ranges that one round reads. They take turns, which bounds the load on a large cluster.
+const QUIET_RANGES_PER_ROUND: usize = 64;
+/// The size of the changes from which a range is busy, so that the next round reads it again.
+const BUSY_BYTES: u64 = 64 << 10;
+/// The target version of a read that has no cut.
+const NO_TARGET: u64 = u64::MAX;
+
+/// The reason why the changes up to a cut are not available.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ExtendError {
+    /// They will never be available, for the given reason.
+    Broken(String),
+    /// A later attempt may succeed.
+    Failed(Error),
+}
+
+impl From<Error> for ExtendError {
+    fn from(error: Error) -> ExtendError {
+        ExtendError::Failed(error)
+    }
+}
+
+impl From<SpanError> for ExtendError {
+    fn from(error: SpanError) -> ExtendError {
+        match error {
+            SpanError::Refused(SpanRefusal::NoFeed) => ExtendError::Broken("the feed was removed".to_owned()),
+            SpanError::RolledBack => ExtendError::Broken(error.to_string()),
+            error => ExtendError::Failed(Error::during_backup(error)),
+        }
+    }
+}
+
+/// The changes since a cut, and the background task that fetches them.
+pub(crate) struct Backlog {
+    reader: Arc<Reader>,
+    _task: Task<()>,
+}
+
+/// A backlog whose background task adds no changes.
+pub(crate) struct Pause<'a> {
+    reader: &'a Reader,
+    _gate: MutexGuard<'a, ()>,
+}
+
+/// The difference between the states at two cuts.
+pub(crate) struct Interval {
+    /// The positions of the earlier cut.
+    start: Cursor,
+    /// The positions that the changes have reached.
+    pub(crate) end: Cursor,
+    /// The changes of the keys that are not lost.
+    pub(crate) changes: ChangeSet,
+    /// The keys whose changes are unknown.
+    pub(crate) lost: SpanSet,
+}
+
+/// The part of a backlog that its owner shares with the background task.
+struct Reader {
+    job: Job,
+    /// Held by a [`Pause`], and by the background task while it adds a page.
+    gate: Mutex<()>,
+    state: Mutex<State>,
+}
+
+/// The keys of the scope that lay in one range at a cut.
+#[derive(Clone)]
+struct Lane {
+    span: KeySpan,
+    /// The node that led the range, if that is known.
+    node: Option<u64>,
+    /// The version up to which the changes are wanted.
+    target: u64,
+}
+
+impl Backlog {
+    /// Starts to fetch the changes after `cursor`. The keys of the job that have no position in it are lost.
+    pub(crate) fn start(job: &Job, cursor: Cursor) -> Backlog {
+        let reader = Arc::new(Reader {
+            job: job.clone(),
+            gate: Mutex::new(()),
+            state: Mutex::new(State::new(&job.scope, cursor)),
+        });
+        Backlog {
+            _task: Task::spawn(drain(reader.clone())),
+            reader,
+        }
+    }
+
+    /// Returns the job with which the backlog was started. The cuts must be taken with it, so that its witness detects
+    /// a rollback of the cluster.
+    pub(crate) fn job(&self) -> &Job {
+        &self.reader.job
+    }
+
+    /// Pauses the background task. The cut for [`Pause::catch_up`] must be taken after this has returned.
+    pub(crate) async fn pause(&self) -> Pause<'_> {
+        Pause {
+            _gate: self.reader.gate.lock().await,
+            reader: &self.reader,
+        }
+    }
+
+    /// Takes back the last interval, because no backup has stored it.
+    pub(crate) async fn put_back(&self, interval: Interval) {
+        self.reader.state.lock().await.put_back(interval).await;
+    }
+
+    /// Returns `true` if changes could not be kept, for example in a full temporary directory. All further calls fail.
+    pub(crate) async fn has_failed(&self) -> bool {
+        self.reader.state.lock().await.check().is_err()
+    }
+}
+
+impl Pause<'_> {
+    /// Fetches all changes up to `cut`, and returns those of its keys that are lost. Cancel it only to drop the backlog.
+    pub(crate) async fn catch_up(&self, cut: &Cut) -> Result<SpanSet, ExtendError> {
+        let (reader, failure) = (self.reader, &OnceLock::new());
+        let lanes = lanes(cut, &reader.job.scope);
+        reader.state.lock().await.lanes.clone_from(&lanes);
+        // A failure does not cancel the other lanes, because one of them may have added half of a page.
+        let reads = stream::iter(lanes).for_each_concurrent(RANGES_AT_ONCE, |lane| async move {
+            if failure.get().is_none()
+                && let Err(error) = reader.catch_up(lane).await
+            {
+                let _ = failure.set(error);
+            }
+        });
+        reads.await;
+        match failure.get() {
+            Some(error) => Err(error.clone()),
+            None => Ok(reader.state.lock().await.lost_within(cut)),
+        }
+    }
+
+    /// Returns the changes up to `cut`, with which the backlog has caught up. It then continues from that cut.
+    pub(crate) async fn seal(self, cut: &Cut) -> Result<Interval> {
+        self.reader.state.lock().await.seal(cut).await
+    }
+
+    /// Marks `keys` as lost.
+    pub(crate) async fn lose(&self, keys: &SpanSet) {
+        self.reader.state.lock().await.lose(keys);
+    }
+}
+
+impl Reader {
+    /// Fetches the changes of `lane` up to its target.
+    async fn catch_up(&self, lane: Lane) -> Result<(), ExtendError> {
+        let mut rest = Some(lane.span);
+        while let Some(span) = rest {
+            let request = self.state.lock().await.request(&span, lane.target)?;
+            if request.is_empty() {
+                break;
+            }
+            let page = self.fetch(lane.node, &request).await?;
+            let mut state = self.state.lock().await;
+            rest = state.apply(&span, &request, page, lane.target).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches the changes that `lane` has now, and returns `true` if it is busy. Errors are ignored, because they
+    /// recur when a backup catches up.
+    async fn poll(&self, lane: &Lane) -> bool {
+        let (deadline, mut rest, mut bytes) = (Instant::now() + RANGE_TIME_MAX, Some(lane.span.clone()), 0);
+        while let Some(span) = rest.take() {
+            let request = self
+                .state
+                .lock()
+                .await
+                .request(&span, NO_TARGET)
+                .unwrap_or_default();
+            if request.is_empty() {
+                break;
+            }
+            let Ok(Ok(page)) = timeout_at(deadline, self.fetch(lane.node, &request)).await else {
+                break;
+            };
+            bytes += page.as_ref().map_or(0, page_bytes);
+            let _gate = self.gate.lock().await;
+            let mut state = self.state.lock().await;
+            // A backup may have read the same changes meanwhile.
+            if state.request(&span, NO_TARGET).as_ref() == Ok(&request) {
+                rest = state.apply(&span, &request, page, NO_TARGET).await.ok().flatten();
+            }
+        }
+        bytes >= BUSY_BYTES
+    }
+
+    /// Returns the next changes after the positions of `request`, or `None` if the feed no longer has them.
+    async fn fetch(&self, node: Option<u64>, request: &[Position]) -> Result<Option<Changes>, ExtendError> {
+        let call = |client: Client| async move { client.changes(request.to_vec(), Duration::ZERO).await };
+        match self.job.cluster.retry(node, call).await {
+            Ok(page) => Ok(Some(page)),
+            Err(SpanError::Refused(SpanRefusal::Compacted)) => Ok(None),
+            // The fence is newer than the cut. The next cut leaves its keys out.
+            Err(SpanError::Refused(fenced @ SpanRefusal::Fenced(_))) => {
+                Err(Error::new(ErrorKind::Unavailable, fenced.to_string()).into())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Polls the busy ranges in every round, and the others in turns.
+async fn drain(reader: Arc<Reader>) {
+    let (reader, mut busy, mut turn) = (&*reader, SpanSet::default(), 0);
+    loop {
+        // pace: one request for the changes of a round is cheaper for the nodes than one for each change.
+        tokio::time::sleep(ROUND_PAUSE).await;
+        let due = reader.state.lock().await.due_lanes(&busy, &mut turn);
+        let polls =
+            stream::iter(due).map(|lane| async move { reader.poll(&lane).await.then_some(lane.span) });
+        let polled: Vec<Option<KeySpan>> = polls.buffer_unordered(RANGES_AT_ONCE).collect().await;
+        busy = polled.into_iter().flatten().collect();
+    }
+}
+
+/// Returns the size of the keys and values in `page`.
+fn page_bytes(page: &Changes) -> u64 {
+    let sizes = page
+        .events
+        .iter()
+        .map(|event| event.key.len() + event.effect.bytes());
+    sizes.sum::<usize>() as u64
+}
+
+/// Divides `scope` at the borders of the ranges of `cut`.
+fn lanes(cut: &Cut, scope: &Scope) -> Vec<Lane> {
+    let spans = scope.spans();
+    let parts = spans.iter().flat_map(|span| divide(cut, span));
+    let lanes = parts.map(|(range, span)| Lane {
+        span,
+        node: Some(cut.ranges[range].node),
+        target: cut.ranges[range].position.version,
+    });
+    lanes.collect()
+}
+
+/// Returns the keys of `scope` that `cut` leaves out.
+pub(crate) fn gaps(cut: &Cut, scope: &Scope) -> SpanSet {
+    let covered: SpanSet = cut
+        .ranges
+        .iter()
+        .map(|range| range.position.span.clone())
+        .collect();
+    covered.complement(&scope.spans())
+}
+
+/// Returns the positions of `cut` for the keys of `scope`.
+pub(crate) fn cursor_of(cut: &Cut, scope: &Scope) -> Cursor {
+    let positions = lanes(cut, scope).into_iter().map(|lane| Position {
+        span: lane.span,
+        version: lane.target,
+    });
+    // Without a cursor the backup is still sound, and the next one starts a new chain.
+    Cursor::from_positions(positions).unwrap_or_default()
+}

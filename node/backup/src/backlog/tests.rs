@@ -1,0 +1,243 @@
+//! Tests the state of a backlog with scripted pages.
+
+use super::*;
+use crate::cut::tests::cut_of;
+use crate::format::{BackupId, Record, State as KeyState};
+use crate::testing::Fixture;
+use crate::{PartReader, PartWriter, RateLimit};
+use bytes::Bytes;
+use flotilla_client::protocol::collections::Member;
+use flotilla_client::protocol::spans::{Effect, KeyEvent};
+
+/// The keys that the tests read.
+const KEYS: KeySpan = KeySpan {
+    start: Bytes::new(),
+    end: Some(Bytes::from_static(b"~")),
+};
+
+fn state_at(borders: &[&str], versions: &[u64]) -> State {
+    State::new(&Scope::All, cursor_of(&cut_of(borders, versions), &Scope::All))
+}
+
+fn event(key: &'static str, version: u64, effect: Effect) -> KeyEvent {
+    KeyEvent {
+        key: key.into(),
+        version,
+        time_ms: 0,
+        effect,
+    }
+}
+
+fn put(key: &'static str, version: u64, deadline: Option<u64>) -> KeyEvent {
+    let value = version.to_string().into();
+    event(key, version, Effect::Put { value, deadline })
+}
+
+fn page(end: &'static str, version: u64, events: &[(&'static str, u64)]) -> Option<Changes> {
+    Some(Changes {
+        end: Some(end.into()),
+        version,
+        is_current: false,
+        events: events
+            .iter()
+            .map(|(key, version)| put(key, *version, None))
+            .collect(),
+    })
+}
+
+/// Asserts the starts and versions of the next request, and applies `page` as its response.
+async fn step(state: &mut State, target: u64, expected: &[(&str, u64)], page: Option<Changes>) {
+    let request = state.request(&KEYS, target).unwrap();
+    let found = request
+        .iter()
+        .map(|one| (std::str::from_utf8(&one.span.start).unwrap(), one.version));
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+    state.apply(&KEYS, &request, page, target).await.unwrap();
+}
+
+async fn seal(state: &mut State, cut: &Cut) -> Interval {
+    assert_eq!(
+        state.request(&KEYS, cut.ranges[0].position.version),
+        Ok(Vec::new())
+    );
+    state.seal(cut).await.unwrap()
+}
+
+/// Writes the changes of `interval` to a part, and describes the records of that part.
+async fn shown(interval: &Interval, cut: &Cut) -> Vec<String> {
+    let (fixture, id) = (Fixture::new(), BackupId::incremental(1));
+    let mut writer = PartWriter::new(&fixture.repository, &fixture.encryption, &id, "1");
+    let changes = interval.changes.at(cut);
+    changes
+        .write(&KEYS, &mut writer, &RateLimit::default())
+        .await
+        .unwrap();
+    let part = writer.finish().await.unwrap().remove(0);
+    let (mut reader, mut shown) = (
+        PartReader::open(&fixture.repository, &id, &part, None),
+        Vec::new(),
+    );
+    while let Some(Record { key, state, .. }) = reader.next().await.unwrap() {
+        let key = key.escape_ascii();
+        shown.push(match state {
+            KeyState::String { value, .. } => format!("{key}={}", value.escape_ascii()),
+            KeyState::Deleted => format!("{key} deleted"),
+            KeyState::Collection { is_new, .. } => {
+                format!("{key} {}", if is_new { "new" } else { "changed" })
+            }
+            KeyState::Member(member) => {
+                format!(
+                    "{}{}",
+                    if member.value.is_some() { '+' } else { '-' },
+                    member.part.escape_ascii()
+                )
+            }
+        });
+    }
+    shown
+}
+
+#[tokio::test]
+async fn an_unchanged_range_needs_no_request_but_has_its_pending_changes() {
+    let (mut state, mut cut) = (state_at(&[], &[7]), cut_of::<&str>(&[], &[7]));
+    cut.pending = vec![put("a", 0, Some(cut.time_ms + 1)), put("b", 0, Some(cut.time_ms))];
+    assert_eq!(
+        shown(&seal(&mut state, &cut).await, &cut).await,
+        ["a=0", "b deleted"]
+    );
+}
+
+#[tokio::test]
+async fn the_last_change_up_to_the_cut_counts_even_if_the_range_has_merged_and_splits() {
+    let (state, mut cut) = (&mut state_at(&["g"], &[1, 3]), cut_of::<&str>(&[], &[9]));
+    cut.pending = vec![put("b", 0, None)];
+    step(state, NO_TARGET, &[("", 1), ("g", 3)], page("~", 2, &[("b", 2)])).await;
+    step(
+        state,
+        NO_TARGET,
+        &[("", 2), ("g", 3)],
+        page("~", 5, &[("a", 4), ("z", 5)]),
+    )
+    .await;
+    step(state, 9, &[("", 5)], page("g", 6, &[("a", 6)])).await;
+    step(state, 9, &[("", 6), ("g", 5)], page("g", 10, &[("a", 10)])).await;
+    step(
+        state,
+        9,
+        &[("", 9), ("g", 5)],
+        page("~", 11, &[("z", 9), ("y", 11)]),
+    )
+    .await;
+    assert_eq!(shown(&seal(state, &cut).await, &cut).await, ["a=6", "b=0", "z=9"]);
+    step(
+        state,
+        NO_TARGET,
+        &[("", 9)],
+        page("~", 11, &[("a", 10), ("y", 11)]),
+    )
+    .await;
+    let cut = cut_of::<&str>(&[], &[11]);
+    assert_eq!(shown(&seal(state, &cut).await, &cut).await, ["a=10", "y=11"]);
+}
+
+#[tokio::test]
+async fn an_overflow_loses_only_its_span_and_stays_lost_until_a_backup_has_stored_it() {
+    let (state, cut) = (&mut state_at(&[], &[1]), cut_of::<&str>(&[], &[5]));
+    step(state, NO_TARGET, &[("", 1)], page("~", 3, &[("a", 2), ("z", 3)])).await;
+    let left = KEYS.before(b"g").unwrap();
+    let request = state.request(&left, 5).unwrap();
+    assert_eq!(state.apply(&left, &request, None, 5).await, Ok(None));
+    step(state, 5, &[("g", 3)], page("~", 5, &[("y", 5)])).await;
+    let interval = seal(state, &cut).await;
+    assert_eq!(interval.lost.spans(), std::slice::from_ref(&left));
+    assert_eq!(shown(&interval, &cut).await, ["y=5", "z=3"]);
+
+    step(state, NO_TARGET, &[("", 5)], page("~", 7, &[("b", 6), ("z", 7)])).await;
+    state.put_back(interval).await;
+    let cut = cut_of::<&str>(&[], &[7]);
+    let interval = seal(state, &cut).await;
+    assert_eq!(interval.lost.spans(), [left]);
+    assert_eq!(shown(&interval, &cut).await, ["y=5", "z=7"]);
+    assert!(state.lost_within(&cut).is_empty());
+}
+
+#[tokio::test]
+async fn the_changes_of_a_collection_add_up_across_an_interval_that_was_put_back() {
+    let change = |key, is_new, members: &[(&'static str, bool)]| {
+        let members = members.iter().map(|(part, exists)| Member {
+            part: (*part).into(),
+            value: exists.then(Bytes::new),
+        });
+        let (head, members) = ("head".into(), members.collect());
+        event(
+            key,
+            0,
+            Effect::Collection {
+                head,
+                deadline: None,
+                is_new,
+                members,
+            },
+        )
+    };
+    let (state, mut cut) = (&mut state_at(&[], &[1]), cut_of::<&str>(&[], &[1]));
+    cut.pending = vec![
+        change("a", true, &[("1", true), ("2", true)]),
+        change("b", false, &[("1", true)]),
+    ];
+    let first = seal(state, &cut).await;
+    cut.pending = vec![
+        change("a", false, &[("1", false)]),
+        change("b", false, &[("2", false)]),
+    ];
+    let second = seal(state, &cut).await;
+    state.put_back(second).await;
+    state.put_back(first).await;
+    assert_eq!(
+        shown(&seal(state, &cut).await, &cut).await,
+        ["a new", "+2", "b changed", "+1", "-2"]
+    );
+}
+
+#[tokio::test]
+async fn the_changes_in_a_gap_of_the_cut_wait_for_a_later_interval() {
+    let (state, mut cut) = (&mut state_at(&[], &[1]), cut_of(&["g"], &[3, 3]));
+    step(state, NO_TARGET, &[("", 1)], page("~", 3, &[("a", 2), ("z", 3)])).await;
+    cut.ranges.remove(0);
+    let interval = seal(state, &cut).await;
+    assert_eq!(shown(&interval, &cut).await, ["z=3"]);
+    assert_eq!(
+        [b"a", b"z"].map(|key| interval.end.version_of(key)),
+        [Some(1), Some(3)]
+    );
+    step(state, 3, &[("", 1), ("g", 3)], page("~", 3, &[("a", 2)])).await;
+    let cut = cut_of::<&str>(&[], &[3]);
+    assert_eq!(shown(&seal(state, &cut).await, &cut).await, ["a=2"]);
+}
+
+#[test]
+fn a_cursor_beyond_the_cut_breaks_the_chain_and_keys_without_a_position_are_lost() {
+    let request = state_at(&["g"], &[7, 8]).request(&KEYS, 7);
+    assert!(matches!(request, Err(ExtendError::Broken(_))));
+    let state = State::new(&Scope::All, Cursor::default());
+    assert_eq!(
+        state.lost_within(&cut_of::<&str>(&[], &[7])),
+        SpanSet::from_iter(Scope::All.spans())
+    );
+}
+
+#[test]
+fn a_round_polls_the_busy_ranges_and_the_others_take_turns() {
+    let borders: Vec<String> = (1..1000).map(|number| format!("{number:03}")).collect();
+    let mut state = state_at(&[], &[1]);
+    state.lanes = lanes(&cut_of(&borders, &[1; 1000]), &Scope::All);
+    let (busy, mut turn) = (SpanSet::from_iter([state.lanes[500].span.clone()]), 0);
+    let mut polled = SpanSet::default();
+    for _ in 0..state.lanes.len().div_ceil(QUIET_RANGES_PER_ROUND) {
+        let due = state.due_lanes(&busy, &mut turn);
+        assert!(due.len() <= QUIET_RANGES_PER_ROUND + 1);
+        assert!(due.iter().any(|lane| lane.span == busy.spans()[0]));
+        due.into_iter().for_each(|lane| polled.insert(lane.span));
+    }
+    assert_eq!(polled, SpanSet::from_iter(Scope::All.spans()));
+}

@@ -1,0 +1,62 @@
+//! Adds and removes the feeds that backups read.
+
+use crate::error::{Error, Result};
+use crate::format::{Scope, sha256};
+use crate::job::Job;
+use flotilla_client::Client;
+use flotilla_client::protocol::spans::{Feed, KeySpan, SpanRequest};
+use std::time::Duration;
+
+/// The greatest length of a feed's name in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Returns the name of the feed that serves `purpose` for the repository at the absolute `location`.
+pub(crate) fn name(purpose: &str, location: &str) -> String {
+    let name = format!("{purpose}:{location}");
+    match name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control) {
+        true => name,
+        false => format!("{purpose}:{}", sha256(location.as_bytes())),
+    }
+}
+
+/// Returns the settings of a feed for the keys of `job`.
+pub(crate) fn settings(job: &Job, name: String, keep: Duration, bytes_max: u64) -> Feed {
+    let Scope { database, prefix } = Scope::from(&job.scope);
+    Feed {
+        name,
+        database,
+        prefix,
+        keep_ms: u64::try_from(keep.as_millis()).unwrap_or(u64::MAX),
+        bytes_max,
+    }
+}
+
+/// Adds `feed` to the keys of `job`, or updates its settings.
+pub(crate) async fn add(job: &Job, feed: &Feed) -> Result<()> {
+    let added = send(job, &|span| SpanRequest::AddFeed(span, feed.clone())).await;
+    added.map_err(|error| error.context(format!("cannot add the feed {}", feed.name)))
+}
+
+/// Removes the feed with this name from the keys of `job`. Nothing is written if no range has that feed.
+pub(crate) async fn remove(job: &Job, name: &str) -> Result<()> {
+    let hull = &job.scope.hull();
+    let describe = |client: Client| async move { client.segments(hull).await };
+    let segments = job.cluster.retry(None, describe).await?;
+    let mut feeds = segments.iter().flat_map(|segment| &segment.feeds);
+    match feeds.any(|feed| feed.name == name) {
+        true => send(job, &|span| SpanRequest::RemoveFeed(span, name.to_owned())).await,
+        false => Ok(()),
+    }
+}
+
+/// Sends a request to all ranges of the keys of `job`.
+async fn send(job: &Job, request: &(dyn Fn(KeySpan) -> SpanRequest + Sync)) -> Result<()> {
+    for span in &Scope::from(&job.scope).spans() {
+        let call = |client: Client| async move { client.span_call_all(span, request).await };
+        job.cluster
+            .retry(None, call)
+            .await
+            .map_err(Error::during_backup)?;
+    }
+    Ok(())
+}
