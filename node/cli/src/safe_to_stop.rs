@@ -4,12 +4,14 @@
 use super::connect::{ConnectArguments, with_client};
 use super::node_name::NodeName;
 use super::output::{self, Format, json_list};
-use super::survey;
+use super::{inquire, survey};
 use clap::Args;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_placement::health::Verdict;
+use flotilla_server::admin::inquiry::Question;
+use flotilla_server::admin::stats::Stats;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -17,6 +19,8 @@ use std::time::{Duration, Instant};
 const PAUSE: Duration = Duration::from_millis(500);
 /// The time for which `--wait` keeps retrying while no node responds.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for which the command asks whether the node has a pinned cut. The verdict grows older meanwhile.
+const PIN_QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(super) struct SafeToStopArguments {
@@ -38,7 +42,9 @@ pub(super) fn run(arguments: &SafeToStopArguments, output: Format) -> Result<(),
             let node = arguments.node.resolve(&arguments.connection)?;
             (
                 node,
-                with_client(&arguments.connection, async |client| check(&client, node).await)?,
+                with_client(&arguments.connection, async |client| {
+                    check(&client, node, output).await
+                })?,
             )
         }
         Some(limit) => connect_and_wait(arguments, limit, output)?,
@@ -106,13 +112,27 @@ fn connect_and_wait(
 }
 
 /// Surveys the cluster once and returns the verdict. Fails if the cluster is known to have no such node.
-async fn check(client: &Client, node: u64) -> Result<Verdict, Failure> {
+async fn check(client: &Client, node: u64, output: Format) -> Result<Verdict, Failure> {
     let verdict = survey::verdict(client).await?;
+    if output != Format::Json && verdict.may_stop(node) && pins_cut(client, node).await {
+        output::remark(&format!(
+            "note: node {node} has pinned a cut; if it stops, a running backup must take a new cut, and an export may fail"
+        ));
+    }
     match verdict.facts.nodes.contains_key(&node) || !verdict.facts.is_confirmed {
         true => Ok(verdict),
         false => Err(Failure::new(Code::NotFound, format!("there is no node {node}"))
             .hint("run `flotilla node ls` to list the nodes")),
     }
+}
+
+/// Returns `true` if `node` reports in time that it has pinned a cut.
+async fn pins_cut(client: &Client, node: u64) -> bool {
+    let query = inquire::through::<Stats>(client, &Question::Stats);
+    let Ok(Ok(responses)) = tokio::time::timeout(PIN_QUERY_TIMEOUT, query).await else {
+        return false;
+    };
+    matches!(responses.get(&node), Some(Ok(stats)) if stats.pins_cut)
 }
 
 /// Surveys the cluster until the node may stop or `limit` has passed, and returns the last verdict.
@@ -125,7 +145,7 @@ async fn wait(
     let begun = Instant::now();
     let (mut answered, mut shown) = (begun, Vec::new());
     loop {
-        let checked = check(client, node).await;
+        let checked = check(client, node, output).await;
         let is_over = limit.is_some_and(|limit| begun.elapsed() >= limit);
         match checked {
             Ok(verdict) if is_over || verdict.may_stop(node) => return Ok(verdict),

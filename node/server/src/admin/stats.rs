@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+/// The maximum number of feeds that a node names in its statistics.
+const FEED_NAMES_MAX: usize = 100;
+
 /// The key figures of one node. Rates, percentiles and refusals cover the last minute. It is sent as JSON, so
 /// fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +49,14 @@ pub struct Stats {
     pub barred: u64,
     /// The number of the node's replicas in which a restore has fenced keys.
     pub fenced: u64,
+    /// The names of the feeds in the node's replicas, in alphabetical order and at most 100.
+    pub feeds: Vec<String>,
+    /// The size of the changes that these feeds keep on the node, in bytes.
+    pub feed_bytes: u64,
+    /// The time of the oldest of those changes, in milliseconds since 1970.
+    pub oldest_change_ms: Option<u64>,
+    /// Whether the node keeps a cut readable for a full backup or an export.
+    pub pins_cut: bool,
     /// The number of corruptions that the scrubber has found since the node started.
     pub scrub_errors: u64,
     pub ranges_needing_it: u64,
@@ -110,11 +121,8 @@ impl Overview {
             now.tally.since(&before.tally),
             (now.at - before.at).as_secs_f64().max(1.0),
         );
-        let store = self
-            .store
-            .upgrade()
-            .map(|store| store.stats())
-            .unwrap_or_default();
+        let store = self.store.upgrade();
+        let store = store.map(|store| store.stats()).unwrap_or_default();
         let history = self.history();
         let (behind, failed_checks, disk_bytes) = (
             history.behind.clone(),
@@ -122,6 +130,7 @@ impl Overview {
             history.disk_bytes,
         );
         drop(history);
+        let feeds = self.view.feeds().usage();
         let stats = Stats {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: flotilla_config::build::commit().to_owned(),
@@ -148,6 +157,10 @@ impl Overview {
             behind,
             barred: self.audits.barred().len() as u64,
             fenced: self.view.fenced(),
+            feeds: feeds.names.into_iter().take(FEED_NAMES_MAX).collect(),
+            feed_bytes: feeds.bytes,
+            oldest_change_ms: feeds.oldest_ms,
+            pins_cut: !self.view.pins().is_empty(),
             scrub_errors: store.scrub_errors,
             certificate_ends: tls.node_expiry.get().unsigned_abs().saturating_mul(1000),
             ca_ends: tls.ca_expiry.get().unsigned_abs().saturating_mul(1000),
