@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The flags whose help differs between commands, each with the meaning that all of its uses share.
 const MEANINGS: &[(&str, &str)] = &[
+    ("abort", "Give up interrupted work, and remove its fences."),
     ("all", "Apply no filter and no limit."),
     ("config", "The file with the options of a node."),
     (
