@@ -4,6 +4,7 @@
 //! at one moment, which the nodes keep until it is released.
 
 mod cluster;
+pub(crate) mod fences;
 mod pages;
 mod scope;
 
@@ -11,6 +12,7 @@ pub use cluster::Cluster;
 pub use pages::Pages;
 pub use scope::Scope;
 
+use crate::format::LeftOut;
 use flotilla_client::protocol::spans::{Cut, CutId, KeySpan, SpanRequest, SpanResponse};
 use flotilla_client::{Client, Error, SpanError};
 use std::sync::Arc;
@@ -30,6 +32,7 @@ pub struct PinnedCut {
     cluster: Cluster,
     cut: Arc<Cut>,
     keeper: JoinHandle<()>,
+    left_out: Vec<LeftOut>,
 }
 
 impl PinnedCut {
@@ -40,6 +43,19 @@ impl PinnedCut {
     /// Fails if a restore has fenced some of the keys, or if all attempts fail for 30 seconds.
     pub async fn take(cluster: &Cluster, scope: &Scope) -> Result<PinnedCut, SpanError> {
         Ok(PinnedCut::keep(cluster, cluster.cut(scope, true).await?))
+    }
+
+    /// Takes and pins a cut of the keys of `scope` that are not fenced.
+    pub(crate) async fn take_around(cluster: &Cluster, scope: &Scope) -> Result<PinnedCut, SpanError> {
+        let (cut, left_out) = cluster.cut_around(scope, true).await?;
+        let mut pinned = PinnedCut::keep(cluster, cut);
+        pinned.left_out = left_out;
+        Ok(pinned)
+    }
+
+    /// Returns the fenced keys that [`PinnedCut::take_around`] has left out.
+    pub(crate) fn left_out(&self) -> &[LeftOut] {
+        &self.left_out
     }
 
     /// Fetches a cut that another process has pinned. Only that process should release it.
@@ -57,6 +73,7 @@ impl PinnedCut {
             keeper: tokio::spawn(keep_alive(cluster.clone(), cut.id)),
             cluster: cluster.clone(),
             cut: Arc::new(cut),
+            left_out: Vec::new(),
         }
     }
 

@@ -49,14 +49,32 @@ pub(super) mod base64 {
     }
 }
 
-/// Encodes a cursor as a list of `[start, end, version]`, independently of the native protocol's encoding.
-pub(super) mod cursor {
-    use bytes::Bytes;
-    use flotilla_client::protocol::spans::{KeySpan, Position};
+/// A bound of a span of stored keys.
+#[derive(Serialize, Deserialize)]
+struct Bound(#[serde(with = "base64")] bytes::Bytes);
+
+/// Encodes a span as `[start, end]`, independently of the native protocol's encoding.
+pub(super) mod span {
+    use super::Bound;
+    use flotilla_client::protocol::spans::KeySpan;
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    #[derive(Serialize, Deserialize)]
-    struct Bound(#[serde(with = "super::base64")] Bytes);
+    pub(crate) fn serialize<S: Serializer>(span: &KeySpan, serializer: S) -> Result<S::Ok, S::Error> {
+        (Bound(span.start.clone()), span.end.clone().map(Bound)).serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<KeySpan, D::Error> {
+        let (Bound(start), end) = <(Bound, Option<Bound>)>::deserialize(deserializer)?;
+        let end = end.map(|end| end.0);
+        Ok(KeySpan { start, end })
+    }
+}
+
+/// Encodes a cursor as a list of `[start, end, version]`, independently of the native protocol's encoding.
+pub(super) mod cursor {
+    use super::Bound;
+    use flotilla_client::protocol::spans::{KeySpan, Position};
+    use serde::{Deserialize, Deserializer, Serializer};
 
     pub(crate) fn serialize<S: Serializer>(cursor: &[Position], serializer: S) -> Result<S::Ok, S::Error> {
         let entries = cursor.iter().cloned();

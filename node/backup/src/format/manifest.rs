@@ -32,6 +32,10 @@ pub struct Manifest {
     /// The positions of the cut, from which an incremental backup can continue. The list may be empty.
     #[serde(with = "json::cursor")]
     pub cursor: Vec<Position>,
+    /// The bytes of the [`Witness`](flotilla_client::Witness) that has checked these positions. They are empty if the
+    /// backup has no positions, or if the command or the nodes ran 0.1.2.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty", with = "json::base64")]
+    pub witness: Bytes,
 }
 
 /// The keys that a backup covers. The default is all keys of all databases.
@@ -44,7 +48,7 @@ pub struct Scope {
     pub prefix: Bytes,
 }
 
-/// The files of a backup, or of one process's share of it. It contains no key, so it needs no encryption.
+/// The files of a backup, or of one process's share of it. It contains no value, so it needs no encryption.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
     /// The totals over all parts.
@@ -53,6 +57,19 @@ pub struct Contents {
     pub indexes: Vec<StoredFile>,
     /// The parts, in no particular order.
     pub parts: Vec<StoredFile>,
+    /// The keys that were fenced at the cut. A full backup lacks them, and an incremental one lacks their changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOut>,
+}
+
+/// Keys that a backup has left out, because a restore or an import was loading them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftOut {
+    /// The stored keys.
+    #[serde(with = "json::span")]
+    pub span: KeySpan,
+    /// The name of their fence.
+    pub fence: String,
 }
 
 /// The amount of data in some parts.
