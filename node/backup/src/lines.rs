@@ -6,6 +6,7 @@
 mod data;
 mod decode;
 pub mod export;
+pub mod fence;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod import;

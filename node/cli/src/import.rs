@@ -7,7 +7,9 @@ use super::output::{self, Format, json_list};
 use crate::backup::backup_failure;
 use clap::Args;
 use flotilla_backup::Progress;
+use flotilla_backup::lines::fence::ImportFence;
 use flotilla_backup::lines::import::{Import, Input, Summary};
+use flotilla_client::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::{counted, size};
 use serde_json::json;
@@ -16,8 +18,7 @@ use std::io::{self, ErrorKind, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 const PARTLY_WRITTEN: &str = "some keys may have been written, and it is safe to repeat the command";
-const PARTLY_WRITTEN_PIECES: &str =
-    "some keys may have been written, and a large collection may lack members until you repeat the command";
+const PARTLY_WRITTEN_PIECES: &str = "some keys may have been written, and a large collection may stay fenced until you repeat the command or add --abort to it";
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArguments {
@@ -29,11 +30,20 @@ pub(super) struct ImportArguments {
     /// Check the file and the cluster's limits, and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Give up interrupted imports: delete the collections that they have left incomplete, and remove their fences.
+    ///
+    /// Stop all imports first. The input is not read, and the other imported keys stay.
+    #[arg(long)]
+    abort: bool,
     #[command(flatten)]
     connection: ConnectArguments,
 }
 
 pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
+    if arguments.abort {
+        output::print(&block_on(abort(arguments, format))?);
+        return Ok(());
+    }
     let summary = block_on(async {
         let cluster = connect_cluster(&arguments.connection).await?;
         let (limits, input) = (limits(&cluster).await?, arguments.open()?);
@@ -70,6 +80,36 @@ pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Fai
     }
     output::print(&render(summary, arguments.dry_run, format));
     Ok(())
+}
+
+/// Clears the fences of all imports, and returns the report.
+async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
+    let (cluster, is_dry) = (connect_cluster(&arguments.connection).await?, arguments.dry_run);
+    let fences = ImportFence::find(&cluster, &KeySpan::ALL)
+        .await
+        .map_err(backup_failure)?;
+    if fences.is_empty() {
+        return Err(Failure::new(Code::NotFound, "no import has left a key fenced")
+            .hint("to abort a restore, use `flotilla restore --abort`"));
+    }
+    if !is_dry {
+        for fence in &fences {
+            fence.clear(&cluster).await.map_err(backup_failure)?;
+        }
+    }
+    if format == Format::Json {
+        let item = |fence: &ImportFence| json!({ "fence": fence.name, "deleted": fence.is_incomplete, "dryRun": is_dry });
+        return Ok(json_list("ImportAbort", fences.iter().map(item).collect()));
+    }
+    let line = |ImportFence {
+                    name, is_incomplete, ..
+                }: &ImportFence| match (is_dry, is_incomplete) {
+        (true, true) => format!("would abort the {name}, and delete the incomplete key"),
+        (true, false) => format!("would abort the {name}, and keep the key"),
+        (false, true) => format!("aborted the {name}, and deleted the incomplete key"),
+        (false, false) => format!("aborted the {name}, and kept the key"),
+    };
+    Ok(fences.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
 
 fn partly_written(failure: Failure, hint: &str) -> Failure {

@@ -4,8 +4,9 @@
 //! collects *windows* of consecutive entries. Each window is sorted and divided into batches that lie in one range,
 //! which are written concurrently. If a key may occur twice, a window starts only after the one before it is
 //! written, so that the last entry wins. Each piece of a large collection is a window of its own, and such windows
-//! are written in order too.
+//! are written in order too, behind a fence (`fence.rs`).
 
+use super::fence::{self, ImportFence};
 use super::{Ending, Entry, Place, ReadError, read};
 use crate::cut::Cluster;
 use crate::pieces::{self, LOAD_MEMBERS_MAX};
@@ -18,8 +19,9 @@ use flotilla_client::protocol::spans::{Record, stored_key};
 use flotilla_client::{Client, SpanError, Transaction};
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io::Seek;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -71,7 +73,7 @@ pub struct Summary {
     pub is_limited: bool,
     /// Whether there is a collection to write.
     pub has_collections: bool,
-    /// Whether a collection has several pieces, so that an interruption can leave it incomplete.
+    /// Whether a collection has several pieces, so that an interruption can leave it fenced.
     pub has_pieces: bool,
 }
 
@@ -85,6 +87,8 @@ pub struct Import {
     is_sorted: bool,
     /// The last expired entry of each key that may have occurred before it. It cancels the earlier entries.
     cancelled: HashMap<Name, Place>,
+    /// The stored keys of the collections that have several pieces.
+    large: BTreeSet<Bytes>,
 }
 
 impl Import {
@@ -94,7 +98,7 @@ impl Import {
     ///
     /// Fails if the input cannot be read, if it is malformed, or if an entry exceeds `limits`.
     pub fn check(input: Input, limits: Limits, progress: &Progress) -> Result<Import, Error> {
-        let (mut summary, mut cancelled) = (Summary::default(), HashMap::new());
+        let (mut summary, mut cancelled, mut large) = (Summary::default(), HashMap::new(), BTreeSet::new());
         let (checked_ms, mut is_sorted, mut highest) = (now_ms(), true, None);
         let ending = input.read(|place, entry| {
             let name = (entry.database, entry.key.clone());
@@ -104,6 +108,9 @@ impl Import {
                 highest = Some(name);
             } else if has_expired(&entry, checked_ms) && entry.keys() > 0 {
                 cancelled.insert(name, place);
+            }
+            if entry.keys() == 0 {
+                large.insert(stored_key(entry.database, &entry.key));
             }
             if has_expired(&entry, checked_ms) {
                 summary.expired += entry.keys();
@@ -123,6 +130,7 @@ impl Import {
             checked_ms,
             is_sorted,
             cancelled,
+            large,
         })
     }
 
@@ -158,17 +166,34 @@ impl Import {
     ) -> LocalBoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             progress.set_total(self.summary.bytes);
+            self.clear_fences(cluster).await?;
+            let run = RandomState::new().hash_one(()) as u32;
             let windows_at_once = if self.is_sorted { 2 } else { 1 };
             let (sender, mut receiver) = mpsc::channel(1);
             let reader = tokio::task::spawn_blocking(move || self.send_windows(&sender));
             let windows = stream::poll_fn(move |context| receiver.poll_recv(context));
-            let writes = windows.map(|window| write_window(cluster, window, progress));
+            let writes = windows.map(|window| write_window(cluster, window, run, progress));
             writes
                 .buffer_unordered(windows_at_once)
                 .try_collect::<()>()
                 .await?;
             reader.await.expect("the reader runs to its end")
         })
+    }
+
+    /// Clears the fences that an interrupted import has left on the large collections of this one.
+    async fn clear_fences(&self, cluster: &Cluster) -> Result<(), Error> {
+        let Some((first, last)) = self.large.first().zip(self.large.last()) else {
+            return Ok(());
+        };
+        let fences = ImportFence::find(cluster, &pieces::span_of(first, last)).await?;
+        for fence in fences
+            .iter()
+            .filter(|fence| self.large.contains(&fence.span.start))
+        {
+            fence.clear(cluster).await?;
+        }
+        Ok(())
     }
 
     /// Reads the input again, and sends its entries in windows.
@@ -255,7 +280,7 @@ struct Batch {
     members: usize,
 }
 
-async fn write_window(cluster: &Cluster, window: Window, progress: &Progress) -> Result<(), Error> {
+async fn write_window(cluster: &Cluster, window: Window, run: u32, progress: &Progress) -> Result<(), Error> {
     let routes = Routes::fetch(cluster).await?;
     let (strings, collections) = window
         .entries
@@ -268,7 +293,7 @@ async fn write_window(cluster: &Cluster, window: Window, progress: &Progress) ->
         let (bytes, keys) = (batch.bytes as u64, batch.entries.iter().map(Entry::keys).sum());
         match batch.entries[0].collection {
             None => cluster.retry(batch.route.1, |client| batch.write(client)).await?,
-            Some(_) => batch.write_collections(cluster, window.earlier).await?,
+            Some(_) => batch.write_collections(cluster, window.earlier, run).await?,
         }
         progress.add(bytes, keys);
         Ok(())
@@ -305,8 +330,15 @@ fn divide(entries: Vec<Entry>, routes: &Routes) -> Vec<Batch> {
 
 impl Batch {
     /// Writes a batch of collections, with retries.
-    async fn write_collections(self, cluster: &Cluster, earlier: PieceTotals) -> Result<(), Error> {
+    async fn write_collections(self, cluster: &Cluster, earlier: PieceTotals, run: u32) -> Result<(), Error> {
         let records: Vec<Record> = self.entries.into_iter().map(Record::from).collect();
+        if records[0]
+            .collection
+            .as_ref()
+            .is_some_and(|piece| !piece.is_whole())
+        {
+            return fence::write_piece(cluster, self.route.1, &records[0], earlier, run).await;
+        }
         let span = pieces::span_of(&records[0].key, &records[records.len() - 1].key);
         let request = |span| pieces::request(span, None, &records, earlier);
         Ok(cluster.write_span(self.route.1, span, request).await?)

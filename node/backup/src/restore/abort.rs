@@ -3,6 +3,7 @@
 use super::fence::{self, Fence, Fences, Phase};
 use super::name;
 use crate::cut::Cluster;
+use crate::lines::fence::{is_of_import, unfinished_import};
 use crate::merge::Mapping;
 use crate::{Error, ErrorKind};
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
@@ -39,6 +40,7 @@ impl Abort {
         match (fences.own, fences.foreign) {
             (Some(fence), _) => Ok(Abort { fence }),
             (None, None) => Err(Error::new(ErrorKind::NotFound, missing)),
+            (None, Some(other)) if is_of_import(&other) => Err(unfinished_import(&other)),
             (None, Some(other)) => Err(Error::new(
                 ErrorKind::Conflict,
                 format!("{missing}, but one of {other}"),

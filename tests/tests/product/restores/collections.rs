@@ -228,3 +228,52 @@ fn collections_survive_backups_restores_exports_and_imports() {
     assert_eq!(target.json("import all")["keys"], 26);
     assert_same(&source, &target, "k:");
 }
+
+#[test]
+fn a_killed_import_leaves_no_part_of_a_collection_visible() {
+    let site = Site::start(1, &[]);
+    let redis = &mut site.redis();
+    wait_until("collections are available", || {
+        redis::cmd("HSET").arg(&["other", "a", "b"]).exec(redis).is_ok()
+    });
+    add(redis, "list", "jobs", 0..20_000);
+    site.ok("export --prefix jobs --file jobs.jsonl");
+    let expected = contents(redis, "list", "jobs");
+    let is_partial = || site.fences().iter().any(|fence| fence.1 == FenceState::Partial);
+    // An import cannot be slowed down, so it is repeated until a kill falls between two of its pieces.
+    let kill_import = || {
+        wait_until("an import is killed within the list", || {
+            let mut import = site.spawn("import jobs.jsonl");
+            while !is_partial() && import.0.try_wait().expect("it is a child").is_none() {}
+            drop(import);
+            // The range applies this write after a piece that the import had already sent.
+            site.ok("kv put jobs! x");
+            is_partial()
+        });
+    };
+
+    kill_import();
+    let error = redis::cmd("LLEN")
+        .arg("jobs")
+        .exec(redis)
+        .expect_err("the key is fenced");
+    assert_eq!(error.code(), Some("LOADING"));
+    let status = site.json("status");
+    assert!(
+        status["restores"][0]
+            .as_str()
+            .is_some_and(|name| name.contains(r#"import of key "jobs""#)),
+        "{status}"
+    );
+    site.fails("export", 4, "import of key");
+    site.ok("import jobs.jsonl");
+    assert!(site.fences().is_empty() && contents(redis, "list", "jobs") == expected);
+
+    kill_import();
+    assert_eq!(site.json("import --abort")["deleted"], true);
+    assert_eq!(
+        (site.fences(), run(redis, "EXISTS jobs")),
+        (vec![], Value::Int(0))
+    );
+    site.fails("import --abort", 3, "no import");
+}

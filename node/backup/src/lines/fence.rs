@@ -1,0 +1,132 @@
+//! Fences a large collection while an import writes its pieces.
+//!
+//! Between two pieces, the key has its full length but only some of its members. The fence keeps clients and backups from
+//! that state. It outlasts a killed import, so `flotilla status` reports the key until an import clears it.
+
+use crate::cut::Cluster;
+use crate::{Error, ErrorKind, Result, pieces};
+use flotilla_client::protocol::collections::PieceTotals;
+use flotilla_client::protocol::spans::{FenceState, KeySpan, Record, Segment, SpanRequest, split_stored_key};
+
+/// The start of the name of an import's fence. Later versions must recognize it.
+const NAME_START: &str = "import of key ";
+/// The number of characters of a key that a name shows. It keeps the name within the limit of 256 bytes.
+const KEY_CHARS_MAX: usize = 160;
+
+/// Returns `true` if `fence` is the name of an import's fence.
+pub(crate) fn is_of_import(fence: &str) -> bool {
+    fence.starts_with(NAME_START)
+}
+
+/// Returns the error for a command that finds the fence of an import in its way.
+pub(crate) fn unfinished_import(name: &str) -> Error {
+    Error::new(ErrorKind::Conflict, format!("a key is fenced by the {name}"))
+        .with_hint("nothing was changed; let that import finish, repeat it, or run `flotilla import --abort`")
+}
+
+/// Returns the name of the fence for a stored key. With the random number `run`, no import uses the fence of another.
+fn name(stored: &[u8], run: u32) -> String {
+    let (database, key) = split_stored_key(stored);
+    let shown: String = key.escape_ascii().take(KEY_CHARS_MAX).map(char::from).collect();
+    format!("{NAME_START}\"{shown}\" of database {database}, run {run:08x}")
+}
+
+/// Writes one of several pieces. Raises the fence before the first piece, and removes it after the last one.
+pub(super) async fn write_piece(
+    cluster: &Cluster,
+    leader: Option<u64>,
+    record: &Record,
+    earlier: PieceTotals,
+    run: u32,
+) -> Result<()> {
+    let (span, name) = (pieces::span_of(&record.key, &record.key), name(&record.key, run));
+    if !record.is_continuation() {
+        let fence = |span| SpanRequest::Fence {
+            span,
+            restore: name.clone(),
+            version_min: 0,
+            may_have_keys: true,
+        };
+        cluster.write_span(leader, span.clone(), fence).await?;
+    }
+    let load = |span| pieces::request(span, Some(&name), std::slice::from_ref(record), earlier);
+    cluster.write_span(leader, span.clone(), load).await?;
+    if record
+        .collection
+        .as_ref()
+        .is_some_and(|piece| piece.next.is_none())
+    {
+        cluster
+            .write_span(leader, span, |span| SpanRequest::Unfence(span, name.clone()))
+            .await?;
+    }
+    Ok(())
+}
+
+/// The fence of an import that has not finished its key.
+pub struct ImportFence {
+    pub(super) span: KeySpan,
+    /// The name of the fence, which shows the key.
+    pub name: String,
+    /// Whether the key lacks members. Otherwise it still has its old value, or is completely imported.
+    pub is_incomplete: bool,
+}
+
+impl ImportFence {
+    /// Returns the fences of imports within `span`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a range does not respond.
+    pub async fn find(cluster: &Cluster, span: &KeySpan) -> Result<Vec<ImportFence>> {
+        let segments = cluster
+            .retry(None, async |client| client.segments(span).await)
+            .await?;
+        let of_import = |Segment { span, fence, .. }| {
+            let (name, state) = fence.filter(|(name, _)| is_of_import(name))?;
+            let is_incomplete = !matches!(state, FenceState::Raised | FenceState::Loaded);
+            Some(ImportFence {
+                span,
+                name,
+                is_incomplete,
+            })
+        };
+        Ok(segments.into_iter().filter_map(of_import).collect())
+    }
+
+    /// Deletes the key if it is incomplete, and removes the fence. It can be repeated after an interruption.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the range does not respond.
+    pub async fn clear(&self, cluster: &Cluster) -> Result<()> {
+        let (span, name) = (|| self.span.clone(), || self.name.clone());
+        if self.is_incomplete {
+            // After the abort, the range refuses further pieces of an import that is still running.
+            cluster
+                .write_span(None, span(), |span| SpanRequest::Abort(span, name()))
+                .await?;
+            let delete = |span| pieces::request(span, Some(&self.name), &[], PieceTotals::default());
+            cluster.write_span(None, span(), delete).await?;
+        }
+        Ok(cluster
+            .write_span(None, span(), |span| SpanRequest::Unfence(span, name()))
+            .await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use flotilla_client::protocol::spans::stored_key;
+
+    #[test]
+    fn the_name_shows_the_key_and_fits_the_protocol() {
+        assert_eq!(
+            name(&stored_key(3, b"a\n"), 10),
+            r#"import of key "a\n" of database 3, run 0000000a"#
+        );
+        let longest = name(&stored_key(u16::MAX, &[0xff; 5000]), u32::MAX);
+        assert!(longest.len() <= 256 && is_of_import(&longest));
+    }
+}
