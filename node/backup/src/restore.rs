@@ -5,9 +5,11 @@
 //! before the first write.
 
 mod abort;
+mod doubts;
 mod fence;
 mod load;
 mod name;
+mod room;
 mod target_keys;
 
 pub use abort::{Abort, AbortEffect};
@@ -15,9 +17,10 @@ pub use load::Tally;
 
 use crate::cut::Cluster;
 use crate::format::{BackupId, format_time};
-use crate::merge::{Chain, Choice, Section, Selection};
+use crate::lines::fence::{is_of_import, unfinished_import};
+use crate::merge::{Chain, Choice, Mapping, Section, Selection};
 use crate::share::Share;
-use crate::target::Limits;
+use crate::target::{Limits, Routes, now_ms};
 use crate::{Error, ErrorKind, Progress, RateLimit, Result, pieces};
 use fence::{Fence, Fences, Phase};
 use flotilla_client::SpanError;
@@ -25,6 +28,7 @@ use flotilla_client::protocol::spans::{KeySpan, SpanRefusal, SpanRequest};
 use futures_util::future::LocalBoxFuture;
 use load::Deadlines;
 use name::RestoreName;
+use room::Room;
 
 /// The distance between the backup's highest version and the restored versions. It exceeds the number of writes that
 /// the original cluster can have made after the backup, so no version that a client remembers matches again.
@@ -45,6 +49,10 @@ pub struct Settings {
     pub rate: RateLimit,
     /// The limits of the cluster.
     pub limits: Limits,
+    /// For each node, the bytes that it can write before it refuses writes, or `u64::MAX` if that is unknown.
+    pub free_bytes: Vec<u64>,
+    /// Whether the users are restored too, so that a backup without keys is of use.
+    pub has_users: bool,
 }
 
 /// A restore that has inspected its target, and has changed nothing yet.
@@ -59,6 +67,8 @@ pub struct Restore {
     phase: Option<Phase>,
     /// Whether the restore is new, and its target has no keys.
     is_target_empty: bool,
+    room: Room,
+    warnings: Vec<String>,
 }
 
 /// The result of one process's part in a restore.
@@ -76,7 +86,8 @@ impl Restore {
     /// # Errors
     ///
     /// Fails with `Conflict` if another restore has a fence in the target, or if the target has keys that are not
-    /// to be replaced. Fails if a range does not respond.
+    /// to be replaced. Also fails with `Conflict` if keys would be replaced with a state that is probably not the intended
+    /// one, unless the backup was chosen by its ID. Fails if a range does not respond.
     pub async fn inspect(cluster: &Cluster, selection: Selection, settings: Settings) -> Result<Restore> {
         let mapping = &selection.mapping;
         let name = RestoreName {
@@ -92,6 +103,8 @@ impl Restore {
         let mut restore = Restore {
             cluster: cluster.clone(),
             spans: mapping.target().spans(),
+            room: Room::new(&settings.free_bytes, Routes::fetch(cluster).await?.replicas()),
+            warnings: Vec::new(),
             selection,
             settings,
             name,
@@ -104,7 +117,36 @@ impl Restore {
             (None, Some(other)) => return Err(other_restore(&other)),
             (None, None) => restore.check_keys().await?,
         }
+        restore.check_backup().await?;
         Ok(restore)
+    }
+
+    /// Collects the warnings about the chosen backup, and fails if one of them forbids deleting keys.
+    async fn check_backup(&mut self) -> Result<()> {
+        let (backup, choice) = (&self.name.backup, &self.settings.choice);
+        let mut found = Vec::from_iter(doubts::of_time(backup, choice, now_ms()));
+        if !self.is_resumed() {
+            let manifest = self.selection.repository.manifest(backup).await?;
+            found.extend(doubts::of_fences(
+                &manifest.contents.left_out,
+                &self.selection.mapping,
+            ));
+        }
+        if self.deletes_keys()
+            && !matches!(choice, Choice::Id(_))
+            && let Some(doubt) = found.iter().find(|doubt| doubt.is_grave)
+        {
+            return Err(Error::new(ErrorKind::Conflict, &doubt.text).with_hint(format!(
+                "nothing was changed; see `flotilla backup ls` for the other backups, or choose this one with --id {backup}"
+            )));
+        }
+        self.warnings = found.into_iter().map(|doubt| doubt.text).collect();
+        Ok(())
+    }
+
+    /// Returns the reasons why the backup may not hold the state that the operator expects, a sentence each.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// Returns the users of the backup, in the form of `flotilla user export`.
@@ -217,39 +259,59 @@ impl Restore {
     }
 
     /// Returns `true` if [`Restore::verify`] must precede [`Restore::run`], because the load would delete keys, or
-    /// because the indexes do not show that the backup fits the cluster's limits.
-    pub fn needs_verification(&self, chain: &Chain) -> bool {
-        self.endangers_keys() || self.settings.limits.shortfall(chain.sufficient).is_some()
+    /// because a quick look does not show that the backup has a key, and that it fits the cluster's limits and disks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a part cannot be read.
+    pub fn needs_verification<'a>(&'a self, chain: &'a Chain) -> LocalBoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            if self.endangers_keys() || self.settings.limits.shortfall(chain.sufficient).is_some() {
+                return Ok(true);
+            }
+            Ok(self.may_not_fit(chain)
+                || !self.is_resumed() && !load::has_live_key(chain, self.deadlines()).await?)
+        })
+    }
+
+    /// Returns `true` if the keys must be measured, because the indexes do not show that they fit on the disks. A
+    /// resumed restore has passed that check, and already uses some of the space.
+    fn may_not_fit(&self, chain: &Chain) -> bool {
+        !self.is_resumed() && self.room.shortfall(chain.disk_bytes_max) > 0
     }
 
     /// Reads all keys of all shares, and returns what a load would count. Changes nothing.
     ///
     /// # Errors
     ///
-    /// Fails if a part cannot be read, and with `Conflict` if a key exceeds a limit of the cluster. Fails with
-    /// `NotFound` if the restore would only delete keys, which suggests a mistyped prefix or the wrong time.
+    /// Fails if a part cannot be read, and with `Conflict` if a key exceeds a limit of the cluster, or if the keys do
+    /// not fit on its disks. Fails with `NotFound` if the restore would load no key, which suggests a mistyped prefix or the wrong time.
     pub fn verify<'a>(
         &'a self,
         chain: &'a Chain,
         progress: &'a Progress,
     ) -> LocalBoxFuture<'a, Result<Tally>> {
         Box::pin(async move {
-            let (tally, needed) = load::survey(chain, self.deadlines(), progress).await?;
-            if self.deletes_keys() && tally.keys == 0 && tally.expired == 0 {
-                let message = format!("backup {} has none of the selected keys", self.name.backup);
-                return Err(Error::new(ErrorKind::NotFound, message)
-                .with_hint("nothing was changed, because the restore would only delete keys; check --prefix, --database and --at"));
+            let measures = self.may_not_fit(chain);
+            let (tally, needed, disk_bytes) =
+                load::survey(chain, self.deadlines(), measures, progress).await?;
+            if tally.keys == 0 && !self.is_resumed() && (self.deletes_keys() || !self.settings.has_users) {
+                return Err(no_keys(&self.selection, tally.expired));
             }
-            self.settings
-                .limits
-                .shortfall(needed)
-                .map_or(Ok(tally), |shortfall| {
-                    Err(Error::new(
-                        ErrorKind::Conflict,
-                        format!("the backup needs the option {shortfall}"),
-                    )
-                    .with_hint("raise the option on all nodes, or restore other keys with --prefix"))
-                })
+            if let Some(shortfall) = self.settings.limits.shortfall(needed) {
+                return Err(Error::new(
+                    ErrorKind::Conflict,
+                    format!("the backup needs the option {shortfall}"),
+                )
+                .with_hint("raise the option on all nodes, or restore other keys with --prefix"));
+            }
+            if measures {
+                let replaced = self.deletes_keys().then(|| self.selection.mapping.target());
+                self.room
+                    .check(&self.cluster, disk_bytes, replaced.as_ref())
+                    .await?;
+            }
+            Ok(tally)
         })
     }
 
@@ -418,9 +480,32 @@ impl Restore {
 }
 
 fn other_restore(name: &str) -> Error {
+    if is_of_import(name) {
+        return unfinished_import(name);
+    }
     Error::new(ErrorKind::Conflict, format!("the keys are fenced by another restore: {name}")).with_hint(
         "nothing was changed; repeat the command of that restore to resume it, or add --abort to that command",
     )
+}
+
+/// Returns the error for a restore that would load no key, of which `expired` were selected.
+fn no_keys(selection: &Selection, expired: u64) -> Error {
+    let (detail, advice) = match &selection.mapping {
+        _ if expired > 0 => (
+            " that have not expired",
+            "use --shift-deadlines to restore the expired keys",
+        ),
+        Mapping::Prefix { from, .. } if from.iter().any(|byte| b"*?[".contains(byte)) => (
+            "",
+            "--prefix takes no pattern, so write `cart:` for the keys that match `cart:*`",
+        ),
+        _ => ("", "check --prefix, --database and --at"),
+    };
+    let message = format!(
+        "backup {} has none of the selected keys{detail}",
+        selection.backup
+    );
+    Error::new(ErrorKind::NotFound, message).with_hint(format!("nothing was changed; {advice}"))
 }
 
 fn not_empty(detail: &str) -> Error {

@@ -58,6 +58,16 @@ impl Routes {
         Ok(Routes(ranges.await?))
     }
 
+    /// Returns the median number of voters, so that a range which is moving a replica does not matter.
+    pub(crate) fn replicas(&self) -> usize {
+        let mut counts: Vec<usize> = self.0.iter().map(|range| range.voters.len()).collect();
+        counts.sort_unstable();
+        counts
+            .get(counts.len().saturating_sub(1) / 2)
+            .copied()
+            .unwrap_or(1)
+    }
+
     /// Returns the position of the range that holds a stored key, and the node that leads it if that is known.
     pub(crate) fn locate(&self, key: &[u8]) -> (usize, Option<u64>) {
         let after = self.0.partition_point(|range| range.start[..] <= *key);

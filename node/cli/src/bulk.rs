@@ -13,6 +13,7 @@ use flotilla_client::protocol::DATABASE_PREFIX;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{Setting, values};
 use flotilla_server::admin::inquiry::Question;
+use flotilla_server::admin::stats::Stats;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The choice of a backup.
@@ -75,7 +76,7 @@ impl KeyArguments {
 
 /// Parses a rate in bytes a second, such as `50MB` or `50MB/s`.
 pub(super) fn rate(text: &str) -> Result<u64, String> {
-    match values::size(text.trim().trim_end_matches("/s"))? {
+    match values::rate(text)? {
         0 => Err("the rate must not be zero: leave the flag out for no limit".to_owned()),
         rate => Ok(rate),
     }
@@ -123,6 +124,13 @@ pub(super) async fn interruptible<T>(
         outcome = work => outcome,
         () = interruption() => Err(Failure::new(Code::Interrupted, format!("{what} was interrupted")).hint(hint)),
     }
+}
+
+/// Returns for each node the bytes that it can write before it refuses writes, or `u64::MAX` if it does not report them.
+pub(super) async fn free_bytes(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
+    let responses = inquire::through::<Stats>(&cluster.client(), &Question::Stats).await?;
+    let rooms = responses.into_values().map(|stats| stats.ok()?.room_bytes);
+    Ok(rooms.map(|room| room.unwrap_or(u64::MAX)).collect())
 }
 
 /// Returns the smallest limits among the nodes that respond.

@@ -2,7 +2,9 @@
 
 use super::access_client::warn_of_unconfirmed;
 use super::backup::{IdentityArguments, RepositoryArguments, with_progress};
-use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible, limits, rate};
+use super::bulk::{
+    ChoiceArguments, KeyArguments, block_on, connect_cluster, free_bytes, interruptible, limits, rate,
+};
 use super::connect::ConnectArguments;
 use super::output::{self, Format, KeyFormat, json_list};
 use super::user::UserImport;
@@ -97,6 +99,7 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
     let selection = Selection::choose(repository, identity, &choice, mapping)
         .await
         .map_err(backup_failure)?;
+    super::backup::warn_of_future(&selection.repository).await;
     let (target, cluster) = (
         selection.mapping.target(),
         connect_cluster(&arguments.connection).await?,
@@ -108,6 +111,8 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         share: arguments.share.unwrap_or(Share::WHOLE),
         rate: RateLimit::new(arguments.rate),
         limits: limits(&cluster).await?,
+        free_bytes: free_bytes(&cluster).await?,
+        has_users: arguments.users,
     };
     let imports_users = arguments.users && settings.share.is_first();
     let restore = Restore::inspect(&cluster, selection, settings)
@@ -124,13 +129,8 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         ),
         false => None,
     };
-    if format != Format::Json && !arguments.dry_run {
-        let verb = if restore.is_resumed() {
-            "resuming the restore of"
-        } else {
-            "restoring"
-        };
-        output::remark(&format!("{verb} {}", restore.name()));
+    if format != Format::Json {
+        announce(&restore, arguments.dry_run);
     }
     if restore.endangers_keys() && !arguments.yes && !arguments.dry_run {
         confirm(&target)?;
@@ -151,6 +151,21 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
     ))
 }
 
+/// Prints the restore's name and its warnings, so that the user sees them before the confirmation.
+fn announce(restore: &Restore, is_dry: bool) {
+    if !is_dry {
+        let verb = if restore.is_resumed() {
+            "resuming the restore of"
+        } else {
+            "restoring"
+        };
+        output::remark(&format!("{verb} {}", restore.name()));
+    }
+    for warning in restore.warnings() {
+        output::remark(&format!("warning: {warning}"));
+    }
+}
+
 /// Verifies the backup if that is needed, and then runs `before_load` and loads the keys unless this is a dry run.
 async fn verify_and_load(
     restore: &Restore,
@@ -161,7 +176,7 @@ async fn verify_and_load(
     let chain = with_progress("reading changes", &progress, restore.open(&progress))
         .await
         .map_err(backup_failure)?;
-    if is_dry || restore.needs_verification(&chain) {
+    if is_dry || restore.needs_verification(&chain).await.map_err(backup_failure)? {
         progress.reset();
         let tally = with_progress("verifying", &progress, restore.verify(&chain, &progress))
             .await
@@ -199,6 +214,7 @@ fn render(
             "replaced": restore.deletes_keys(),
             "resumed": restore.is_resumed(),
             "users": users.map(|users| users.json(is_dry)),
+            "warnings": restore.warnings(),
             "complete": outcome.is_complete,
             "dryRun": is_dry,
         });

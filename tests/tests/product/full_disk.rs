@@ -8,6 +8,7 @@
 //! Each disk is a tmpfs in the test's own mount namespace, which needs no privileges on most systems.
 //! `store-redb/src/tests/space.rs` checks the same rules on a simulated disk.
 
+use crate::restores::tools::{Backup, Site, record};
 use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
 use std::collections::BTreeSet;
@@ -264,6 +265,49 @@ fn require_running(nodes: &mut [Node]) {
         let ended = node.ended();
         assert_eq!(ended, None, "node {} asks before it fills its disk", node.id);
     }
+}
+
+#[test]
+fn a_restore_that_cannot_fit_deletes_nothing() {
+    if !may_mount("a_restore_that_cannot_fit_deletes_nothing") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let disk = Disk::mount(dir.path().join("data-1"), "128m");
+    let site = Site::connect(Cluster::start_in(dir, 1, 4, &SMALL));
+    // The store does not compress values of this size.
+    let value = "x".repeat(256 << 10);
+    let records = (0..40).map(|number| record(0, &format!("k:{number:03}"), Some(&value), None));
+    site.write_backup("r", &Backup::full(1, records), 1 << 20);
+    site.ok("restore r");
+    site.ok("kv put other:1 current");
+
+    // The disk keeps room for half of the backup's 10 MiB. Merges change its use meanwhile, so the filler is adjusted.
+    let metric = |name: &str| site.cluster.nodes[0].metric(&format!("flotilla_storage_{name}_bytes")) as u64;
+    let succeeds = |line: &str| {
+        site.command(line)
+            .output()
+            .expect("the binary runs")
+            .status
+            .success()
+    };
+    let filler = File::create(disk.0.join("filler")).expect("a new file");
+    wait_until("the backup fits only instead of its own keys", || {
+        let space = rustix::fs::statvfs(&disk.0).expect("the disk is mounted");
+        let usable = space.f_bavail * space.f_frsize + filler.metadata().expect("it is open").len();
+        let bytes = usable.saturating_sub(metric("needed") + (11 << 19)).max(1);
+        filler.set_len(bytes).expect("the length is set");
+        rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), 0, bytes).is_ok()
+            && !succeeds("restore r --prefix k: --as copy: --dry-run")
+            && succeeds("restore r --replace --dry-run")
+    });
+    for flags in ["other: --replace --yes", "other: --replace --dry-run", "copy:"] {
+        site.fails(&format!("restore r --prefix k: --as {flags}"), 4, "does not fit");
+    }
+    assert_eq!(
+        (site.fences(), site.ok("kv get other:1")),
+        (vec![], "current".to_owned())
+    );
 }
 
 #[test]

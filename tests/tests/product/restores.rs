@@ -2,6 +2,8 @@
 //! and what it refuses.
 
 mod collections;
+mod neighbours;
+mod surprises;
 pub(crate) mod tools;
 
 use flotilla_backup::format::{Record, format_time};

@@ -1,6 +1,7 @@
 //! Sends the keys of a backup to the fenced spans of a cluster, or only counts them.
 
 use crate::cut::Cluster;
+use crate::disk_size::disk_bytes;
 use crate::merge::{Chain, Records, Section};
 use crate::pieces::{self, LOAD_MEMBERS_MAX};
 use crate::target::{Limits, Routes, now_ms};
@@ -179,19 +180,35 @@ impl Batches {
     }
 }
 
-/// Reads all sections. Returns what a load would count, and the limits that it would need.
+/// Returns `true` if a load would write a key. Reads only up to the first one.
+pub(super) async fn has_live_key(chain: &Chain, deadlines: Deadlines) -> Result<bool> {
+    for section in chain.sections() {
+        let mut batches = Batches::open(chain, section, deadlines).await?;
+        if batches.next_live(&mut Tally::default()).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Reads all sections. Returns what a load would count, and the limits that it would need. With `measures`, it also
+/// returns the disk space that the keys would take, and otherwise 0.
 pub(super) async fn survey(
     chain: &Chain,
     deadlines: Deadlines,
+    measures: bool,
     progress: &Progress,
-) -> Result<(Tally, Limits)> {
+) -> Result<(Tally, Limits, u64)> {
     progress.set_total(chain.estimate_bytes(chain.sections()));
     let survey_section = async |section| {
         let mut batches = Batches::open(chain, section, deadlines).await?;
-        let (mut tally, mut needed) = (Tally::default(), Limits::default());
+        let (mut tally, mut needed, mut space) = (Tally::default(), Limits::default(), 0);
         while let Some(batch) = batches.next().await? {
             progress.add(batch.tally.bytes, batch.tally.keys);
             tally = tally.plus(batch.tally);
+            if measures {
+                space += disk_bytes(&batch.records);
+            }
             for record in &batch.records {
                 let (database, key) = split_stored_key(&record.key);
                 let string: &[u8] = if record.collection.is_none() {
@@ -202,12 +219,14 @@ pub(super) async fn survey(
                 needed = needed.max(Limits::needed_by(database, key, string));
             }
         }
-        Result::Ok((tally, needed))
+        Result::Ok((tally, needed, space))
     };
     let surveys = stream::iter(chain.sections())
         .map(survey_section)
         .buffer_unordered(SECTIONS_AT_ONCE);
-    let add = |all: (Tally, Limits), one: (Tally, Limits)| ready(Ok((all.0.plus(one.0), all.1.max(one.1))));
+    let add = |all: (Tally, Limits, u64), one: (Tally, Limits, u64)| {
+        ready(Ok((all.0.plus(one.0), all.1.max(one.1), all.2 + one.2)))
+    };
     surveys.try_fold(Default::default(), add).await
 }
 

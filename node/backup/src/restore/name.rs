@@ -57,6 +57,11 @@ impl fmt::Display for RestoreName {
     }
 }
 
+/// Returns `true` if `fence` is the name of a restore that has found its target empty.
+pub(super) fn began_empty(fence: &str) -> bool {
+    fence.starts_with("backup ") && !fence.contains(REPLACING)
+}
+
 /// Describes the keys that `mapping` covers in the target.
 pub(super) fn target_of(mapping: &Mapping) -> String {
     match mapping {

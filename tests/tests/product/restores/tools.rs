@@ -47,7 +47,7 @@ impl Site {
     }
 
     /// Waits until all nodes accept requests for spans.
-    fn connect(cluster: Cluster) -> Site {
+    pub(crate) fn connect(cluster: Cluster) -> Site {
         let runtime = Runtime::new().expect("a runtime");
         let path = |name: &str| cluster.dir.path().join(name);
         let tls = Tls::from_files(&path("ca.crt"), &path("client.crt"), &path("client.key"));
@@ -173,6 +173,7 @@ impl Site {
                 scope: Scope::default(),
                 recipients: Vec::new(),
                 contents: repository.write_index(id, "p", index, &plain).await?,
+                witness: Default::default(),
                 cursor: Vec::new(),
             };
             repository.commit(&manifest).await.map(|()| manifest)

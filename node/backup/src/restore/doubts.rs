@@ -1,0 +1,130 @@
+//! Finds the reasons why a backup may not hold the state that the operator expects.
+
+use super::name;
+use crate::format::{BackupId, LeftOut, format_time};
+use crate::merge::{Choice, Mapping};
+use flotilla_client::protocol::spans::KeySpan;
+
+const MINUTE_MS: u64 = 60_000;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
+const DAY_MS: u64 = 24 * HOUR_MS;
+/// The distance from the requested time above which a restore warns. A continuous backup stays well below it.
+const NEAR_MS: u64 = 10 * MINUTE_MS;
+/// The distance above which even a daily backup must have failed.
+const FAR_MS: u64 = 2 * DAY_MS;
+
+/// One reason why a backup may not hold the expected state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Doubt {
+    pub(super) text: String,
+    /// Whether the restore may delete keys only if the operator has chosen the backup by its ID.
+    pub(super) is_grave: bool,
+}
+
+/// Returns the doubt about the time of `backup`, if it is long before the time that `choice` asks for.
+pub(super) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option<Doubt> {
+    let (requested_ms, tolerated_ms, requested) = match choice {
+        Choice::At(time_ms) => (*time_ms, NEAR_MS, "the time of --at"),
+        Choice::Newest => (now_ms, FAR_MS, "the current time"),
+        Choice::Id(_) => return None,
+    };
+    let gap_ms = requested_ms.saturating_sub(backup.time_ms());
+    let (unit_ms, unit) = match gap_ms {
+        FAR_MS.. => (DAY_MS, "days"),
+        _ if gap_ms >= 2 * HOUR_MS => (HOUR_MS, "hours"),
+        _ => (MINUTE_MS, "minutes"),
+    };
+    let (count, time) = (
+        gap_ms.saturating_add(unit_ms / 2) / unit_ms,
+        format_time(backup.time_ms()),
+    );
+    (gap_ms > tolerated_ms).then(|| Doubt {
+        text: format!("the backup has the state of {time}, which is {count} {unit} before {requested}"),
+        is_grave: gap_ms > FAR_MS && *choice != Choice::Newest,
+    })
+}
+
+/// Returns a doubt for each fence that has kept some of the keys of `mapping` out of the backup.
+pub(super) fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
+    let selected = match mapping {
+        Mapping::All => vec![KeySpan::ALL],
+        Mapping::Prefix { database, from, .. } => KeySpan::of_prefix(*database, from),
+    };
+    let is_selected = |part: &&LeftOut| selected.iter().any(|span| span.overlap(&part.span).is_some());
+    let doubt = |LeftOut { fence, .. }: &LeftOut| Doubt {
+        text: format!("the backup has left out keys that were being loaded at its time ({fence})"),
+        is_grave: !name::began_empty(fence),
+    };
+    let mut doubts: Vec<Doubt> = left_out.iter().filter(is_selected).map(doubt).collect();
+    doubts.dedup();
+    doubts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_doubt_grows_with_the_distance_from_the_requested_time() {
+        let backup = BackupId::full(0);
+        let doubt = |choice, now_ms| {
+            let Doubt { text, is_grave } = of_time(&backup, &choice, now_ms)?;
+            Some(format!("{}, {is_grave}", text.split_once("which is ")?.1))
+        };
+        for (choice, now_ms, expected) in [
+            (Choice::At(NEAR_MS), 9 * DAY_MS, None),
+            (
+                Choice::At(NEAR_MS + 1),
+                0,
+                Some("10 minutes before the time of --at, false"),
+            ),
+            (
+                Choice::At(DAY_MS),
+                0,
+                Some("24 hours before the time of --at, false"),
+            ),
+            (
+                Choice::At(3 * DAY_MS - 1),
+                0,
+                Some("3 days before the time of --at, true"),
+            ),
+            (Choice::Newest, FAR_MS, None),
+            (
+                Choice::Newest,
+                9 * DAY_MS,
+                Some("9 days before the current time, false"),
+            ),
+            (Choice::Id(backup.clone()), 9 * DAY_MS, None),
+        ] {
+            assert_eq!(doubt(choice, now_ms).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn only_selected_keys_that_may_have_existed_are_a_grave_doubt() {
+        let left_out = [
+            ("a", r#"backup ID into prefix "a" of database 0"#),
+            (
+                "b",
+                r#"backup ID into prefix "b" of database 0, replacing, shifting deadlines"#,
+            ),
+            ("c", r#"import of key "c" of database 0"#),
+        ];
+        let left_out = left_out.map(|(prefix, fence)| LeftOut {
+            span: KeySpan::of_prefix(0, prefix.as_bytes()).remove(0),
+            fence: fence.to_owned(),
+        });
+        for (from, expected) in [("", &[false, true, true][..]), ("b1", &[true]), ("d", &[])] {
+            let mapping = Mapping::Prefix {
+                database: 0,
+                from: from.into(),
+                to: "a".into(),
+            };
+            let doubts = of_fences(&left_out, &mapping);
+            assert_eq!(
+                doubts.iter().map(|doubt| doubt.is_grave).collect::<Vec<_>>(),
+                expected
+            );
+        }
+    }
+}

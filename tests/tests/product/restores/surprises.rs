@@ -1,0 +1,74 @@
+//! Tests that a restore which is probably not what the operator meant is refused, or comes with a warning.
+
+use super::tools::{Backup, Site, now_ms, record};
+use super::{HOUR_MS, carts};
+use flotilla_backup::format::format_time;
+
+#[test]
+fn a_restore_of_no_keys_fails() {
+    let (site, taken) = (Site::start(1, &[]), now_ms() - 2 * HOUR_MS);
+    let expired = record(0, "session:1", Some("s"), Some(taken + HOUR_MS));
+    let full = site.write_backup(
+        "r",
+        &Backup::full(taken, [carts("first"), vec![expired]].concat()),
+        9000,
+    );
+    site.write_backup(
+        "r",
+        &Backup::after(&full, taken + 1, [record(0, "cart:007", None, None)]),
+        9000,
+    );
+    site.write_backup("empty", &Backup::full(taken, []), 9000);
+    for (arguments, text) in [
+        ("r --prefix cart:*", "takes no pattern"),
+        ("r --prefix cart:007", "none of the selected keys"),
+        ("r --database 3 --share 2/2", "none of the selected keys"),
+        ("r --prefix session:", "--shift-deadlines"),
+        ("r --prefix crat: --dry-run", "none of the selected keys"),
+        ("empty", "none of the selected keys"),
+    ] {
+        site.fails(&format!("restore {arguments}"), 3, text);
+    }
+    site.ok("kv put session:2 live");
+    site.fails(
+        "restore r --prefix session: --replace --yes",
+        3,
+        "--shift-deadlines",
+    );
+    assert_eq!(
+        (site.fences(), site.ok("kv get session:2")),
+        (vec![], "live".to_owned())
+    );
+}
+
+#[test]
+fn a_state_long_before_the_requested_time_replaces_keys_only_by_its_id() {
+    let (site, taken) = (Site::start(1, &[]), now_ms() - 100 * HOUR_MS);
+    let backup = site.write_backup(
+        "r",
+        &Backup::full(taken, [record(0, "a", Some("old"), None)]),
+        9000,
+    );
+    let after = |hours: u64| format!("restore r --at {}", format_time(taken + hours * HOUR_MS));
+    site.ok("kv put a new");
+    for flag in ["--yes", "--dry-run"] {
+        site.fails(
+            &format!("{} --replace {flag}", after(72)),
+            4,
+            "3 days before the time of --at",
+        );
+    }
+    site.fails(
+        &format!("{} --replace", after(5)),
+        4,
+        "5 hours before the time of --at",
+    );
+    let copied = site.json(&format!("{} --prefix a --as b", after(72)));
+    assert!(
+        copied["warnings"].to_string().contains("3 days before"),
+        "{copied}"
+    );
+    assert_eq!([site.ok("kv get a"), site.ok("kv get b")], ["new", "old"]);
+    site.ok(&format!("restore r --id {} --replace --yes", backup.id));
+    assert_eq!(site.ok("kv get a"), "old");
+}
