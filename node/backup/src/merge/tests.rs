@@ -60,6 +60,7 @@ async fn write(
         parent,
         scope: format::Scope::default(),
         recipients: Vec::new(),
+        witness: Default::default(),
         cursor: Vec::new(),
     };
     repository.commit(&manifest).await.unwrap();
