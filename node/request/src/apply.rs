@@ -26,7 +26,7 @@ use flotilla_kv::spans::protocol::{Write, is_for_span};
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::txn::protocol::{Message, is_message};
-use flotilla_kv::{self as kv, RangeStats, Span};
+use flotilla_kv::{self as kv, FeedUsage, RangeStats, Span};
 use flotilla_meta::{self as meta, descriptor::RangeDescriptor};
 use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
@@ -132,6 +132,8 @@ struct LocalGroup {
     change_bytes: u64,
     /// Whether a restore has fenced some of the range's keys.
     is_fenced: bool,
+    /// The range's feeds and their changes, if it has any.
+    feeds: Option<FeedUsage>,
     /// The term of the last applied entry.
     applied_term: Term,
     /// The index of the last entry that may have changed the range's bounds.
@@ -254,7 +256,8 @@ impl Machine {
             .groups
             .get_mut(&group)
             .expect("groups are opened before they apply");
-        let (generation, before) = (local.range.generation, (local.last_change, local.is_fenced));
+        let generation = local.range.generation;
+        let before = (local.last_change, local.is_fenced, local.feeds.is_some());
         let mut left = entries;
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
@@ -314,14 +317,15 @@ impl Machine {
         view.freeze(group, local.frozen.map(|frozen| GroupId(frozen.into)));
         view.locks().reset(group, &local.locks);
         view.set_fenced(group, local.is_fenced);
+        view.feeds().set_usage(group, local.feeds.as_ref());
         if local.last_change > 0 {
             view.feeds().publish(group, local.last_change);
         }
     }
 
-    /// Publishes the changes of the group's locks. Publishes its last recorded change and whether it is fenced,
+    /// Publishes the changes of the group's locks, and its feeds. Publishes its last recorded change and whether it is fenced,
     /// if they differ from the given values.
-    fn publish_changes(&mut self, group: GroupId, (last_change, was_fenced): (u64, bool)) {
+    fn publish_changes(&mut self, group: GroupId, (last_change, was_fenced, had_feeds): (u64, bool, bool)) {
         let local = self.groups.get_mut(&group);
         let local = local.expect("groups are opened before they apply");
         let updates = local.locks.take_updates();
@@ -331,6 +335,9 @@ impl Machine {
         }
         if local.last_change != last_change {
             self.watch.view.feeds().publish(group, local.last_change);
+        }
+        if had_feeds || local.feeds.is_some() {
+            self.watch.view.feeds().set_usage(group, local.feeds.as_ref());
         }
         if local.is_fenced != was_fenced {
             self.watch.view.set_fenced(group, local.is_fenced);
@@ -544,6 +551,7 @@ impl StateMachine for Machine {
             last_change: 0,
             change_bytes: 0,
             is_fenced: false,
+            feeds: None,
             applied_term: applied.term,
             reshaped: applied.index,
         };
@@ -694,7 +702,7 @@ impl LocalGroup {
         self.expiry.store(next, Ordering::Relaxed);
         self.load.weighs(range_stats.bytes);
         (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
-        self.is_fenced = range_stats.is_fenced;
+        (self.is_fenced, self.feeds) = (range_stats.is_fenced, range_stats.feeds);
         self.change_bytes = range_stats.largest_change.max(self.change_bytes * 255 / 256);
     }
 }

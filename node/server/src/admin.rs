@@ -4,6 +4,7 @@
 mod access;
 pub mod backups;
 pub mod exposures;
+pub mod feeds;
 mod heat;
 pub(crate) mod history;
 pub mod inquiry;

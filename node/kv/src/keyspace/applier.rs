@@ -87,6 +87,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         RangeStats {
             steps: self.steps,
             largest_change: self.largest_change,
+            feeds: self.spans.as_deref().and_then(Spans::usage),
             ..self.counters.range_stats()
         }
     }

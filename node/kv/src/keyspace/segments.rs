@@ -1,11 +1,12 @@
 //! The list of the spans in one range that have a feed or a fence, and the row that stores it.
 
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{Counters, SpanSummary, State};
+use crate::keyspace::state::{Counters, FeedUsage, RangeStats, SpanSummary, State};
 use crate::limits::{MERGE_GRACE_MS, TRIM_SLACK_MS_MIN};
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The key of the internal row that holds a range's segments. The row is absent if it has none and no history.
 pub const SPANS: &[u8] = &[0x00, 0x08];
@@ -117,6 +118,15 @@ impl Segment {
     }
 }
 
+/// Returns the range's statistics as of the last finished batch.
+pub fn range_stats<S: State + ?Sized>(state: &S) -> RangeStats {
+    let counters = Counters::load(state);
+    RangeStats {
+        feeds: Spans::load(state, &counters).and_then(|spans| spans.usage()),
+        ..counters.range_stats()
+    }
+}
+
 /// The progress of rebuilding the index of the history after a split or a merge.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unindexed {
@@ -182,6 +192,17 @@ impl Spans {
     /// Returns `true` if the range has neither segments nor history, so that it needs no row.
     pub(crate) fn is_empty(&self) -> bool {
         self.segments.is_empty() && self.bytes == 0 && self.unindexed.is_none()
+    }
+
+    /// Returns the range's feeds and the extent of its history, or `None` if it has neither.
+    pub(crate) fn usage(&self) -> Option<FeedUsage> {
+        let feeds = self.segments.iter().flat_map(|segment| &segment.feeds);
+        let names: BTreeSet<&String> = feeds.map(|feed| &feed.name).collect();
+        (self.bytes > 0 || !names.is_empty()).then(|| FeedUsage {
+            names: names.into_iter().cloned().collect(),
+            bytes: self.bytes,
+            oldest_ms: (self.bytes > 0 && self.oldest_ms > 0).then_some(self.oldest_ms),
+        })
     }
 
     /// Returns the time for which the range keeps a change, and the size limit of its history. All feeds of a

@@ -9,7 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::Stamp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
 /// A scan callback. It receives a row's key and value, and returns whether the scan continues.
@@ -164,7 +164,7 @@ pub fn next_expiry<S: State + ?Sized>(state: &S) -> Option<u64> {
 }
 
 /// The statistics of a range that the node reads after each batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RangeStats {
     /// The earliest time at which a key may expire. See [`next_expiry`].
     pub next_expiry: Option<u64>,
@@ -180,11 +180,29 @@ pub struct RangeStats {
     pub largest_change: u64,
     /// Whether a restore has fenced some of the range's keys.
     pub is_fenced: bool,
+    /// The range's feeds and their changes, or `None` if it has neither.
+    pub feeds: Option<FeedUsage>,
 }
 
-/// Returns the range's statistics as of the last finished batch.
-pub fn range_stats<S: State + ?Sized>(state: &S) -> RangeStats {
-    Counters::load(state).range_stats()
+/// The feeds of one or more ranges, and the changes that these ranges keep.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FeedUsage {
+    /// The names of the feeds.
+    pub names: BTreeSet<String>,
+    /// The size of the changes in bytes.
+    pub bytes: u64,
+    /// The time of the change that is deleted next, in milliseconds since 1970. It is `None` without changes, and
+    /// until the next upkeep entry after a split or a merge.
+    pub oldest_ms: Option<u64>,
+}
+
+impl FeedUsage {
+    /// Adds the feeds and the changes of other ranges.
+    pub fn add(&mut self, other: &FeedUsage) {
+        self.names.extend(other.names.iter().cloned());
+        self.bytes += other.bytes;
+        self.oldest_ms = self.oldest_ms.into_iter().chain(other.oldest_ms).min();
+    }
 }
 
 /// The first byte of the row key of every user key.
@@ -318,6 +336,7 @@ impl Counters {
         self.spans.map_or(0, |summary| summary.last_change)
     }
 
+    /// Returns the statistics that the counters hold, which exclude the feeds.
     pub(crate) fn range_stats(&self) -> RangeStats {
         RangeStats {
             next_expiry: self.next_stamp_due(),
@@ -327,6 +346,7 @@ impl Counters {
             last_change: self.last_change(),
             largest_change: 0,
             is_fenced: self.spans.is_some_and(|summary| summary.has_fence),
+            feeds: None,
         }
     }
 

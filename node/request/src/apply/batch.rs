@@ -62,6 +62,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
                     last_change: 0,
                     largest_change: 0,
                     is_fenced: false,
+                    feeds: None,
                 }
             }
         }

@@ -187,7 +187,8 @@ pub(crate) fn refusal_text(outcome: &Outcome) -> &'static str {
         }
         Outcome::Refused(Refusal::Overloaded) => OVERLOADED,
         Outcome::Refused(Refusal::NoSpace) => {
-            "OOM disk space is short: nothing was changed; delete keys, or give the nodes more disk space"
+            "OOM disk space is short: nothing was changed; delete keys, or give the nodes more disk space; \
+             `flotilla status` shows whether feeds use the space"
         }
         Outcome::Refused(Refusal::Stopping) => {
             "TRYAGAIN this node is stopping: nothing was changed, use another node"

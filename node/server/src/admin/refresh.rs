@@ -4,6 +4,7 @@ use super::Overview;
 use crate::turns::Turns;
 use flotilla_config::options::NodeOptions;
 use flotilla_placement::health::Verdict;
+use flotilla_request::time::wall_clock;
 use flotilla_request::view::{LeaderInfo, View};
 use flotilla_resp::RespCounters;
 use flotilla_telemetry::memory;
@@ -88,6 +89,10 @@ impl Overview {
             .for_each(|(fault, gauge)| gauge.set((faults & *fault as u8 != 0).into()));
         own.disk_bytes.set(shown(self.history().disk_bytes));
         own.fenced.set(shown(self.view.fenced()));
+        let (feeds, [feed_bytes, feed_age]) = (self.view.feeds().usage(), &own.feeds);
+        feed_bytes.set(shown(feeds.bytes));
+        let age_ms = (feeds.oldest_ms).map_or(0, |oldest| wall_clock().saturating_sub(oldest));
+        feed_age.set(shown(age_ms / 1000));
         own.memory_limit.set(shown(memory::allowed()));
         self.metrics.audits.barred.set(self.audits.barred().len() as i64);
         self.refresh_led();

@@ -3,6 +3,7 @@
 
 use super::inquiry::Responses;
 use super::stats::Stats;
+use flotilla_placement::words::size;
 
 /// The number of days before a certificate expires from which a warning is shown.
 const DAYS: u64 = 21;
@@ -59,7 +60,7 @@ fn of_node(stats: &Stats, now: u64) -> Vec<String> {
         (!stats.unfit.is_empty()).then(|| stats.unfit.clone()),
         refusals(stats),
         (stats.scrub_errors > 0).then(|| "its scrubber has found corrupt data".to_owned()),
-        disk,
+        disk.map(|warning| with_feeds(warning, stats)),
         is_full(stats.memory_bytes, stats.memory_limit_bytes)
             .then(|| "less than a tenth of its memory is left".to_owned()),
         ends_soon(stats.certificate_ends, now).map(|ends| format!("its certificate {ends}")),
@@ -69,6 +70,17 @@ fn of_node(stats: &Stats, now: u64) -> Vec<String> {
         .iter()
         .map(|check| format!("not ready, {check}"));
     checks.chain(warnings.into_iter().flatten()).collect()
+}
+
+/// Extends a warning about disk space with the size of the feeds' changes, which deleting keys does not free.
+fn with_feeds(warning: String, stats: &Stats) -> String {
+    match stats.feed_bytes {
+        0 => warning,
+        bytes => format!(
+            "{warning}, and feeds keep {} of changes on it (`flotilla feed ls`)",
+            size(bytes)
+        ),
+    }
 }
 
 fn refusals(stats: &Stats) -> Option<String> {
@@ -130,5 +142,22 @@ mod tests {
             "node 1: its certificate expires within 3 days",
         ];
         assert_eq!(warnings(&told, 0), expected);
+    }
+
+    #[test]
+    fn a_warning_about_disk_space_names_the_share_of_feeds() {
+        let with_room = |room_bytes| {
+            let stats = Stats {
+                disk_bytes: 220 << 20,
+                room_bytes: Some(room_bytes),
+                feed_bytes: 106 << 20,
+                ..Stats::default()
+            };
+            warnings(&Responses::from([(1, Ok(stats))]), 0)
+        };
+        assert_eq!(with_room(30 << 20), [""; 0]);
+        let expected = "node 1: its disk has 0 MiB left before writes are refused, and feeds keep 106 MiB of \
+                        changes on it (`flotilla feed ls`)";
+        assert_eq!(with_room(0), [expected]);
     }
 }

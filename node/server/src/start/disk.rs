@@ -106,11 +106,13 @@ fn log_space(node: u64, space: Space) {
         Space::Ample => tracing::info!(node, "there is enough disk space again"),
         Space::Short => tracing::warn!(
             node,
-            "disk space is short: writes that grow the state are refused; delete keys or add space"
+            "disk space is short: writes that grow the state are refused; delete keys or add space, and check \
+             `flotilla feed ls` for large feeds"
         ),
         Space::Low => tracing::warn!(
             node,
-            "disk space is very short: only deletes are accepted; delete keys or add space"
+            "disk space is very short: only deletes are accepted; delete keys or add space, and check \
+             `flotilla feed ls` for large feeds"
         ),
         Space::Gone => tracing::error!(
             node,

@@ -50,6 +50,8 @@ pub struct OwnMetrics {
     pub unfit: [(Fault, Gauge); FAULTS.len()],
     pub led_bytes: Gauge,
     pub fenced: Gauge,
+    /// The size of the changes that feeds keep, and the age of the oldest one.
+    pub feeds: [Gauge; 2],
     /// The ID and the requests per second of the busiest ranges that this node leads.
     pub hot_ranges: [(Gauge, FloatGauge); RANKS.len()],
     /// The requests per second of the busiest key, hash tag and client.
@@ -159,6 +161,7 @@ impl Maker<'_> {
                 "flotilla_replicas_fenced",
                 "Number of replicas on this node in which an unfinished restore keeps clients from using keys.",
             ),
+            feeds: self.feeds(),
             hot_ranges: self.hot_ranges(),
             hottest: ["key", "tag", "client"].map(|what| hottest.with_label_values(&[what])),
             disk_bytes: self.gauge(
@@ -186,6 +189,19 @@ impl Maker<'_> {
                 &["name", "value"],
             ),
         }
+    }
+
+    fn feeds(&self) -> [Gauge; 2] {
+        [
+            self.gauge(
+                "flotilla_feed_changes_bytes",
+                "Bytes of the changes that feeds keep in the replicas on this node.",
+            ),
+            self.gauge(
+                "flotilla_feed_oldest_change_age_seconds",
+                "Age of the oldest change that feeds keep on this node, or 0 if they keep none.",
+            ),
+        ]
     }
 
     fn hot_ranges(&self) -> [(Gauge, FloatGauge); RANKS.len()] {

@@ -3,7 +3,7 @@
 use super::{TestResult, command, options, order, start};
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
 use flotilla_client::{Client, Feed};
-use flotilla_tests::cluster::{Cluster, flotilla, wait_until};
+use flotilla_tests::cluster::{Cluster, flotilla, get, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
@@ -80,9 +80,14 @@ fn the_commands_manage_feeds_and_resume_watches() -> TestResult {
     let cursor = cursors(&cluster)?;
     cursor_file(&cluster)?;
     listing(&cluster)?;
+    visibility(&cluster)?;
 
     assert_eq!(run(&cluster, "feed rm k:", 0).0, "removed feed k:\n");
     run(&cluster, "feed rm k:", 3);
+    wait_until("the changes are deleted", || {
+        cluster.nodes[0].metric("flotilla_feed_changes_bytes") == 0.0
+    });
+    assert!(!String::from_utf8(command(&cluster, "status").stdout)?.contains("feeds  "));
     run(&cluster, "kv put k:unrecorded 1", 0);
     run(&cluster, "feed add k:", 0);
     let (_, errors) = run(&cluster, &format!("kv watch k: --cursor {cursor}"), 4);
@@ -146,6 +151,28 @@ fn cursor_file(cluster: &Cluster) -> TestResult {
             expected
         );
     }
+    Ok(())
+}
+
+/// Finds the feed and the size of its changes in `status`, on the status page and in the metrics.
+fn visibility(cluster: &Cluster) -> TestResult {
+    let node = &cluster.nodes[0];
+    // A range forgets the time of its oldest change when one of its feeds is removed, until its next upkeep entry.
+    wait_until("the oldest change has an age", || {
+        node.metric("flotilla_feed_oldest_change_age_seconds") >= 1.0
+    });
+    let status: Value = serde_json::from_slice(&command(cluster, "status -o json").stdout)?;
+    let feeds = &status["items"][0]["feeds"];
+    assert_eq!(feeds["names"], json!(["k:"]));
+    let bytes = node.metric("flotilla_feed_changes_bytes");
+    assert!(
+        bytes > 0.0 && feeds["nodeBytesMax"].as_f64() == Some(bytes),
+        "{feeds}"
+    );
+    let text = String::from_utf8(command(cluster, "status").stdout)?;
+    assert!(text.contains("feeds     k: (up to "), "{text}");
+    let (_, page) = get(node.http_port, "/ui/cluster.json")?;
+    assert!(page.contains("feeds: k: (up to "), "{page}");
     Ok(())
 }
 

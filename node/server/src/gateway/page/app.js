@@ -50,7 +50,7 @@ function showHealth() {
   write($('verdict'), verdict)
   write($('pulse'), !stale ? `updated ${clock(answered)}` : answered ? `stale for ${duration(silence / 1000)}` : 'no data')
   sync($('problems'), 'li', [...new Set(stale ? [why.join(' '), ...problems] : problems)], String, write)
-  const notes = cluster ? [cluster.replicas, cluster.zones, ...cluster.backups, ...cluster.notes] : []
+  const notes = cluster ? [cluster.replicas, cluster.zones, ...cluster.backups, cluster.feeds, ...cluster.notes] : []
   sync($('notes'), 'li', [...new Set(notes.filter(Boolean))], String, write)
 }
 
