@@ -31,7 +31,8 @@ pub struct Inspector {
 /// The summary of an inspection. The default describes a repository without backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// The time of the newest backup that can be restored, in milliseconds since 1970. It is never in the future.
+    /// The time of the newest backup that can be restored and lacks no fenced keys, in milliseconds since
+    /// 1970. It is never in the future.
     pub restorable_ms: Option<u64>,
     /// Whether the repository has a backup, and the newest one can be restored.
     pub is_newest_restorable: bool,
@@ -239,7 +240,12 @@ fn summarize(backups: &Inspection, now_ms: u64) -> Condition {
     let earliest = backups
         .iter()
         .map(|(id, backup)| id.time_ms().min(backup.written_ms));
-    let restorable = backups.values().filter(is_restorable).map(taken_ms);
+    let has_all_keys = |backup: &&InspectedBackup| backup.manifest.as_ref().is_none_or(|it| !it.lacks_keys());
+    let restorable = backups
+        .values()
+        .filter(is_restorable)
+        .filter(has_all_keys)
+        .map(taken_ms);
     Condition {
         restorable_ms: restorable
             .filter(|time_ms| !crate::format::is_future(*time_ms, now_ms))

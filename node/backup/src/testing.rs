@@ -102,6 +102,17 @@ impl Fixture {
         self.add_with(time_ms, parent, &[string(0, "key", "value")]).await
     }
 
+    /// Writes a backup that has left out the keys behind `fence`.
+    pub(crate) async fn add_fenced(&self, time_ms: u64, parent: Option<&Manifest>, fence: &str) -> Manifest {
+        let mut manifest = self.write(time_ms, parent, &[string(0, "key", "value")]).await;
+        manifest.contents.left_out.push(crate::format::LeftOut {
+            span: flotilla_client::protocol::spans::KeySpan::of_prefix(0, b"cart:").remove(0),
+            fence: fence.to_owned(),
+        });
+        self.repository.commit(&manifest).await.unwrap();
+        manifest
+    }
+
     /// Writes a full backup and its descendants at the given times.
     pub(crate) async fn add_chain(&self, times: &[u64]) -> Vec<Manifest> {
         let mut chain = Vec::new();

@@ -72,6 +72,23 @@ pub struct LeftOut {
     pub fence: String,
 }
 
+impl LeftOut {
+    /// The text that marks the fence of a restore with `--replace`.
+    pub(crate) const REPLACING: &str = ", replacing";
+
+    /// Returns `true` if the fence belongs to a restore that has found its target empty, so that no key is
+    /// missing.
+    pub(crate) fn began_empty(&self) -> bool {
+        self.fence.starts_with("backup ") && !self.fence.contains(LeftOut::REPLACING)
+    }
+
+    /// Returns the backup that was being restored, or `None` for the fence of an import.
+    pub(crate) fn restored_backup(&self) -> Option<BackupId> {
+        let (id, _) = self.fence.strip_prefix("backup ")?.split_once(' ')?;
+        id.parse().ok()
+    }
+}
+
 /// The amount of data in some parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
@@ -116,6 +133,12 @@ impl Manifest {
     /// Returns `true` if an identity is needed to read the backup's records.
     pub fn is_encrypted(&self) -> bool {
         !self.recipients.is_empty()
+    }
+
+    /// Returns `true` if the backup has left out keys that may have existed before their fence. Its
+    /// descendants have those keys again, unless they leave them out too.
+    pub fn lacks_keys(&self) -> bool {
+        !self.contents.left_out.iter().all(LeftOut::began_empty)
     }
 
     /// Returns `true` if this backup is of the same cluster and scope as `child`, as a parent must be.

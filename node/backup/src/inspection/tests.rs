@@ -112,3 +112,15 @@ async fn the_backups_of_another_cluster_do_not_count() {
         .await;
     assert_eq!(found, Ok(Condition::default()));
 }
+
+#[tokio::test]
+async fn a_backup_that_lacks_fenced_keys_does_not_count_as_the_last_one() {
+    let (fixture, mut inspector) = (Fixture::new(), Inspector::default());
+    fixture.add_fenced(1, None, "backup ID into database 0").await;
+    let lacking = fixture
+        .add_fenced(2, None, "backup ID into database 0, replacing")
+        .await;
+    assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(1));
+    fixture.add(3, Some(&lacking)).await;
+    assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(3));
+}

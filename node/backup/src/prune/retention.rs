@@ -1,6 +1,6 @@
 //! Decides which backups a prune keeps, and in which order it deletes the others.
 
-use crate::format::{BackupId, Manifest};
+use crate::format::{BackupId, LeftOut, Manifest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of full backups that are kept at any age.
@@ -11,7 +11,9 @@ pub(super) type Manifests = BTreeMap<BackupId, Manifest>;
 
 /// Returns the newest backup and the last full ones among those that may be restorable, with their ancestors.
 ///
-/// A backup that is damaged, lacks an ancestor or is from the future must not displace an older one.
+/// A backup that is damaged, lacks an ancestor or is from the future must not displace an older one. A backup
+/// that lacks fenced keys displaces only others that lack some. The result is empty if no backup has all
+/// keys.
 pub(super) fn must_be_sound(
     manifests: &Manifests,
     now_ms: u64,
@@ -26,11 +28,15 @@ pub(super) fn must_be_sound(
         }
     }
     let present = restorable.iter().filter(|id| !id.is_future(now_ms));
-    with_ancestors(manifests, latest(present))
+    let complete = present.clone().filter(|id| !manifests[*id].lacks_keys());
+    if complete.clone().next().is_none() {
+        return BTreeSet::new();
+    }
+    with_ancestors(manifests, latest(present).chain(latest(complete)))
 }
 
 /// Returns the backups to keep, including parents whose manifests are missing. These are the young ones, the latest
-/// ones even if they are damaged, and the `sound` ones.
+/// ones even if they are damaged, the `sound` ones, and those that an unfinished restore needs.
 pub(super) fn kept(
     manifests: &Manifests,
     cutoff_ms: u64,
@@ -39,9 +45,15 @@ pub(super) fn kept(
 ) -> BTreeSet<BackupId> {
     let young = manifests.keys().filter(|id| id.time_ms() >= cutoff_ms);
     let extended = manifests.keys().rfind(|id| is_following && !id.is_full());
+    let fenced = latest(manifests.keys()).flat_map(|id| &manifests[id].contents.left_out);
+    let restored: Vec<BackupId> = fenced.filter_map(LeftOut::restored_backup).collect();
     with_ancestors(
         manifests,
-        young.chain(extended).chain(latest(manifests.keys())).chain(sound),
+        young
+            .chain(extended)
+            .chain(latest(manifests.keys()))
+            .chain(sound)
+            .chain(&restored),
     )
 }
 

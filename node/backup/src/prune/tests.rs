@@ -124,6 +124,20 @@ async fn a_backup_with_changed_bytes_does_not_displace_a_sound_one() {
 }
 
 #[tokio::test]
+async fn backups_without_fenced_keys_displace_neither_complete_ones_nor_the_restored_one() {
+    let fixture = Fixture::new();
+    let restored = fixture.add_chain(&[1, 2]).await;
+    for time in 3..=5 {
+        fixture.add(time, None).await;
+    }
+    let fence = format!("backup {} into database 0, replacing", restored[1].id);
+    for time in 6..=8 {
+        fixture.add_fenced(time, None, &fence).await;
+    }
+    assert_eq!(times(&plan(&fixture, 99).await.backups), [6, 3]);
+}
+
+#[tokio::test]
 async fn only_the_backups_that_replace_deleted_ones_are_hashed() {
     let (fixture, mut sizes) = (Fixture::new(), Vec::new());
     for time in 1..=4 {

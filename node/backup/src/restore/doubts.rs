@@ -1,6 +1,5 @@
 //! Finds the reasons why a backup may not hold the state that the operator expects.
 
-use super::name;
 use crate::format::{BackupId, LeftOut, format_time};
 use crate::merge::{Choice, Mapping};
 use flotilla_client::protocol::spans::KeySpan;
@@ -51,9 +50,9 @@ pub(super) fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
         Mapping::Prefix { database, from, .. } => KeySpan::of_prefix(*database, from),
     };
     let is_selected = |part: &&LeftOut| selected.iter().any(|span| span.overlap(&part.span).is_some());
-    let doubt = |LeftOut { fence, .. }: &LeftOut| Doubt {
+    let doubt = |part @ LeftOut { fence, .. }: &LeftOut| Doubt {
         text: format!("the backup has left out keys that were being loaded at its time ({fence})"),
-        is_grave: !name::began_empty(fence),
+        is_grave: !part.began_empty(),
     };
     let mut doubts: Vec<Doubt> = left_out.iter().filter(is_selected).map(doubt).collect();
     doubts.dedup();

@@ -3,14 +3,14 @@
 //! The name is the only record of what a restore loads, so a later process reads it to resume or abort. Operators
 //! see it too. An example is `backup ID into prefix "old:" of database 0, from prefix "cart:", replacing`.
 
-use crate::format::BackupId;
+use crate::format::{BackupId, LeftOut};
 use crate::merge::Mapping;
 use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
 
 /// The number of characters of a prefix that a name shows. It keeps the name within the limit of 256 bytes.
 const PREFIX_CHARS_MAX: usize = 40;
-const REPLACING: &str = ", replacing";
+const REPLACING: &str = LeftOut::REPLACING;
 const SHIFTING: &str = ", shifting deadlines";
 const AT: &str = ", chosen for ";
 
@@ -55,11 +55,6 @@ impl fmt::Display for RestoreName {
         write!(f, "backup {} into {}{}", self.backup, self.target, self.options)?;
         self.at.as_ref().map_or(Ok(()), |at| write!(f, "{AT}{at}"))
     }
-}
-
-/// Returns `true` if `fence` is the name of a restore that has found its target empty.
-pub(super) fn began_empty(fence: &str) -> bool {
-    fence.starts_with("backup ") && !fence.contains(REPLACING)
 }
 
 /// Describes the keys that `mapping` covers in the target.

@@ -89,7 +89,13 @@ impl Reporter {
             let mut seen = Observations::default();
             for event in batch.drain(..) {
                 match event {
-                    FollowEvent::Completed(manifest) => seen.completed_ms = Some(manifest.time_ms()),
+                    FollowEvent::Completed(manifest) => {
+                        seen.completed_ms = Some(manifest.time_ms());
+                        // Only an inspection finds the last backup that has all keys.
+                        if manifest.lacks_keys() {
+                            self.inspector.end_pause();
+                        }
+                    }
                     other => {
                         breaks.extend(matches!(other, FollowEvent::ChainBroken(_)).then(Instant::now));
                         self.inspector.end_pause();
