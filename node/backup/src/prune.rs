@@ -50,8 +50,8 @@ impl Plan {
     ///
     /// # Errors
     ///
-    /// Fails if the repository is unreachable, or if a manifest cannot be read. It is then unknown which other
-    /// backups that one needs.
+    /// Fails if the repository is unreachable, or if reading a file to hash fails. Also fails if a manifest
+    /// cannot be read, because it is then unknown which other backups that one needs.
     pub async fn new(repository: &Repository, cutoff_ms: u64, progress: &Progress) -> Result<Plan> {
         let objects = repository.list("").await?;
         // The locks are read after the listing, so a backup that was running then is running now or has ended.
@@ -190,6 +190,11 @@ async fn kept_after_hashing(
             files.extend(manifests[id].contents.files().map(|file| (id, file)));
         }
         findings.hash(repository, &files, progress).await?;
+        // A failed read may be temporary, so it does not show whether the backup is sound.
+        if let Some(error) = findings.faults().find(|fault| fault.kind() == ErrorKind::Io) {
+            let error = error.clone().context("nothing was deleted");
+            return Err(error.with_hint("make the file readable, and then prune again"));
+        }
     }
 }
 

@@ -35,15 +35,18 @@ pub(super) fn must_be_sound(
     with_ancestors(manifests, latest(present).chain(latest(complete)))
 }
 
-/// Returns the backups to keep, including parents whose manifests are missing. These are the young ones, the latest
-/// ones even if they are damaged, the `sound` ones, and those that an unfinished restore needs.
+/// Returns the backups to keep, including parents whose manifests are missing. These are the young ones, the
+/// latest ones even if they are damaged, the `sound` ones, and those that an unfinished restore needs. If no
+/// backup is sound, all are kept, because each may hold keys that the others have lost.
 pub(super) fn kept(
     manifests: &Manifests,
     cutoff_ms: u64,
     is_following: bool,
     sound: &BTreeSet<BackupId>,
 ) -> BTreeSet<BackupId> {
-    let young = manifests.keys().filter(|id| id.time_ms() >= cutoff_ms);
+    let young = manifests
+        .keys()
+        .filter(|id| sound.is_empty() || id.time_ms() >= cutoff_ms);
     let extended = manifests.keys().rfind(|id| is_following && !id.is_full());
     let fenced = latest(manifests.keys()).flat_map(|id| &manifests[id].contents.left_out);
     let restored: Vec<BackupId> = fenced.filter_map(LeftOut::restored_backup).collect();

@@ -138,6 +138,16 @@ async fn backups_without_fenced_keys_displace_neither_complete_ones_nor_the_rest
 }
 
 #[tokio::test]
+async fn all_backups_stay_if_none_is_sound() {
+    let fixture = Fixture::new();
+    for time in 1..=5 {
+        fixture.flip(&first_part(&fixture.add(time, None).await), 200);
+    }
+    let plan = plan(&fixture, 99).await;
+    assert_eq!((plan.kept, plan.findings.faults().count()), (5, 5));
+}
+
+#[tokio::test]
 async fn only_the_backups_that_replace_deleted_ones_are_hashed() {
     let (fixture, mut sizes) = (Fixture::new(), Vec::new());
     for time in 1..=4 {
