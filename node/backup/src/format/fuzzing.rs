@@ -110,8 +110,8 @@ pub fn records_seeds() -> Vec<Vec<u8>> {
 /// Returns valid inputs for [`manifest`].
 pub fn manifest_seeds() -> Vec<Vec<u8>> {
     let manifest = example_manifest();
-    let body =
-        serde_json::to_vec(&super::json::versioned(&manifest)).expect("all keys of the JSON are strings");
+    let body = serde_json::to_vec(&super::json::versioned(&manifest, super::FORMAT))
+        .expect("all keys of the JSON are strings");
     vec![manifest.encode().to_vec(), body]
 }
 

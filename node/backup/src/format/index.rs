@@ -79,7 +79,7 @@ impl Index {
 
     /// Encodes the index.
     pub fn encode(&self) -> Bytes {
-        serde_json::to_vec(&json::versioned(self))
+        serde_json::to_vec(&json::versioned(self, super::FORMAT))
             .expect("all keys of the JSON are strings")
             .into()
     }
@@ -90,7 +90,7 @@ impl Index {
     ///
     /// Fails if the index is malformed, if its parts overlap, or if its format is newer.
     pub fn decode(bytes: &[u8]) -> Result<Index, DecodeError> {
-        let mut index: Index = json::decode(bytes)?;
+        let mut index: Index = json::decode(bytes, super::FORMAT)?;
         index.sort().map_err(DecodeError::Damaged)?;
         Ok(index)
     }

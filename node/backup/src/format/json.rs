@@ -12,22 +12,20 @@ pub(super) struct Versioned<'a, T> {
     document: &'a T,
 }
 
-/// Returns `document` with the version of the format that this program writes.
-pub(super) fn versioned<T>(document: &T) -> Versioned<'_, T> {
-    Versioned {
-        format: super::FORMAT,
-        document,
-    }
+/// Returns `document` with `format` as the version of its format.
+pub(super) fn versioned<T>(document: &T, format: u32) -> Versioned<'_, T> {
+    Versioned { format, document }
 }
 
-/// Decodes a document. Its version is checked first, because a newer format may have other members.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+/// Decodes a document of a format up to `highest`. The version is checked first, because a newer format may
+/// have other members.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], highest: u32) -> Result<T, DecodeError> {
     #[derive(Deserialize)]
     struct Version {
         format: u64,
     }
     let Version { format } = serde_json::from_slice(bytes).map_err(DecodeError::damaged)?;
-    check_format(format)?;
+    check_format(format, highest)?;
     serde_json::from_slice(bytes).map_err(DecodeError::damaged)
 }
 

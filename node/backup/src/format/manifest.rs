@@ -1,7 +1,7 @@
 //! The manifest, which describes a backup and makes it complete.
 
 use super::id::BackupId;
-use super::{DecodeError, ENCRYPTED_SUFFIX, json, sha256};
+use super::{DecodeError, ENCRYPTED_SUFFIX, FORMAT, FORMAT_LACKING_KEYS, json, sha256};
 use bytes::Bytes;
 use flotilla_client::protocol::spans::{KeySpan, Position};
 use serde::{Deserialize, Serialize};
@@ -148,7 +148,13 @@ impl Manifest {
 
     /// Encodes the manifest with its checksum.
     pub fn encode(&self) -> Bytes {
-        let body = serde_json::to_string(&json::versioned(self)).expect("all keys of the JSON are strings");
+        let format = if self.lacks_keys() {
+            FORMAT_LACKING_KEYS
+        } else {
+            FORMAT
+        };
+        let body =
+            serde_json::to_string(&json::versioned(self, format)).expect("all keys of the JSON are strings");
         Manifest::seal(&body)
     }
 
@@ -186,7 +192,7 @@ impl Manifest {
         if sha256(body).as_bytes() != hash {
             return Err(DecodeError::damaged("it does not match its checksum"));
         }
-        let manifest: Manifest = json::decode(body)?;
+        let manifest: Manifest = json::decode(body, FORMAT_LACKING_KEYS)?;
         manifest.check().map_err(DecodeError::Damaged)?;
         Ok(manifest)
     }

@@ -19,8 +19,11 @@ pub use record::{Key, Record, State};
 
 use crate::error::{Error, ErrorKind};
 
-/// The version of the format that this program writes, and the highest that it reads.
+/// The version of the format of parts, of indexes, and of the manifests of backups that have all their keys.
 pub const FORMAT: u32 = 1;
+/// The version of the manifest of a backup that lacks fenced keys. Release 0.1.2 must refuse such a backup,
+/// because it ignores `left_out`.
+const FORMAT_LACKING_KEYS: u32 = 2;
 /// The end of the name of an encrypted file.
 pub(crate) const ENCRYPTED_SUFFIX: &str = ".age";
 
@@ -52,13 +55,13 @@ impl DecodeError {
     }
 }
 
-/// Accepts the versions of the format that this program reads.
-fn check_format(format: u64) -> Result<(), DecodeError> {
+/// Accepts the versions of the format up to `highest`.
+fn check_format(format: u64, highest: u32) -> Result<(), DecodeError> {
     match format {
         0 => Err(DecodeError::damaged("it has format 0")),
-        _ if format <= u64::from(FORMAT) => Ok(()),
+        _ if format <= u64::from(highest) => Ok(()),
         _ => Err(DecodeError::Newer(format!(
-            "format {format}, but this version reads up to format {FORMAT}"
+            "format {format}, but this version reads up to format {highest}"
         ))),
     }
 }

@@ -242,7 +242,7 @@ pub(crate) fn decode_header(block: &mut Bytes) -> Result<Bytes, DecodeError> {
         return Err(DecodeError::damaged("it is not a part of a backup"));
     }
     block.advance(MAGIC.len());
-    check_format(take_number(block)?)?;
+    check_format(take_number(block)?, FORMAT)?;
     take_bytes(block, KEY_BYTES_MAX)
 }
 

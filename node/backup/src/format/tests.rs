@@ -70,7 +70,7 @@ fn no_flipped_bit_yields_another_block() {
 
 #[test]
 fn a_newer_format_is_not_taken_for_damage() {
-    let newer = r#"{"format":2,"id":["of another shape"]}"#;
+    let newer = r#"{"format":3,"id":["of another shape"]}"#;
     let errors = [
         Manifest::decode(&Manifest::seal(newer)).unwrap_err(),
         Index::decode(newer.as_bytes()).unwrap_err(),
@@ -80,6 +80,25 @@ fn a_newer_format_is_not_taken_for_damage() {
         errors.iter().all(|error| matches!(error, DecodeError::Newer(_))),
         "{errors:?}"
     );
+}
+
+#[test]
+fn only_a_manifest_that_lacks_keys_has_format_2() {
+    for (fence, format) in [
+        ("backup ID into database 0", 1),
+        ("backup ID into database 0, replacing", 2),
+        ("import of key", 2),
+    ] {
+        let mut manifest = example_manifest();
+        manifest.contents.left_out.push(LeftOut {
+            span: flotilla_client::protocol::spans::KeySpan::ALL,
+            fence: fence.to_owned(),
+        });
+        let encoded = manifest.encode();
+        let text = String::from_utf8_lossy(&encoded);
+        assert!(text.contains(&format!(r#""format":{format},"#)), "{text}");
+        assert_eq!(Manifest::decode(&encoded), Ok(manifest));
+    }
 }
 
 #[test]
