@@ -68,12 +68,14 @@ impl Plan {
         let followed_ms = incrementals
             .filter_map(|folder| Some(folder.manifest()?.modified_ms))
             .max();
+        let unfinished = || folders.values().filter(|folder| folder.manifest().is_none());
+        // A resumed full backup only reads its staged folder while it writes another one.
+        let is_writing_full =
+            unfinished().any(|folder| folder.id.is_full() && writers.may_own(folder, followed_ms));
         let mut leftovers = Vec::new();
-        for folder in folders
-            .values()
-            .filter(|folder| folder.manifest().is_none() && !kept.contains(&folder.id))
-        {
-            if !writers.may_own(folder, followed_ms) && !is_complete(repository, &folder.id).await? {
+        for folder in unfinished().filter(|folder| !kept.contains(&folder.id)) {
+            let is_owned = (is_writing_full && folder.id.is_full()) || writers.may_own(folder, followed_ms);
+            if !is_owned && !is_complete(repository, &folder.id).await? {
                 leftovers.push(folder.clone());
             }
         }

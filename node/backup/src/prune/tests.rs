@@ -193,6 +193,7 @@ async fn leftovers_stay_while_a_running_command_may_own_them() {
     let fixture = Fixture::new();
     let records = [string(0, "key", "value")];
     let followed = fixture.add_chain(&[1, 2]).await;
+    let mut ids = Vec::new();
     for (time, parent, is_old) in [
         (3, None, true),
         (4, followed.last(), true),
@@ -203,6 +204,7 @@ async fn leftovers_stay_while_a_running_command_may_own_them() {
         if is_old {
             age(&fixture, &id.to_string()).await;
         }
+        ids.push(id.to_string());
     }
     fixture.add(7, None).await;
     fixture.add(8, None).await;
@@ -211,7 +213,10 @@ async fn leftovers_stay_while_a_running_command_may_own_them() {
         (times(&plan.backups), times(&plan.leftovers))
     };
     let following = lock(&fixture, Kind::Follow).await;
-    assert_eq!(doomed().await, (vec![], vec![3, 4]));
+    // The old full folder may hold the staged parts of the young one.
+    assert_eq!(doomed().await, (vec![], vec![4]));
+    age(&fixture, &ids[2]).await;
+    assert_eq!(doomed().await, (vec![], vec![3, 4, 5]));
     let _creating = lock(&fixture, Kind::Create).await;
     assert_eq!(doomed().await, (vec![], vec![4]));
     following.release().await;
