@@ -85,7 +85,7 @@ pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Fai
 /// Clears the fences of all imports, and returns the report.
 async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
     let (cluster, is_dry) = (connect_cluster(&arguments.connection).await?, arguments.dry_run);
-    let fences = ImportFence::find(&cluster, &KeySpan::ALL)
+    let mut fences = ImportFence::find(&cluster, &KeySpan::ALL)
         .await
         .map_err(backup_failure)?;
     if fences.is_empty() {
@@ -93,7 +93,7 @@ async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Fa
             .hint("to abort a restore, use `flotilla restore --abort`"));
     }
     if !is_dry {
-        for fence in &fences {
+        for fence in &mut fences {
             fence.clear(&cluster).await.map_err(backup_failure)?;
         }
     }

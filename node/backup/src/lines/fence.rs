@@ -7,11 +7,14 @@ use crate::cut::Cluster;
 use crate::{Error, ErrorKind, Result, pieces};
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::{FenceState, KeySpan, Record, Segment, SpanRequest, split_stored_key};
+use std::time::Duration;
 
 /// The start of the name of an import's fence. Later versions must recognize it.
 const NAME_START: &str = "import of key ";
 /// The number of characters of a key that a name shows. It keeps the name within the limit of 256 bytes.
 const KEY_CHARS_MAX: usize = 160;
+/// The time within which a running import is expected to write the first piece behind its fence.
+const FIRST_PIECE_TIME: Duration = Duration::from_secs(3);
 
 /// Returns `true` if `fence` is the name of an import's fence.
 pub(crate) fn is_of_import(fence: &str) -> bool {
@@ -70,6 +73,8 @@ pub struct ImportFence {
     pub name: String,
     /// Whether the key lacks members. Otherwise it still has its old value, or is completely imported.
     pub is_incomplete: bool,
+    /// Whether the key had no piece yet.
+    is_raised: bool,
 }
 
 impl ImportFence {
@@ -89,17 +94,28 @@ impl ImportFence {
                 span,
                 name,
                 is_incomplete,
+                is_raised: state == FenceState::Raised,
             })
         };
         Ok(segments.into_iter().filter_map(of_import).collect())
     }
 
     /// Deletes the key if it is incomplete, and removes the fence. It can be repeated after an interruption.
+    /// Afterwards, `is_incomplete` says whether the key was deleted.
     ///
     /// # Errors
     ///
     /// Fails if the range does not respond.
-    pub async fn clear(&self, cluster: &Cluster) -> Result<()> {
+    pub async fn clear(&mut self, cluster: &Cluster) -> Result<()> {
+        if self.is_raised {
+            // pace: a running import is about to write a piece, which would not stop the removal.
+            tokio::time::sleep(FIRST_PIECE_TIME).await;
+            let current = ImportFence::find(cluster, &self.span).await?;
+            match current.into_iter().find(|fence| fence.name == self.name) {
+                Some(fence) => *self = fence,
+                None => return Ok(()),
+            }
+        }
         let (span, name) = (|| self.span.clone(), || self.name.clone());
         if self.is_incomplete {
             // After the abort, the range refuses further pieces of an import that is still running.

@@ -187,8 +187,8 @@ impl Import {
             return Ok(());
         };
         let fences = ImportFence::find(cluster, &pieces::span_of(first, last)).await?;
-        for fence in fences
-            .iter()
+        for mut fence in fences
+            .into_iter()
             .filter(|fence| self.large.contains(&fence.span.start))
         {
             fence.clear(cluster).await?;
