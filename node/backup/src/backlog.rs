@@ -114,10 +114,21 @@ struct Lane {
 impl Backlog {
     /// Starts to fetch the changes after `cursor`. The keys of the job that have no position in it are lost.
     pub(crate) fn start(job: &Job, cursor: Cursor) -> Backlog {
+        Backlog::with_state(job, State::new(&job.scope, cursor))
+    }
+
+    /// Starts to fetch the changes after `cut`, from each of its ranges separately.
+    pub(crate) fn start_at(job: &Job, cut: &Cut) -> Backlog {
+        let mut state = State::new(&job.scope, cursor_of(cut, &job.scope));
+        state.lanes = lanes(cut, &job.scope);
+        Backlog::with_state(job, state)
+    }
+
+    fn with_state(job: &Job, state: State) -> Backlog {
         let reader = Arc::new(Reader {
             job: job.clone(),
             gate: Mutex::new(()),
-            state: Mutex::new(State::new(&job.scope, cursor)),
+            state: Mutex::new(state),
         });
         Backlog {
             _task: Task::spawn(drain(reader.clone())),

@@ -54,7 +54,7 @@ pub(crate) async fn start_chain(job: &Job, cluster: &str) -> Result<(Manifest, B
         BackupId::full(cut.cut().time_ms),
         cursor_of(cut.cut(), &job.scope),
     );
-    let backlog = Backlog::start(job, cursor.clone());
+    let backlog = Backlog::start_at(job, cut.cut());
     let contents = job.stop.guard(copy_share(job, &cut, &id, Share::WHOLE)).await;
     cut.release().await;
     match complete(job, cluster, &id, contents, &cursor).await {

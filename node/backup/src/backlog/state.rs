@@ -33,14 +33,16 @@ impl Interval {
 }
 
 impl State {
+    /// Returns a state with one lane for each position of `cursor`. The other keys are lost, so they need no
+    /// lane.
     pub(super) fn new(scope: &Scope, cursor: Cursor) -> State {
-        let lane = |span| Lane {
-            span,
+        let lane = |position: &Position| Lane {
+            span: position.span.clone(),
             node: None,
             target: NO_TARGET,
         };
         State {
-            lanes: scope.spans().into_iter().map(lane).collect(),
+            lanes: cursor.positions().iter().map(lane).collect(),
             scope: scope.clone(),
             open: Interval::empty(scope, cursor),
             failure: None,

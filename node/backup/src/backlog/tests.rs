@@ -241,3 +241,15 @@ fn a_round_polls_the_busy_ranges_and_the_others_take_turns() {
     }
     assert_eq!(polled, SpanSet::from_iter(Scope::All.spans()));
 }
+
+#[test]
+fn the_positions_of_a_cursor_are_polled_separately_before_the_first_cut() {
+    let due = state_at(&["g", "p"], &[7, 8, 9]).due_lanes(&SpanSet::default(), &mut 0);
+    let starts: Vec<Bytes> = due.into_iter().map(|lane| lane.span.start).collect();
+    assert!(
+        ["g", "p"]
+            .iter()
+            .all(|border| starts.contains(&Bytes::from(*border))),
+        "{starts:?}"
+    );
+}
