@@ -7,7 +7,9 @@ use crate::cut::Cluster;
 use crate::{Error, ErrorKind, Result, pieces};
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::{FenceState, KeySpan, Record, Segment, SpanRequest, split_stored_key};
-use std::time::Duration;
+use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, Instant};
 
 /// The start of the name of an import's fence. Later versions must recognize it.
 const NAME_START: &str = "import of key ";
@@ -15,6 +17,42 @@ const NAME_START: &str = "import of key ";
 const KEY_CHARS_MAX: usize = 160;
 /// The time within which a running import is expected to write the first piece behind its fence.
 const FIRST_PIECE_TIME: Duration = Duration::from_secs(3);
+/// The time for which an import raises one fence after the other, and its pause afterwards. A cut fails if a
+/// fence changes meanwhile, and a backup retries it for 30 seconds, so one of those attempts falls into a
+/// pause.
+const FENCING_TIME: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_secs(3);
+
+/// The state that the fences of one import share. The import raises one at a time.
+pub(super) struct Fencing {
+    /// The random number in the names of the fences.
+    run: u32,
+    /// The end of the last pause.
+    resumed: Cell<Instant>,
+    /// The time at which the last fence was removed.
+    unfenced: Cell<Instant>,
+}
+
+impl Fencing {
+    pub(super) fn new(now: Instant) -> Fencing {
+        Fencing {
+            run: RandomState::new().hash_one(()) as u32,
+            resumed: Cell::new(now),
+            unfenced: Cell::new(now),
+        }
+    }
+
+    /// Returns the time to wait from `now` before the next fence. The time since the last fence counts as
+    /// waited.
+    fn next_pause(&self, now: Instant) -> Duration {
+        let rest = PAUSE.saturating_sub(now - self.unfenced.get());
+        if !rest.is_zero() && now - self.resumed.get() < FENCING_TIME {
+            return Duration::ZERO;
+        }
+        self.resumed.set(now + rest);
+        rest
+    }
+}
 
 /// Returns `true` if `fence` is the name of an import's fence.
 pub(crate) fn is_of_import(fence: &str) -> bool {
@@ -40,10 +78,15 @@ pub(super) async fn write_piece(
     leader: Option<u64>,
     record: &Record,
     earlier: PieceTotals,
-    run: u32,
+    fencing: &Fencing,
 ) -> Result<()> {
-    let (span, name) = (pieces::span_of(&record.key, &record.key), name(&record.key, run));
+    let (span, name) = (
+        pieces::span_of(&record.key, &record.key),
+        name(&record.key, fencing.run),
+    );
     if !record.is_continuation() {
+        // pace: a backup needs a moment in which no fence changes.
+        tokio::time::sleep(fencing.next_pause(Instant::now())).await;
         let fence = |span| SpanRequest::Fence {
             span,
             restore: name.clone(),
@@ -62,6 +105,7 @@ pub(super) async fn write_piece(
         cluster
             .write_span(leader, span, |span| SpanRequest::Unfence(span, name.clone()))
             .await?;
+        fencing.unfenced.set(Instant::now());
     }
     Ok(())
 }
@@ -135,6 +179,25 @@ impl ImportFence {
 mod tests {
     use super::*;
     use flotilla_client::protocol::spans::stored_key;
+
+    #[test]
+    fn an_import_pauses_only_after_a_long_series_of_fences() {
+        let start = Instant::now();
+        let (fencing, at) = (Fencing::new(start), |seconds| {
+            start + Duration::from_secs(seconds)
+        });
+        for (unfenced, now, pause) in [
+            (19, 19, 0),
+            (20, 21, 2),
+            (42, 42, 0),
+            (43, 43, 3),
+            (50, 90, 0),
+            (91, 91, 0),
+        ] {
+            fencing.unfenced.set(at(unfenced));
+            assert_eq!(fencing.next_pause(at(now)), Duration::from_secs(pause), "{now}");
+        }
+    }
 
     #[test]
     fn the_name_shows_the_key_and_fits_the_protocol() {

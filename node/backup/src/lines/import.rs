@@ -6,7 +6,7 @@
 //! written, so that the last entry wins. Each piece of a large collection is a window of its own, and such windows
 //! are written in order too, behind a fence (`fence.rs`).
 
-use super::fence::{self, ImportFence};
+use super::fence::{self, Fencing, ImportFence};
 use super::{Ending, Entry, Place, ReadError, read};
 use crate::cut::Cluster;
 use crate::pieces::{self, LOAD_MEMBERS_MAX};
@@ -21,9 +21,8 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
 use std::io::Seek;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// The memory that the entries of one window may take, in bytes.
@@ -167,12 +166,12 @@ impl Import {
         Box::pin(async move {
             progress.set_total(self.summary.bytes);
             self.clear_fences(cluster).await?;
-            let run = RandomState::new().hash_one(()) as u32;
+            let fencing = Fencing::new(Instant::now());
             let windows_at_once = if self.is_sorted { 2 } else { 1 };
             let (sender, mut receiver) = mpsc::channel(1);
             let reader = tokio::task::spawn_blocking(move || self.send_windows(&sender));
             let windows = stream::poll_fn(move |context| receiver.poll_recv(context));
-            let writes = windows.map(|window| write_window(cluster, window, run, progress));
+            let writes = windows.map(|window| write_window(cluster, window, &fencing, progress));
             writes
                 .buffer_unordered(windows_at_once)
                 .try_collect::<()>()
@@ -280,7 +279,12 @@ struct Batch {
     members: usize,
 }
 
-async fn write_window(cluster: &Cluster, window: Window, run: u32, progress: &Progress) -> Result<(), Error> {
+async fn write_window(
+    cluster: &Cluster,
+    window: Window,
+    fencing: &Fencing,
+    progress: &Progress,
+) -> Result<(), Error> {
     let routes = Routes::fetch(cluster).await?;
     let (strings, collections) = window
         .entries
@@ -293,7 +297,7 @@ async fn write_window(cluster: &Cluster, window: Window, run: u32, progress: &Pr
         let (bytes, keys) = (batch.bytes as u64, batch.entries.iter().map(Entry::keys).sum());
         match batch.entries[0].collection {
             None => cluster.retry(batch.route.1, |client| batch.write(client)).await?,
-            Some(_) => batch.write_collections(cluster, window.earlier, run).await?,
+            Some(_) => batch.write_collections(cluster, window.earlier, fencing).await?,
         }
         progress.add(bytes, keys);
         Ok(())
@@ -330,14 +334,19 @@ fn divide(entries: Vec<Entry>, routes: &Routes) -> Vec<Batch> {
 
 impl Batch {
     /// Writes a batch of collections, with retries.
-    async fn write_collections(self, cluster: &Cluster, earlier: PieceTotals, run: u32) -> Result<(), Error> {
+    async fn write_collections(
+        self,
+        cluster: &Cluster,
+        earlier: PieceTotals,
+        fencing: &Fencing,
+    ) -> Result<(), Error> {
         let records: Vec<Record> = self.entries.into_iter().map(Record::from).collect();
         if records[0]
             .collection
             .as_ref()
             .is_some_and(|piece| !piece.is_whole())
         {
-            return fence::write_piece(cluster, self.route.1, &records[0], earlier, run).await;
+            return fence::write_piece(cluster, self.route.1, &records[0], earlier, fencing).await;
         }
         let span = pieces::span_of(&records[0].key, &records[records.len() - 1].key);
         let request = |span| pieces::request(span, None, &records, earlier);
