@@ -15,13 +15,10 @@ use flotilla_placement::words::counted;
 use indicatif::HumanBytes;
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
-use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The retention below which the command asks or warns, because the unit is probably a mistake.
 const KEEP_USUAL_MIN: Duration = Duration::from_secs(3600);
-/// The numbers that are as plausible for months of retention as for minutes.
-const MONTHS: RangeInclusive<u8> = 1..=24;
 
 const COLUMNS: [Column; 3] = [
     ("NAME", Align::Left),
@@ -34,7 +31,7 @@ pub(crate) struct PruneArguments {
     #[command(flatten)]
     repository: RepositoryArguments,
     /// Keep the backups that are younger than this, such as 14d or 36h.
-    #[arg(long, value_name = "DURATION", value_parser = retention)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     keep: Duration,
     /// List what would be deleted, and delete nothing.
     #[arg(long)]
@@ -44,22 +41,6 @@ pub(crate) struct PruneArguments {
     yes: bool,
     #[command(flatten)]
     connection: ConnectArguments,
-}
-
-/// Parses the value of --keep. Rejects a text such as `6m`, which means months in the retention rules of restic.
-fn retention(text: &str) -> Result<Duration, String> {
-    let number = text
-        .trim()
-        .strip_suffix('m')
-        .and_then(|number| number.trim().parse().ok());
-    match number.filter(|number| MONTHS.contains(number)) {
-        Some(number) => Err(format!(
-            "`{text}` is ambiguous, because other backup tools read it as months: write {number}min for minutes, \
-             or {}d for months of 30 days",
-            u32::from(number) * 30
-        )),
-        None => values::duration(text),
-    }
 }
 
 pub(super) fn run(arguments: &PruneArguments, format: Format) -> Result<(), Failure> {
@@ -107,11 +88,17 @@ async fn prune(
     Ok(())
 }
 
+/// Returns the warning for a short retention. It explains `m`, because restic reads `6m` as six months.
+fn short_retention(keep: Duration, backups: &str) -> String {
+    let seconds = keep.as_secs_f64();
+    format!("--keep is only {seconds} s (`m` means minutes, not months), so this deletes {backups}")
+}
+
 /// Asks whether to delete `count` backups after the short time `keep`. Without a terminal it only warns, so that
 /// scheduled jobs need no --yes.
 fn confirm(keep: Duration, count: usize, format: Format) -> Result<(), Failure> {
-    let (seconds, backups) = (keep.as_secs_f64(), counted(count, "backup"));
-    let warning = format!("--keep is only {seconds} s, so this deletes {backups}");
+    let backups = counted(count, "backup");
+    let warning = short_retention(keep, &backups);
     if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
         if format != Format::Json {
             output::remark(&format!("warning: {warning}"));
@@ -175,12 +162,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retention_that_may_mean_months_is_rejected() {
-        for (text, days) in [("1M", "30d"), ("1m", "30d"), ("6 m", "180d"), ("24m", "720d")] {
-            assert!(retention(text).unwrap_err().contains(days), "{text}");
-        }
-        for (text, minutes) in [("6min", 6), ("30m", 30), ("1h6m", 66), ("0m", 0)] {
-            assert_eq!(retention(text), Ok(Duration::from_secs(minutes * 60)), "{text}");
-        }
+    fn the_warning_for_a_short_retention_explains_the_unit() {
+        assert_eq!(
+            short_retention(values::duration("6m").unwrap(), "2 backups"),
+            "--keep is only 360 s (`m` means minutes, not months), so this deletes 2 backups"
+        );
     }
 }
