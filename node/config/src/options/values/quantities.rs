@@ -51,16 +51,13 @@ pub fn size(text: &str) -> Result<u64, String> {
     bytes(text.trim()).map_err(|why| format!("`{text}` is not a size: {why}"))
 }
 
-/// Parses a rate in bytes a second, which is a size with or without `/s`.
+/// Parses a rate in bytes a second, which is a size with or without `/s`. Like a size, it ignores case,
+/// so `100Mb/s` means bytes. Scheduled backups that were set up for 0.1.2 may rely on that.
 pub fn rate(text: &str) -> Result<u64, String> {
     let amount = match text.split_once('/') {
         None => bytes(text.trim()),
         Some((_, period)) if factor(&TIME_UNITS, period.trim()) != Some(SECOND) => {
             Err("write the bytes for each second, like 50MB/s".to_owned())
-        }
-        // Network speeds are written like `100Mb/s`, in which the small letter means bits.
-        Some((amount, _)) if amount.trim().ends_with('b') && amount.contains(char::is_uppercase) => {
-            Err(NOT_BITS.to_owned())
         }
         Some((amount, _)) => bytes(amount.trim()),
     };
@@ -238,11 +235,10 @@ mod tests {
 
     #[test]
     fn a_rate_is_in_bytes_a_second() {
-        for text in ["1.5MB", "1.5MB/s", "1.5mb/s", "1500 kB / sec"] {
+        for text in ["1.5MB", "1.5MB/s", "1.5mb/s", "1500Kb/s", "1500 kB / sec"] {
             assert_eq!(rate(text), Ok(1_500_000), "{text}");
         }
         let cases = [
-            ("100Mb/s", "means bits"),
             ("1Gbps", "means bits"),
             ("100mbit/s", "means bits"),
             ("1GB/min", "each second"),
