@@ -9,7 +9,8 @@ use super::ini;
 /// Panics if an entry has no key or spans several lines, or if an error names a line that does not exist.
 pub fn profiles(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
-    let parsed = ini::parse(&text).inspect_err(|line| assert!((1..=text.lines().count()).contains(line)));
+    let parsed =
+        ini::parse(&text, |_| true).inspect_err(|line| assert!((1..=text.lines().count()).contains(line)));
     for entry in parsed.iter().flatten() {
         let fields = [entry.section, entry.parent, entry.key, entry.value];
         assert!(!entry.key.is_empty() && !fields.iter().any(|field| field.contains('\n')));

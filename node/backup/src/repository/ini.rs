@@ -11,12 +11,17 @@ pub(super) struct Entry<'a> {
     pub(super) value: &'a str,
 }
 
-/// Returns the entries of `text` in their order. Fails with the number of the first malformed line. The error
-/// does not quote the line, because it may hold a secret.
-pub(super) fn parse(text: &str) -> Result<Vec<Entry<'_>>, usize> {
+/// Returns the entries of the sections for whose headers `is_needed` returns `true`, in their order. Omits the
+/// further lines of a value that has several.
+///
+/// Fails with the number of the first malformed line, but does not check the lines of a section that is not needed.
+/// The error does not quote the line, because it may hold a secret.
+pub(super) fn parse(text: &str, is_needed: impl Fn(&str) -> bool) -> Result<Vec<Entry<'_>>, usize> {
     let (mut entries, mut section) = (Vec::new(), None);
     // The last key without a value, and its indentation.
     let mut group: Option<(&str, usize)> = None;
+    // The least indentation of the keys in this section. A line that is indented further may continue a value.
+    let mut margin: Option<usize> = None;
     for (line, number) in text.trim_start_matches('\u{feff}').lines().zip(1usize..) {
         let indentation = line.len() - line.trim_start().len();
         let line = without_comment(line).trim();
@@ -24,14 +29,22 @@ pub(super) fn parse(text: &str) -> Result<Vec<Entry<'_>>, usize> {
             continue;
         }
         if let Some(header) = line.strip_prefix('[') {
-            (section, group) = (Some(header.split_once(']').ok_or(number)?.0.trim()), None);
+            section = Some(header.split_once(']').ok_or(number)?.0.trim());
+            (group, margin) = (None, None);
             continue;
         }
-        let (key, value) = line.split_once(['=', ':']).ok_or(number)?;
+        if section.is_some_and(|header| !is_needed(header)) {
+            continue;
+        }
+        let (key, value) = line.split_once(['=', ':']).unwrap_or_default();
         let (key, value) = (key.trim(), unquote(value));
         if key.is_empty() || key.contains(char::is_whitespace) {
+            if margin.is_some_and(|outer| indentation > outer) {
+                continue;
+            }
             return Err(number);
         }
+        margin = Some(margin.map_or(indentation, |outer| outer.min(indentation)));
         group = group.filter(|(_, outer)| indentation > *outer);
         if group.is_none() && value.is_empty() {
             group = Some((key, indentation));

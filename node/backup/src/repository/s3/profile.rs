@@ -60,13 +60,15 @@ pub(super) fn complete(variables: &Variables, options: &S3Options) -> Result<Var
         .get("AWS_PROFILE")
         .or(variables.get("AWS_DEFAULT_PROFILE"));
     let selected = selected.map(|name| name.trim().to_owned());
-    if has_credentials && selected.is_none() && !has_any(&["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"])
-    {
+    let names_a_file = has_any(&["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"]);
+    if has_credentials && selected.is_none() && !names_a_file {
         return Ok(variables);
     }
-    let credentials = SharedFile::read(&variables, "AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")?;
-    let config = SharedFile::read(&variables, "AWS_CONFIG_FILE", "~/.aws/config")?;
     let name = selected.as_deref().unwrap_or("default");
+    let needs_home = !has_credentials && !names_a_file;
+    let read = |variable, default| SharedFile::read(&variables, variable, default, name, needs_home);
+    let credentials = read("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")?;
+    let config = read("AWS_CONFIG_FILE", "~/.aws/config")?;
     let profile = merge(name, &credentials, &config);
     if profile.is_empty() && selected.is_some() && !has_credentials {
         return Err(missing(name, &credentials, &config));
@@ -151,13 +153,23 @@ fn missing(name: &str, credentials: &SharedFile, config: &SharedFile) -> Error {
 }
 
 impl SharedFile {
-    /// Reads the file that `variable` names, or else that at `default`. A missing file has no sections.
-    fn read(variables: &Variables, variable: &str, default: &str) -> Result<SharedFile> {
+    /// Reads the sections for `profile` from the file that `variable` names, or else from that at `default`.
+    ///
+    /// A missing file has no sections. Unless the command `needs_home`, neither has an unreadable file at
+    /// `default`, because services and containers often may not enter their home directory.
+    fn read(
+        variables: &Variables,
+        variable: &str,
+        default: &str,
+        profile: &str,
+        needs_home: bool,
+    ) -> Result<SharedFile> {
         let path = expand_home(
             variables.get(variable).map_or(default, |path| path.trim()),
             variables,
         );
-        let sections = sections(&path).map_err(|why| {
+        let is_optional = !needs_home && !variables.contains_key(variable);
+        let sections = sections(&path, profile, is_optional).map_err(|why| {
             invalid(format!(
                 "cannot read the AWS profiles in {}: {why}",
                 path.display()
@@ -171,28 +183,39 @@ impl SharedFile {
     }
 }
 
-fn sections(path: &Path) -> Result<BTreeMap<String, Section>, String> {
+/// Returns the sections that `profile` may need. The others may be malformed, because other programs own them.
+fn sections(path: &Path, profile: &str, is_optional: bool) -> Result<BTreeMap<String, Section>, String> {
     let bytes = match std::fs::read(path) {
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Vec::new(),
+        Err(error) if is_optional || matches!(error.kind(), NotFound | NotADirectory) => Vec::new(),
         other => other.map_err(|error| error.to_string())?,
     };
     let text = String::from_utf8_lossy(&bytes);
-    let entries = ini::parse(&text)
+    let is_needed = |header: &str| {
+        let header = normalize(header);
+        header == profile
+            || header.strip_prefix("profile ") == Some(profile)
+            || header.starts_with("services ")
+    };
+    let entries = ini::parse(&text, is_needed)
         .map_err(|line| format!("line {line} is not a [section], or a `key = value` below one"))?;
     let mut sections = BTreeMap::<String, Section>::new();
     for entry in entries.into_iter().filter(|entry| !entry.value.is_empty()) {
-        let header = match entry.section.split_once(char::is_whitespace) {
-            Some((kind, name)) => format!("{kind} {}", ini::unquote(name)),
-            None => entry.section.to_owned(),
-        };
         let key = match entry.parent {
             "" => entry.key.to_owned(),
             parent => format!("{parent}.{}", entry.key),
         };
-        let section = sections.entry(header).or_default();
+        let section = sections.entry(normalize(entry.section)).or_default();
         section.insert(key.to_ascii_lowercase(), entry.value.to_owned());
     }
     Ok(sections)
+}
+
+/// Returns a section's header with one blank after its first word, and without quotes around the rest.
+fn normalize(header: &str) -> String {
+    match header.split_once(char::is_whitespace) {
+        Some((kind, name)) => format!("{kind} {}", ini::unquote(name)),
+        None => header.to_owned(),
+    }
 }
 
 /// These tests only read files. They create no client, and so cannot send a request.
@@ -276,6 +299,40 @@ mod tests {
         for given in ["PROFILE=absent", "PROFILE=assumed"] {
             assert_eq!(added(CREDENTIALS, given, true).unwrap(), "");
         }
+    }
+
+    #[test]
+    fn other_profiles_and_values_of_several_lines_do_not_matter() {
+        let credentials = "[pasted]\nexport AWS_ACCESS_KEY_ID=other\nno value\n\
+            [default]\nnote = a value\n  of several\n  lines: three\n  or four\n\
+            aws_access_key_id = first\naws_secret_access_key = hidden\n";
+        assert_eq!(
+            added(credentials, "", false).unwrap(),
+            "ACCESS_KEY_ID=first,REGION=first,SECRET_ACCESS_KEY=hidden"
+        );
+        let error = added(credentials, "PROFILE=pasted", false).unwrap_err();
+        assert!(error.to_string().contains("credentials: line 2"), "{error}");
+    }
+
+    #[test]
+    fn an_unreadable_home_matters_only_if_the_credentials_must_come_from_it() {
+        let home = tempfile::tempdir().unwrap();
+        // Unlike a file without permissions, a directory is unreadable even for root.
+        std::fs::create_dir_all(home.path().join(".aws/config")).unwrap();
+        std::fs::write(home.path().join("keys"), CREDENTIALS).unwrap();
+        let key_id = |name: &str, value: &str| {
+            let given = [
+                ("HOME", home.path().to_str().unwrap()),
+                ("AWS_PROFILE", "prod"),
+                (name, value),
+            ];
+            let given = Variables::from(given.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            complete(&given, &S3Options::default()).map(|all| all["AWS_ACCESS_KEY_ID"].clone())
+        };
+        assert_eq!(key_id("AWS_SHARED_CREDENTIALS_FILE", "~/keys").unwrap(), "second");
+        assert_eq!(key_id("AWS_ACCESS_KEY_ID", "a").unwrap(), "a");
+        let error = key_id("AWS_REGION", "b").unwrap_err();
+        assert!(error.to_string().contains("cannot read"), "{error}");
     }
 
     #[test]
