@@ -222,12 +222,15 @@ pub(crate) async fn superseded(repository: &Repository, folder: &str) -> Result<
 
 /// Returns the number, the time of the last renewal and the content of the object that counts.
 async fn newest(repository: &Repository, folder: &str) -> Result<Option<(u64, u64, Claim)>> {
-    let objects = objects(repository, folder).await?;
-    let Some((number, object)) = objects.into_iter().max_by_key(|(number, _)| *number) else {
-        return Ok(None);
-    };
-    let content = repository.get(&object.path).await?;
-    Ok(content.map(|content| (number, object.modified_ms, Claim::decode(&content))))
+    let mut objects = objects(repository, folder).await?;
+    objects.sort_by_key(|(number, _)| *number);
+    // If a holder deletes its object after the listing, the next holder must still exceed those that remain.
+    for (number, object) in objects.into_iter().rev() {
+        if let Some(content) = repository.get(&object.path).await? {
+            return Ok(Some((number, object.modified_ms, Claim::decode(&content))));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the objects of a lock with their numbers.

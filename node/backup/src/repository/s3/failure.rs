@@ -117,15 +117,16 @@ impl Failure {
         )
     }
 
-    /// Returns `true` if the server does not accept a request of this form.
+    /// Returns `true` if the server does not accept a request of this form. A gateway that drops an unknown
+    /// header makes the signature invalid, because the signature covers that header.
     pub(super) fn is_bad_request(&self) -> bool {
-        matches!(
-            self,
+        match self {
             Failure::Rejected {
-                status: 400 | 501,
-                ..
-            }
-        ) && !self.is_transient()
+                status: 400 | 501, ..
+            } => !self.is_transient(),
+            Failure::Rejected { code, .. } => code == "SignatureDoesNotMatch",
+            _ => false,
+        }
     }
 
     /// Returns the error for an `action` on `target`, with the server's reason and a hint.
@@ -168,6 +169,10 @@ impl Failure {
                 "check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or the keys of the AWS profile"
             }
             (_, "RequestTimeTooSkewed") => "correct this machine's clock",
+            (_, "BadDigest" | "XAmzContentSHA256Mismatch") => {
+                "check the network for damaged uploads; if the server cannot handle checksum headers, set \
+                 AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+            }
             (_, "InvalidObjectState") => {
                 "the object is archived, so restore it to a storage class that can be read"
             }

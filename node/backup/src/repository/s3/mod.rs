@@ -21,7 +21,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutMode};
-use retries::RetryPolicy;
+use retries::{Attempt, RetryPolicy};
 use settings::Variables;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -97,7 +97,7 @@ impl Bucket {
                 &self.plain_client
             };
             self.retries
-                .run(move || self.try_put(client, key, content, existing))
+                .run(move |attempt| self.try_put(attempt, client, key, content, existing))
         };
         let has_checksum = self.sends_checksums.load(Relaxed);
         let outcome = match upload(has_checksum).await {
@@ -112,6 +112,7 @@ impl Bucket {
 
     async fn try_put(
         &self,
+        attempt: Attempt,
         client: &AmazonS3,
         key: &Path,
         content: &Bytes,
@@ -123,9 +124,9 @@ impl Bucket {
         };
         let bytes = content.len() as u64;
         let request = client.put_opts(key, content.clone().into(), mode.into());
-        match self.retries.timed(bytes, request).await {
+        match attempt.timed(bytes, request).await {
             Err(conflict) if conflict.is_conflict() && existing == OverwritePolicy::Keep => {
-                match self.try_read(key, 0..bytes + 1).await {
+                match self.try_read(attempt, key, 0..bytes + 1).await {
                     // The other write is still in flight or has failed, so this one is retried.
                     Err(Failure::Missing) => Err(conflict),
                     stored => Ok(stored?.bytes == content),
@@ -137,19 +138,23 @@ impl Bucket {
 
     pub(super) async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Excerpt>> {
         let key = self.key(path)?;
-        match self.retries.run(|| self.try_read(&key, range.clone())).await {
+        match self
+            .retries
+            .run(|attempt| self.try_read(attempt, &key, range.clone()))
+            .await
+        {
             Ok(excerpt) => Ok(Some(excerpt)),
             Err(Failure::Missing) => Ok(None),
             Err(failure) => Err(self.explain(Action::Read, path, &failure)),
         }
     }
 
-    async fn try_read(&self, key: &Path, range: Range<u64>) -> Result<Excerpt, Failure> {
+    async fn try_read(&self, attempt: Attempt, key: &Path, range: Range<u64>) -> Result<Excerpt, Failure> {
         let options = GetOptions::new().with_range(Some(range.clone()));
-        match self.retries.timed(0, self.client.get_opts(key, options)).await {
+        match attempt.timed(0, self.client.get_opts(key, options)).await {
             Ok(response) => {
                 let (object_bytes, length) = (response.meta.size, response.range.end - response.range.start);
-                let bytes = self.retries.timed(length, response.bytes()).await?;
+                let bytes = attempt.timed(length, response.bytes()).await?;
                 Ok(Excerpt { bytes, object_bytes })
             }
             // A server rejects or ignores a range that starts at or after the object's end.
@@ -158,7 +163,7 @@ impl Bucket {
                     status: 400 | 416, ..
                 }
                 | Failure::Other(_)),
-            ) if !failure.is_transient() => match self.retries.timed(0, self.client.head(key)).await {
+            ) if !failure.is_transient() => match attempt.timed(0, self.client.head(key)).await {
                 Ok(object) if object.size <= range.start => Ok(Excerpt {
                     bytes: Bytes::new(),
                     object_bytes: object.size,
@@ -175,13 +180,12 @@ impl Bucket {
         let prefix = (!key.as_ref().is_empty()).then(|| format!("{key}/"));
         let (mut objects, mut page_token) = (Vec::new(), None);
         loop {
-            let request = || {
+            let request = |attempt: Attempt| {
                 let options = PaginatedListOptions {
                     page_token: page_token.clone(),
                     ..PaginatedListOptions::default()
                 };
-                self.retries
-                    .timed(0, self.client.list_paginated(prefix.as_deref(), options))
+                attempt.timed(0, self.client.list_paginated(prefix.as_deref(), options))
             };
             let page = self.retries.run(request).await;
             let page = page.map_err(|failure| self.explain(Action::List, "", &failure))?;
@@ -204,7 +208,7 @@ impl Bucket {
         let key = self.key(path)?;
         match self
             .retries
-            .run(|| self.retries.timed(0, self.client.delete(&key)))
+            .run(|attempt| attempt.timed(0, self.client.delete(&key)))
             .await
         {
             Ok(()) | Err(Failure::Missing) => Ok(()),

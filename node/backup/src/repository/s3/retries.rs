@@ -9,8 +9,12 @@ use tokio::time::Instant;
 
 /// The timeout of a request that moves no data.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The slowest transfer that does not count as stalled, in bytes a second.
+/// The slowest transfer that does not count as stalled in the first attempt, in bytes a second.
 const RATE_MIN: u64 = 256 << 10;
+/// The factors by which the first attempts may be slower than that. The last one applies to all further attempts.
+const SLOWDOWNS: [u64; 3] = [1, 4, 16];
+/// The longest time to which these factors extend a transfer, in seconds.
+const SLOW_TRANSFER_SECONDS_MAX: u64 = 270;
 /// The pause after the first attempt. It doubles after each further one, up to [`PAUSE_MAX`].
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -27,6 +31,14 @@ pub(super) struct RetryPolicy {
     pub(super) timeout: Option<Duration>,
 }
 
+/// The time limit of one attempt. It grows with each attempt, because a timeout cannot distinguish a slow link
+/// from a stalled one.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt {
+    timeout: Option<Duration>,
+    slowdown: u64,
+}
+
 impl RetryPolicy {
     pub(super) fn new(attempts: u32, client_has_timeout: bool) -> RetryPolicy {
         RetryPolicy {
@@ -37,13 +49,13 @@ impl RetryPolicy {
     }
 
     /// Calls `attempt` until it succeeds, fails permanently, or has used up its attempts or its time.
-    pub(super) async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Failure>
+    pub(super) async fn run<T, F>(&self, attempt: impl Fn(Attempt) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         let (start, mut made, mut pause) = (Instant::now(), 1, self.first_pause);
         loop {
-            match attempt().await {
+            match attempt(self.attempt(made)).await {
                 Err(failure) if failure.is_transient() && self.allows_retry(made, start.elapsed()) => {
                     tracing::info!(?failure, attempts = made, "retrying a request to S3");
                 }
@@ -60,16 +72,31 @@ impl RetryPolicy {
         made < self.attempts && (made < ATTEMPTS_IN_ANY_TIME || elapsed < TIME_PER_ATTEMPT * self.attempts)
     }
 
+    /// Returns the attempt with `number`, which counts from 1.
+    pub(super) fn attempt(&self, number: u32) -> Attempt {
+        Attempt {
+            timeout: self.timeout,
+            slowdown: SLOWDOWNS[SLOWDOWNS.len().min(number as usize) - 1],
+        }
+    }
+}
+
+impl Attempt {
+    /// Returns the timeout of a request that transfers `bytes`, or `None` if the HTTP client enforces its own.
+    pub(super) fn limit(self, bytes: u64) -> Option<Duration> {
+        let extended = SLOW_TRANSFER_SECONDS_MAX.min(bytes / (RATE_MIN / self.slowdown));
+        Some(self.timeout? + Duration::from_secs(extended.max(bytes / RATE_MIN)))
+    }
+
     /// Awaits `request`, which transfers `bytes`, and cancels it if it stalls.
     pub(super) async fn timed<T>(
-        &self,
+        self,
         bytes: u64,
         request: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, Failure> {
-        let Some(timeout) = self.timeout else {
+        let Some(limit) = self.limit(bytes) else {
             return Ok(request.await?);
         };
-        let limit = timeout + Duration::from_secs(bytes / RATE_MIN);
         let outcome = tokio::time::timeout(limit, request).await;
         Ok(outcome.map_err(|_| Failure::timeout(limit))??)
     }

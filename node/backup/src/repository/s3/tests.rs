@@ -115,6 +115,7 @@ async fn only_transient_errors_are_retried_and_only_as_often_as_allowed() {
     for (status, code, attempts, hint) in [
         (503, "SlowDown", 4, "AWS_MAX_ATTEMPTS"),
         (409, "ConditionalRequestConflict", 4, "AWS_MAX_ATTEMPTS"),
+        (400, "BadDigest", 4, "when_required"),
         (403, "AccessDenied", 1, "s3:PutObject"),
         (404, "NoSuchBucket", 1, "create the bucket"),
         // A bad request is also tried without its checksum.
@@ -136,6 +137,21 @@ fn an_upload_that_has_stalled_for_minutes_is_still_retried() {
     assert!(policy.allows_retry(1, minutes) && policy.allows_retry(2, minutes * 2));
     assert!(!policy.allows_retry(3, minutes * 3) && policy.allows_retry(9, minutes / 10));
     assert!(!RetryPolicy::new(1, false).allows_retry(1, Duration::ZERO));
+}
+
+#[test]
+fn a_retried_transfer_may_be_slower() {
+    let policy = RetryPolicy::new(10, false);
+    for (bytes, seconds) in [
+        (100, [30, 30, 30, 30]),
+        (4 << 20, [46, 94, 286, 286]),
+        (64 << 20, [286, 300, 300, 300]),
+        (128 << 20, [542, 542, 542, 542]),
+    ] {
+        let limits = [1, 2, 3, 10].map(|number| policy.attempt(number).limit(bytes).unwrap().as_secs());
+        assert_eq!(limits, seconds, "{bytes}");
+    }
+    assert_eq!(RetryPolicy::new(10, true).attempt(1).limit(100), None);
 }
 
 #[tokio::test]
@@ -174,6 +190,40 @@ async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
         let mut checksums = uploads.iter().filter_map(|upload| upload.fields.get(CHECKSUM));
         assert!(checksums.all(|sum| sum == "ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0="));
     }
+}
+
+#[tokio::test]
+async fn an_upload_passes_a_gateway_that_drops_the_checksum_header() {
+    let server = MockS3::start();
+    let rejection = Fault::Reject(403, "SignatureDoesNotMatch");
+    server.set_rule(move |request| request.fields.contains_key(CHECKSUM).then_some(rejection));
+    let repository = repository(bucket(&server, &KEYS));
+    for path in ["a", "b"] {
+        repository.put_new(path, "abc".into()).await.unwrap();
+    }
+    assert_eq!(server.requests("PUT").len(), 3);
+}
+
+#[tokio::test]
+async fn an_older_object_of_a_lock_counts_if_the_newest_is_deleted_after_the_listing() {
+    let server = MockS3::start();
+    let repository = repository(bucket(&server, &KEYS));
+    for number in ["9", "10", "11"] {
+        let mut claim = lock::Claim::default();
+        claim.token = number.to_owned();
+        repository
+            .put(&format!("locks/create/{number}"), claim.encode())
+            .await
+            .unwrap();
+    }
+    server.set_rule(|request| {
+        request
+            .key
+            .ends_with("/11")
+            .then_some(Fault::Reject(404, "NoSuchKey"))
+    });
+    let holder = lock::holder(&repository, "locks/create").await.unwrap();
+    assert_eq!(holder.unwrap().claim.token, "10");
 }
 
 #[tokio::test]
