@@ -110,6 +110,17 @@ reclaimable = each_node("Reclaimable space", (
     "a large part of *Stored data* for more than a few minutes.",
     "check *Merge backlog*, and look in the node's log for a warning that the file system cannot punch holes.",
 ), "flotilla_storage_garbage_bytes + flotilla_storage_reusable_bytes", "bytes")
+feed_bytes = each_node("Changes in feeds", (
+    "Bytes of the changes that feeds keep in the node's replicas. Deleting keys does not free them.",
+    "a large part of *Stored data*, or a line above 0 although no watch or continuous backup runs.",
+    "run `flotilla feed ls`, and see docs/operating/feeds.md, section 'Costs and limits'.",
+), "flotilla_feed_changes_bytes", "bytes")
+feed_age = each_node("Oldest change in feeds", (
+    "The age of the oldest change that feeds keep on the node. The value is 0 while they keep none.",
+    "a line that stays below `--keep-changes` while *Changes in feeds* has stopped growing. The ranges then delete "
+    "changes early because of `--max-bytes`, so a reader tolerates only a shorter outage.",
+    "run `flotilla feed ls`, and see docs/operating/feeds.md, section 'Costs and limits'.",
+), "flotilla_feed_oldest_change_age_seconds", "s")
 converting = each_node("Converting to format 3", (
     "The value is 1 while the node converts the data of an older release in the background.",
     "1 for hours, or 1 on a node whose disk is full.",
@@ -149,20 +160,28 @@ rejected = graph("Connections refused", (
     "see docs/operating/certificates.md, section 'Refused connections'.",
 ), {"all": f"sum({REJECTED})", "{{reason}}": f"sum by (reason) ({REJECTED}) > 0"}, "ops", colours={"all": "text"})
 
+DECADE = 10 * q.YEAR
 BACKUP_AGE = "clamp_min(time() - max by (repository) (flotilla_backup_success_timestamp_seconds), 0)"
 BACKUP_INTERVAL = "max by (repository) (flotilla_backup_expected_interval_seconds)"
-BACKUP_FAULTS = "sum by (repository) (max by (repository, fault) (flotilla_backup_fault))"
+BACKUP_FAULTS = "max by (repository, fault) (flotilla_backup_fault)"
 backups = table("Backups", (
     "The age of each repository's newest backup that can be restored. 'Expected every' is the value of "
     "`--expect-every`, and 'Intervals' is the age divided by it. 'Faults' counts the problems that backup commands found.",
     "no row, a fault, or more than 1.5 intervals.",
     "run `flotilla status`, and see the runbook FlotillaBackupLate.",
 ), {"repository": "Repository"}, {
-    "Age": column(BACKUP_AGE, "s"),
+    # The time of the backup is 0 if none can be restored, which would appear as an age of decades.
+    "Age": column(f"clamp_max({BACKUP_AGE}, {DECADE})", "s", steps("text", red=DECADE), {DECADE: ("no usable backup", "red")}),
     "Expected every": column(BACKUP_INTERVAL, "s"),
     "Intervals": column(f"{BACKUP_AGE} / {BACKUP_INTERVAL}", colours=steps("green", orange=1.25, red=1.5), decimals=1),
-    "Faults": column(BACKUP_FAULTS, colours=steps("green", red=1)),
+    "Faults": column(f"sum by (repository) ({BACKUP_FAULTS})", colours=steps("green", red=1)),
 }, "No backup is recorded, or no node responds", "-Intervals")
+backup_faults = graph("Faults of backups", (
+    "The number of repositories that have each fault. The backup commands report the faults, because the nodes cannot read "
+    "a repository.",
+    "above 0. With `unreachable` or `unusable`, the newest backup cannot be restored.",
+    "find the repository in *Backups*, and see the runbook FlotillaBackupFault.",
+), {"{{fault}}": f"sum by (fault) ({BACKUP_FAULTS})"}, "short", empty="No backup is recorded, or no node responds")
 
 BOARD = board("storage", "Storage and network", "Slow and refused writes, the use of disk and memory, and the links between nodes.", [
     (3, space, full_in, damage, certificate),
@@ -178,6 +197,7 @@ BOARD = board("storage", "Storage and network", "Slow and refused writes, the us
     "Between nodes",
     (7, unreachable, round_trip, each_node(**figures.CLOCK), rejected),
     (7, sent, waiting, dropped),
-    "Backups",
+    "Backups and feeds",
     (5, backups),
+    (7, backup_faults, feed_bytes, feed_age),
 ])
