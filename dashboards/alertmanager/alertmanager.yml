@@ -26,4 +26,4 @@ inhibit_rules:
     equal: [job, instance]
   - source_matchers: ['alertname=~"Flotilla.*"', 'severity="critical"']
     target_matchers: ['severity="warning"']
-    equal: [alertname, job, instance, certificate]
+    equal: [alertname, job, instance, certificate, repository]

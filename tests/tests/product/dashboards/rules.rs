@@ -89,6 +89,31 @@ fn each_alert_has_its_tests_and_its_runbook() {
     }
 }
 
+#[test]
+fn a_critical_alert_suppresses_only_warnings_about_the_same_subject() {
+    let routes = read("dashboards/alertmanager/alertmanager.yml");
+    let (_, list) = routes
+        .split_once("equal: [alertname, ")
+        .expect("the rule for severities");
+    let (list, _) = list.split_once(']').expect("the end of the list");
+    // The faults of one repository may suppress each other.
+    let compared: Vec<&str> = list.split(", ").chain(["fault"]).collect();
+    let alerts = read("dashboards/prometheus/alerts.yml");
+    let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();
+    let mut labels = BTreeSet::new();
+    for warning in rules.iter().filter(|rule| rule.contains("severity: warning")) {
+        let name = warning.lines().next();
+        let is_critical = |rule: &&str| rule.lines().next() == name && rule.contains("severity: critical");
+        if rules.iter().any(is_critical) {
+            let uses = warning.split("$labels.").skip(1);
+            labels.extend(uses.filter_map(|rest| rest.split(' ').next()));
+        }
+    }
+    assert!(labels.contains("repository"), "{labels:?}");
+    labels.retain(|label| !compared.contains(label));
+    assert!(labels.is_empty(), "Alertmanager does not compare {labels:?}");
+}
+
 /// Returns `true` if a link on the page `from` leads to a file, and to a heading if it names one.
 fn leads_somewhere(from: &str, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
