@@ -639,6 +639,22 @@ tests:
               runbook_url: docs/operating/runbooks.md#flotillabackuplate
       - {eval_time: 9m, alertname: FlotillaBackupLate}
 
+  - name: no backup can be restored
+    interval: 1m
+    input_series:
+      # The test starts in 1970, so this time is as far in its past as the time 0 is in ours.
+      - {series: 'flotilla_backup_success_timestamp_seconds{job="flotilla",instance="a",repository="/prod"}', values: -1700000000x2}
+      - {series: 'flotilla_backup_expected_interval_seconds{job="flotilla",instance="a",repository="/prod"}', values: 86400x2}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: FlotillaBackupLate
+        exp_alerts:
+          - exp_labels: {severity: critical, job: flotilla, repository: /prod}
+            exp_annotations:
+              summary: "The last backup of flotilla to /prod is missing, because none can be restored"
+              description: "The newest backup that can be restored is older than 1.5 expected intervals. Read the output of the job that takes the backups."
+              runbook_url: docs/operating/runbooks.md#flotillabackuplate
+
   - name: a chain is damaged, a full backup replaces it after ten minutes, and a verification succeeds later
     interval: 1m
     input_series:

@@ -323,7 +323,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The last backup of {{ $labels.job }} to {{ $labels.repository }} is {{ humanizeDuration $value }} old"
+          # The time is 0 if no backup can be restored, so the age is then above 1e9 seconds.
+          summary: "The last backup of {{ $labels.job }} to {{ $labels.repository }} is {{ if gt $value 1e9 }}missing, because none can be restored{{ else }}{{ humanizeDuration $value }} old{{ end }}"
           description: "The newest backup that can be restored is older than 1.5 expected intervals. Read the output of the job that takes the backups."
           runbook_url: docs/operating/runbooks.md#flotillabackuplate
       - alert: FlotillaBackupFault
