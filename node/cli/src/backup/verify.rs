@@ -69,8 +69,9 @@ fn observations(outcome: &Result<Verification, Failure>, is_whole: bool) -> Obse
                     .filter(|(_, is_present)| *is_present || is_whole),
             );
         }
-        // A wrong --id says nothing about the backups.
-        Err(failure) if failure.code == Code::NotFound && !is_whole => {}
+        // A wrong --id or --identity says nothing about the backups, and the corrected command could not resolve
+        // the fault. If the repository's settings are wrong, the inspection reports that.
+        Err(failure) if matches!(failure.code, Code::NotFound | Code::Configuration) && !is_whole => {}
         Err(_) => seen.faults.push((Unverified, true)),
     }
     seen
@@ -134,4 +135,19 @@ fn failure(verification: &Verification) -> Option<Failure> {
         }
         None => "no backup is sound; take a new full backup if the cluster still runs".to_owned(),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_flag_is_a_fault_only_if_the_corrected_command_resolves_it() {
+        let faults = |code, is_whole| observations(&Err(Failure::new(code, "failed")), is_whole).faults;
+        for code in [Code::NotFound, Code::Configuration] {
+            assert_eq!(faults(code, true), [(Unverified, true)]);
+            assert!(faults(code, false).is_empty());
+        }
+        assert_eq!(faults(Code::CannotConnect, false), [(Unverified, true)]);
+    }
 }
