@@ -36,6 +36,20 @@ pub(super) struct Observations {
     pub(super) faults: Vec<(BackupFault, bool)>,
 }
 
+impl Observations {
+    /// Returns the facts after `create` has completed a backup of `time_ms`.
+    ///
+    /// A scheduled backup resolves the fault `chains`, which would otherwise stay forever after a schedule has
+    /// replaced `follow`. If `follow` still runs, it raises the fault again at its next interval.
+    fn of_full_backup(time_ms: u64, is_scheduled: bool) -> Observations {
+        Observations {
+            completed_ms: Some(time_ms),
+            faults: is_scheduled.then_some((Chains, false)).into_iter().collect(),
+            ..Observations::default()
+        }
+    }
+}
+
 /// The reporter of one command for one repository.
 pub(super) struct Reporter {
     repository: Repository,
@@ -69,10 +83,7 @@ impl Reporter {
         let client = job.cluster.client();
         match outcome {
             Ok(time_ms) => {
-                let seen = Observations {
-                    completed_ms: Some(time_ms),
-                    ..Observations::default()
-                };
+                let seen = Observations::of_full_backup(time_ms, self.expect_every_ms.is_some());
                 self.report_and_warn(&client, &seen).await;
             }
             Err(failure) if is_unrelated(failure) || backup_note::fetch_quickly(&client).await.is_none() => {}
@@ -271,6 +282,12 @@ mod tests {
         let inspection = inspection.map_err(|kind| Error::new(kind, "failed"));
         judge(&mut state, inspection, &seen, (NOW, NOW));
         (state.last.time_ms, state.faults.into_iter().collect())
+    }
+
+    #[test]
+    fn only_a_scheduled_full_backup_resolves_the_fault_of_follow() {
+        assert_eq!(Observations::of_full_backup(NOW, true).faults, [(Chains, false)]);
+        assert!(Observations::of_full_backup(NOW, false).faults.is_empty());
     }
 
     #[test]
