@@ -235,7 +235,8 @@ fn trace_origins(backups: &mut Inspection) {
 }
 
 fn summarize(backups: &Inspection, now_ms: u64) -> Condition {
-    let taken_ms = |backup: &InspectedBackup| backup.folder.id.taken_ms(backup.written_ms, now_ms);
+    let future = backups.keys().next_back().filter(|id| id.is_future(now_ms));
+    let taken_ms = |backup: &InspectedBackup| backup.folder.id.taken_ms(backup.written_ms, future.is_some());
     let is_restorable = |backup: &&InspectedBackup| backup.origin.is_some();
     let earliest = backups
         .iter()
@@ -256,11 +257,7 @@ fn summarize(backups: &Inspection, now_ms: u64) -> Condition {
             .filter(is_restorable)
             .is_some(),
         fault: backups.values().rev().find_map(|backup| backup.fault.clone()),
-        future: backups
-            .keys()
-            .next_back()
-            .filter(|id| id.is_future(now_ms))
-            .cloned(),
+        future: future.cloned(),
         times_ms: earliest
             .min()
             .zip(backups.keys().next_back())

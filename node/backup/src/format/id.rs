@@ -50,9 +50,13 @@ impl BackupId {
     }
 
     /// Returns the time by which the backup is ordered among others. That is its own time, unless both this
-    /// machine's `now_ms` and the storage's `written_ms` show that the cluster's clock was ahead.
-    pub(crate) fn taken_ms(&self, written_ms: u64, now_ms: u64) -> u64 {
-        match self.is_future(now_ms) {
+    /// machine's clock and the storage's `written_ms` show that the cluster's clock was ahead.
+    ///
+    /// `has_future` says whether any of the compared backups is in the future by this machine's clock. It
+    /// applies to all of them, because a backup whose wrong time has just come would otherwise hide the later
+    /// ones.
+    pub(crate) fn taken_ms(&self, written_ms: u64, has_future: bool) -> u64 {
+        match has_future {
             true => self.time_ms.min(written_ms),
             false => self.time_ms,
         }

@@ -124,3 +124,30 @@ async fn a_backup_that_lacks_fenced_keys_does_not_count_as_the_last_one() {
     fixture.add(3, Some(&lacking)).await;
     assert_eq!(condition(&mut inspector, &fixture).await.restorable_ms, Some(3));
 }
+
+/// Adds a backup whose time is `ahead_ms` after the time `written_ms` of its manifest.
+async fn add_written_at(fixture: &Fixture, written_ms: u64, ahead_ms: u64) -> Manifest {
+    let manifest = fixture.add(written_ms + ahead_ms, None).await;
+    fixture.set_modified(&manifest.id.path(Manifest::FILE), written_ms);
+    manifest
+}
+
+#[tokio::test]
+async fn a_backup_whose_wrong_time_has_just_come_does_not_hide_later_ones() {
+    let (fixture, now_ms, hour_ms) = (Fixture::new(), crate::target::now_ms(), 3_600_000);
+    add_written_at(&fixture, now_ms - hour_ms, hour_ms).await;
+    for (written_ms, ahead_ms) in [(now_ms - 60_000, hour_ms), (now_ms - 30_000, 0)] {
+        let last = add_written_at(&fixture, written_ms, ahead_ms).await;
+        assert_eq!(fixture.repository.at(u64::MAX).await, Ok(last));
+        let found = condition(&mut Inspector::default(), &fixture).await;
+        assert_eq!(found.restorable_ms, Some(written_ms));
+    }
+}
+
+#[tokio::test]
+async fn a_backup_that_is_only_minutes_ahead_does_not_hide_a_later_one() {
+    let (fixture, now_ms) = (Fixture::new(), crate::target::now_ms());
+    add_written_at(&fixture, now_ms - 20_000, 240_000).await;
+    let later = add_written_at(&fixture, now_ms - 10_000, 0).await;
+    assert_eq!(fixture.repository.at(u64::MAX).await, Ok(later));
+}

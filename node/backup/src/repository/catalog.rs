@@ -138,7 +138,9 @@ impl Repository {
     pub async fn at(&self, time_ms: u64) -> Result<Manifest> {
         let (listed, now_ms) = (self.listed().await?, crate::target::now_ms());
         let eligible = listed.iter().filter(|(id, _)| id.time_ms() <= time_ms);
-        let newest = eligible.max_by_key(|(id, written_ms)| id.taken_ms(*written_ms, now_ms));
+        // No tolerance applies here, because a clock that was a minute ahead also reverses two backups.
+        let has_future = eligible.clone().any(|(id, _)| id.time_ms() > now_ms);
+        let newest = eligible.max_by_key(|(id, written_ms)| id.taken_ms(*written_ms, has_future));
         match (newest, listed.first()) {
             (Some((id, _)), _) => self.manifest(id).await,
             (None, Some((oldest, _))) => {
