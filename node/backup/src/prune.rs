@@ -46,7 +46,8 @@ struct Writers {
 
 impl Plan {
     /// Plans to delete the backups from before `cutoff_ms`. It keeps the newest sound backup, the last two sound
-    /// full ones, and every backup that a kept one needs. `progress` counts the bytes that are hashed.
+    /// full ones, the backup that was written last, and every backup that a kept one needs. `progress` counts
+    /// the bytes that are hashed.
     ///
     /// # Errors
     ///
@@ -60,7 +61,9 @@ impl Plan {
         let listed = folders.values().filter(|folder| folder.manifest().is_some());
         let manifests =
             readable_manifests(repository, listed.map(|folder| folder.id.clone()).collect()).await?;
-        let kept_beside = |sound: &_| retention::kept(&manifests, cutoff_ms, writers.is_following, sound);
+        let last = written_last(&folders);
+        let kept_beside =
+            |sound: &_| retention::kept(&manifests, cutoff_ms, writers.is_following, last, sound);
         let (kept, findings) =
             kept_after_hashing(repository, &folders, &manifests, kept_beside, progress).await?;
 
@@ -198,6 +201,15 @@ async fn kept_after_hashing(
             return Err(error.with_hint("make the file readable, and then prune again"));
         }
     }
+}
+
+/// Returns the backup whose manifest was written last. It has the newest state even if its time is old,
+/// because the cluster's clock was behind.
+fn written_last(folders: &BTreeMap<BackupId, Folder>) -> Option<&BackupId> {
+    let written = folders
+        .iter()
+        .filter_map(|(id, folder)| Some((folder.manifest()?.modified_ms, id)));
+    written.max().map(|(_, id)| id)
 }
 
 fn is_manifest(object: &Object) -> bool {

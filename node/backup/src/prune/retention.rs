@@ -36,12 +36,13 @@ pub(super) fn must_be_sound(
 }
 
 /// Returns the backups to keep, including parents whose manifests are missing. These are the young ones, the
-/// latest ones even if they are damaged, the `sound` ones, and those that an unfinished restore needs. If no
-/// backup is sound, all are kept, because each may hold keys that the others have lost.
+/// latest ones even if they are damaged, `written_last`, the `sound` ones, and those that an unfinished
+/// restore needs. If no backup is sound, all are kept, because each may hold keys that the others have lost.
 pub(super) fn kept(
     manifests: &Manifests,
     cutoff_ms: u64,
     is_following: bool,
+    written_last: Option<&BackupId>,
     sound: &BTreeSet<BackupId>,
 ) -> BTreeSet<BackupId> {
     let young = manifests
@@ -55,6 +56,7 @@ pub(super) fn kept(
         young
             .chain(extended)
             .chain(latest(manifests.keys()))
+            .chain(written_last)
             .chain(sound)
             .chain(&restored),
     )

@@ -172,6 +172,16 @@ async fn backups_from_the_future_do_not_displace_the_last_ones() {
 }
 
 #[tokio::test]
+async fn the_backup_that_was_written_last_stays_even_if_the_clock_was_behind() {
+    let fixture = Fixture::new();
+    for (time, written_ms) in [(50, 50), (60, 60), (70, 70), (1, 80), (2, 90)] {
+        let path = fixture.add(time, None).await.id.path(Manifest::FILE);
+        fixture.set_modified(&path, written_ms);
+    }
+    assert_eq!(times(&plan(&fixture, 40).await.backups), [1]);
+}
+
+#[tokio::test]
 async fn a_damaged_manifest_prevents_all_deletions() {
     let fixture = Fixture::new();
     let old = fixture.add_chain(&[1, 100]).await;
