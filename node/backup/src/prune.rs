@@ -9,11 +9,12 @@ mod retention;
 use crate::error::{Error, ErrorKind, Result};
 use crate::findings::Findings;
 use crate::folder::Folder;
-use crate::format::{BackupId, Manifest};
+use crate::format::{BackupId, LeftOut, Manifest};
 use crate::job::Kind;
 use crate::lock;
 use crate::progress::Progress;
 use crate::repository::{Object, Repository, is_temporary};
+use flotilla_client::protocol::spans::Segment;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use retention::Manifests;
 use std::collections::{BTreeMap, BTreeSet};
@@ -104,6 +105,20 @@ impl Plan {
             plan.temporary.extend(superseded);
         }
         Ok(plan)
+    }
+
+    /// Returns the oldest backup to delete that a fence among `segments` names. Its restore has not finished,
+    /// and cannot be resumed without it.
+    pub fn oldest_being_restored(&self, segments: Vec<Segment>) -> Option<BackupId> {
+        let restored = |Segment { span, fence, .. }| {
+            LeftOut {
+                span,
+                fence: fence?.0,
+            }
+            .restored_backup()
+        };
+        let is_deleted = |id: &BackupId| self.backups.iter().any(|folder| folder.id == *id);
+        segments.into_iter().filter_map(restored).filter(is_deleted).min()
     }
 
     /// Returns the size of all objects to delete, in bytes.

@@ -4,18 +4,20 @@ use super::findings::publish;
 use super::report::Observations;
 use super::{RepositoryArguments, with_progress};
 use crate::backup::backup_failure;
-use crate::connect::{ConnectArguments, runtime};
+use crate::connect::{ConnectArguments, connect, runtime};
+use crate::meta::now;
 use crate::output::{self, Align, Column, Format, json_list};
 use clap::Args;
 use flotilla_backup::prune::Plan;
 use flotilla_backup::{Findings, Progress, Repository};
+use flotilla_client::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
 use flotilla_placement::words::counted;
 use indicatif::HumanBytes;
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The retention below which the command asks or warns, because the unit is probably a mistake.
 const KEEP_USUAL_MIN: Duration = Duration::from_secs(3600);
@@ -62,23 +64,25 @@ async fn prune(
     findings: &mut Findings,
     format: Format,
 ) -> Result<(), Failure> {
-    let cutoff = UNIX_EPOCH
-        .elapsed()
-        .unwrap_or_default()
-        .saturating_sub(arguments.keep);
-    let (hashed, deleted) = (Progress::default(), Progress::default());
-    let planning = Plan::new(repository, cutoff.as_millis() as u64, &hashed);
-    let plan = with_progress("checking", &hashed, planning)
-        .await
-        .map_err(backup_failure)?;
+    let mut plan = make_plan(repository, cutoff_ms(now(), arguments.keep)).await?;
+    let mut warnings = Vec::new();
+    if let Some(earlier_ms) = earlier_cutoff_ms(arguments, &plan, &mut warnings).await {
+        plan = make_plan(repository, earlier_ms).await?;
+    }
     findings.clone_from(&plan.findings);
-    for fault in findings.faults().filter(|_| format != Format::Json) {
-        output::remark(&format!("warning: older backups are kept, because {fault}"));
+    warnings.extend(
+        findings
+            .faults()
+            .map(|fault| format!("older backups are kept, because {fault}")),
+    );
+    for warning in warnings.iter().filter(|_| format != Format::Json) {
+        output::remark(&format!("warning: {warning}"));
     }
     if !arguments.dry_run {
         if arguments.keep < KEEP_USUAL_MIN && !plan.backups.is_empty() && !arguments.yes {
             confirm(arguments.keep, plan.backups.len(), format)?;
         }
+        let deleted = Progress::default();
         let deleting = plan.apply(repository, &deleted);
         with_progress("deleting", &deleted, deleting)
             .await
@@ -86,6 +90,50 @@ async fn prune(
     }
     output::print(&render(&plan, arguments.dry_run, format));
     Ok(())
+}
+
+/// Returns the time that lies `keep` before `now_ms`.
+fn cutoff_ms(now_ms: u64, keep: Duration) -> u64 {
+    now_ms.saturating_sub(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Plans to delete the backups from before `cutoff_ms`, and shows the progress.
+async fn make_plan(repository: &Repository, cutoff_ms: u64) -> Result<Plan, Failure> {
+    let hashed = Progress::default();
+    let planning = Plan::new(repository, cutoff_ms, &hashed);
+    with_progress("checking", &hashed, planning)
+        .await
+        .map_err(backup_failure)
+}
+
+/// Returns an earlier cutoff if the cluster shows that `plan` deletes too much, and adds the reasons to
+/// `warnings`.
+async fn earlier_cutoff_ms(
+    arguments: &PruneArguments,
+    plan: &Plan,
+    warnings: &mut Vec<String>,
+) -> Option<u64> {
+    if plan.backups.is_empty() || !arguments.connection.names_a_cluster() {
+        return None;
+    }
+    // A prune must work while the cluster is down, and `publish` warns of the failed connection.
+    let client = connect(&arguments.connection).await.ok()?;
+    let mut cutoffs = Vec::new();
+    match client
+        .segments(&KeySpan::ALL)
+        .await
+        .map(|all| plan.oldest_being_restored(all))
+    {
+        Ok(Some(id)) => {
+            warnings.push(format!(
+                "backup {id} and all later ones are kept, because its restore has not finished"
+            ));
+            cutoffs.push(id.time_ms());
+        }
+        Ok(None) => {}
+        Err(error) => warnings.push(format!("cannot check for unfinished restores: {error}")),
+    }
+    cutoffs.into_iter().min()
 }
 
 /// Returns the warning for a short retention. It explains `m`, because restic reads `6m` as six months.

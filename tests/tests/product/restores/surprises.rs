@@ -1,8 +1,9 @@
 //! Tests that a restore which is probably not what the operator meant is refused, or comes with a warning.
 
 use super::tools::{Backup, Site, now_ms, record};
-use super::{HOUR_MS, carts};
+use super::{HOUR_MS, carts, start_slowly};
 use flotilla_backup::format::format_time;
+use flotilla_client::protocol::spans::FenceState;
 
 #[test]
 fn a_restore_of_no_keys_fails() {
@@ -71,4 +72,26 @@ fn a_state_long_before_the_requested_time_replaces_keys_only_by_its_id() {
     assert_eq!([site.ok("kv get a"), site.ok("kv get b")], ["new", "old"]);
     site.ok(&format!("restore r --id {} --replace --yes", backup.id));
     assert_eq!(site.ok("kv get a"), "old");
+}
+
+#[test]
+fn a_prune_keeps_the_backup_of_an_unfinished_restore() {
+    let site = Site::start(1, &[]);
+    let write = |time_ms| {
+        site.write_backup("r", &Backup::full(time_ms, carts("first")), 1000)
+            .id
+    };
+    let ids = [1, 2, 3, 4].map(|time_ms| write(time_ms).to_string());
+    let restore = format!("restore r --id {} --prefix cart: --replace --yes", ids[1]);
+    drop(start_slowly(&site, &restore, FenceState::Loaded));
+    site.ok("backup prune r --keep 14d");
+    let stored = || {
+        ids.each_ref()
+            .map(|id| site.path("r").join(id).join("manifest.json").exists())
+    };
+    assert_eq!(stored(), [false, true, true, true]);
+
+    site.ok(&restore);
+    site.ok("backup prune r --keep 14d");
+    assert_eq!(stored(), [false, false, true, true]);
 }
