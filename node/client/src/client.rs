@@ -615,7 +615,11 @@ impl Client {
     }
 
     /// Returns the connected node's wall clock, in milliseconds since the Unix epoch.
-    async fn clock(&self) -> Result<u64, Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the node cannot be reached, or does not respond in time.
+    pub async fn clock(&self) -> Result<u64, Error> {
         let clock = |_: &Bytes, response: Response<'_>| match response {
             Response::Clock(clock_ms) => Ok(clock_ms),
             other => unexpected(&other),

@@ -8,6 +8,7 @@ use crate::connect::{ConnectArguments, connect, runtime};
 use crate::meta::now;
 use crate::output::{self, Align, Column, Format, json_list};
 use clap::Args;
+use flotilla_backup::format::{format_time, is_future};
 use flotilla_backup::prune::Plan;
 use flotilla_backup::{Findings, Progress, Repository};
 use flotilla_client::protocol::spans::KeySpan;
@@ -119,6 +120,10 @@ async fn earlier_cutoff_ms(
     // A prune must work while the cluster is down, and `publish` warns of the failed connection.
     let client = connect(&arguments.connection).await.ok()?;
     let mut cutoffs = Vec::new();
+    match client.clock().await {
+        Ok(cluster_ms) => cutoffs.extend(cutoff_by_cluster_ms(now(), cluster_ms, arguments.keep, warnings)),
+        Err(error) => warnings.push(format!("cannot read the cluster's clock: {error}")),
+    }
     match client
         .segments(&KeySpan::ALL)
         .await
@@ -134,6 +139,25 @@ async fn earlier_cutoff_ms(
         Err(error) => warnings.push(format!("cannot check for unfinished restores: {error}")),
     }
     cutoffs.into_iter().min()
+}
+
+/// Returns the cutoff by the cluster's clock, and adds a warning, if this machine's clock is ahead of it.
+/// Either clock may be the wrong one, so the one that keeps more backups counts.
+fn cutoff_by_cluster_ms(
+    now_ms: u64,
+    cluster_ms: u64,
+    keep: Duration,
+    warnings: &mut Vec<String>,
+) -> Option<u64> {
+    if !is_future(now_ms, cluster_ms) {
+        return None;
+    }
+    let (here, there) = (format_time(now_ms), format_time(cluster_ms));
+    warnings.push(format!(
+        "--keep counts from the cluster's time {there}, because this machine's time {here} is later: \
+         correct the wrong clock"
+    ));
+    Some(cutoff_ms(cluster_ms, keep))
 }
 
 /// Returns the warning for a short retention. It explains `m`, because restic reads `6m` as six months.
@@ -208,6 +232,24 @@ fn render(plan: &Plan, is_dry_run: bool, format: Format) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_clock_of_the_cluster_counts_only_if_this_machine_is_far_ahead() {
+        let (day_ms, keep) = (86_400_000, values::duration("14d").unwrap());
+        let cluster_ms = 20 * day_ms;
+        for (now_ms, expected) in [
+            (day_ms, None),
+            (cluster_ms + 60_000, None),
+            (400 * day_ms, Some(6 * day_ms)),
+        ] {
+            let mut warnings = Vec::new();
+            assert_eq!(
+                cutoff_by_cluster_ms(now_ms, cluster_ms, keep, &mut warnings),
+                expected
+            );
+            assert_eq!(warnings.len(), usize::from(expected.is_some()));
+        }
+    }
 
     #[test]
     fn the_warning_for_a_short_retention_explains_the_unit() {
