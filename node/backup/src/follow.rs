@@ -219,9 +219,7 @@ impl Follower<'_> {
                 self.chain = Some(chain);
             }
             Some(_) => self.start_chain("the recipients have changed".to_owned()),
-            None => self.start_chain(
-                "the repository has no chain to continue, or its newest chain is damaged".to_owned(),
-            ),
+            None => self.start_chain("the repository has no chain that can be continued".to_owned()),
         }
         Ok(())
     }
