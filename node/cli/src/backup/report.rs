@@ -229,7 +229,8 @@ fn judge(
             warnings
                 .push("the cluster's clock is behind that of this machine: correct the wrong one".to_owned());
         } else if condition.future.is_some() {
-            let advice = "check the clocks, and delete such backups once there is a newer one";
+            let advice = "this machine's clock is behind, or the cluster's was ahead; \
+                          in the second case, delete such backups once there is a newer one";
             warnings.push(format!("the repository has a backup from the future: {advice}"));
         }
     } else if condition.future.is_some() {
