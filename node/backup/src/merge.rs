@@ -10,6 +10,7 @@
 mod change;
 mod change_set;
 mod changes;
+pub(crate) mod doubts;
 mod mapping;
 mod runs;
 mod selection;
@@ -18,6 +19,7 @@ mod sources;
 mod tests;
 
 pub(crate) use change_set::{ChangeSet, CutChanges};
+pub use doubts::Doubt;
 pub use mapping::Mapping;
 pub use selection::{Choice, Selection};
 

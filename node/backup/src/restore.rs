@@ -5,7 +5,6 @@
 //! before the first write.
 
 mod abort;
-mod doubts;
 mod fence;
 mod load;
 mod name;
@@ -18,7 +17,7 @@ pub use load::Tally;
 use crate::cut::Cluster;
 use crate::format::{BackupId, format_time};
 use crate::lines::fence::{is_of_import, unfinished_import};
-use crate::merge::{Chain, Choice, Mapping, Section, Selection};
+use crate::merge::{Chain, Choice, Mapping, Section, Selection, doubts};
 use crate::share::Share;
 use crate::target::{Limits, Routes, now_ms};
 use crate::{Error, ErrorKind, Progress, RateLimit, Result, pieces};
@@ -124,14 +123,10 @@ impl Restore {
     /// Collects the warnings about the chosen backup, and fails if one of them forbids deleting keys.
     async fn check_backup(&mut self) -> Result<()> {
         let (backup, choice) = (&self.name.backup, &self.settings.choice);
-        let mut found = Vec::from_iter(doubts::of_time(backup, choice, now_ms()));
-        if !self.is_resumed() {
-            let manifest = self.selection.repository.manifest(backup).await?;
-            found.extend(doubts::of_fences(
-                &manifest.contents.left_out,
-                &self.selection.mapping,
-            ));
-        }
+        let found = match self.is_resumed() {
+            true => Vec::from_iter(doubts::of_time(backup, choice, now_ms())),
+            false => self.selection.doubts(choice).await?,
+        };
         if self.deletes_keys()
             && !matches!(choice, Choice::Id(_))
             && let Some(doubt) = found.iter().find(|doubt| doubt.is_grave)

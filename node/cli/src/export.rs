@@ -98,10 +98,14 @@ async fn of_backup(
     progress: &Progress,
 ) -> Result<u64, Failure> {
     let (repository, identity) = (arguments.s3.open(location)?, arguments.identity.load().await?);
-    let selection = Selection::choose(repository, identity, &arguments.choice.choice(), &scope.into())
+    let choice = arguments.choice.choice();
+    let selection = Selection::choose(repository, identity, &choice, &scope.into())
         .await
         .map_err(backup_failure)?;
     super::backup::warn_of_future(&selection.repository).await;
+    for doubt in selection.doubts(&choice).await.map_err(backup_failure)? {
+        output::remark(&format!("warning: {}", doubt.text));
+    }
     let time_ms = selection.backup.time_ms();
     export::from_backup(selection, sink, progress)
         .await

@@ -17,7 +17,11 @@ fn a_full_backup_leaves_out_only_the_fenced_keys() {
     drop(start_slowly(&site, restore, FenceState::Loaded));
     let backup = site.json("backup create during");
     assert!(backup["leftOut"].to_string().contains("old:"), "{backup}");
-    assert_eq!(site.ok("export --repository during"), others);
+    let export = site.command("export --repository during").output().unwrap();
+    assert!(export.status.success());
+    assert_eq!(String::from_utf8_lossy(&export.stdout), others);
+    let warnings = String::from_utf8_lossy(&export.stderr);
+    assert!(warnings.contains("has left out keys"), "{warnings}");
     site.fails("backup create fenced --prefix old:1", 4, "has fenced");
 
     site.ok(restore);

@@ -1,27 +1,44 @@
 //! Finds the reasons why a backup may not hold the state that the operator expects.
 
+use super::{Choice, Mapping, Selection};
+use crate::Result;
 use crate::format::{BackupId, LeftOut, format_time};
-use crate::merge::{Choice, Mapping};
+use crate::target::now_ms;
 use flotilla_client::protocol::spans::KeySpan;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// The distance from the requested time above which a restore warns. A continuous backup stays well below it.
+/// The distance from the requested time above which a command warns. A continuous backup stays well below it.
 const NEAR_MS: u64 = 10 * MINUTE_MS;
 /// The distance above which even a daily backup must have failed.
 const FAR_MS: u64 = 2 * DAY_MS;
 
 /// One reason why a backup may not hold the expected state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Doubt {
-    pub(super) text: String,
-    /// Whether the restore may delete keys only if the operator has chosen the backup by its ID.
-    pub(super) is_grave: bool,
+pub struct Doubt {
+    /// The reason, as a sentence for the operator.
+    pub text: String,
+    /// Whether a restore may delete keys only if the operator has chosen the backup by its ID.
+    pub(crate) is_grave: bool,
+}
+
+impl Selection {
+    /// Returns the doubts about the backup, which `choice` has selected.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the backup's manifest cannot be read.
+    pub async fn doubts(&self, choice: &Choice) -> Result<Vec<Doubt>> {
+        let manifest = self.repository.manifest(&self.backup).await?;
+        let mut doubts = Vec::from_iter(of_time(&self.backup, choice, now_ms()));
+        doubts.extend(of_fences(&manifest.contents.left_out, &self.mapping));
+        Ok(doubts)
+    }
 }
 
 /// Returns the doubt about the time of `backup`, if it is long before the time that `choice` asks for.
-pub(super) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option<Doubt> {
+pub(crate) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option<Doubt> {
     let (requested_ms, tolerated_ms, requested) = match choice {
         Choice::At(time_ms) => (*time_ms, NEAR_MS, "the time of --at"),
         Choice::Newest => (now_ms, FAR_MS, "the current time"),
@@ -44,7 +61,7 @@ pub(super) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option
 }
 
 /// Returns a doubt for each fence that has kept some of the keys of `mapping` out of the backup.
-pub(super) fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
+fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
     let selected = match mapping {
         Mapping::All => vec![KeySpan::ALL],
         Mapping::Prefix { database, from, .. } => KeySpan::of_prefix(*database, from),
