@@ -124,11 +124,16 @@ impl Bucket {
         };
         let bytes = content.len() as u64;
         let request = client.put_opts(key, content.clone().into(), mode.into());
+        // If an earlier attempt has stored the object, a server may reject this one by closing the connection
+        // while the body is still being sent.
+        let may_exist = |failure: &Failure| {
+            failure.is_conflict() || (attempt.is_retry && matches!(failure, Failure::Transport(_)))
+        };
         match attempt.timed(bytes, request).await {
-            Err(conflict) if conflict.is_conflict() && existing == OverwritePolicy::Keep => {
+            Err(failure) if may_exist(&failure) && existing == OverwritePolicy::Keep => {
                 match self.try_read(attempt, key, 0..bytes + 1).await {
-                    // The other write is still in flight or has failed, so this one is retried.
-                    Err(Failure::Missing) => Err(conflict),
+                    // No write has succeeded so far, so this one is retried.
+                    Err(Failure::Missing) => Err(failure),
                     stored => Ok(stored?.bytes == content),
                 }
             }

@@ -37,6 +37,7 @@ pub(super) struct RetryPolicy {
 pub(super) struct Attempt {
     timeout: Option<Duration>,
     slowdown: u64,
+    pub(super) is_retry: bool,
 }
 
 impl RetryPolicy {
@@ -77,6 +78,7 @@ impl RetryPolicy {
         Attempt {
             timeout: self.timeout,
             slowdown: SLOWDOWNS[SLOWDOWNS.len().min(number as usize) - 1],
+            is_retry: number > 1,
         }
     }
 }

@@ -155,6 +155,17 @@ fn a_retried_transfer_may_be_slower() {
 }
 
 #[tokio::test]
+async fn a_write_succeeds_if_the_server_disconnects_instead_of_reporting_the_stored_object() {
+    let server = MockS3::start();
+    let repository = repository(bucket(&server, &KEYS));
+    server.set_rule(|request| (request.method == "PUT").then_some(Fault::LoseResponse));
+    repository.put_new("a", "first".into()).await.unwrap();
+    assert_eq!(server.requests("PUT").len(), 2);
+    let error = repository.put_new("a", "other".into()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Conflict, "{error}");
+}
+
+#[tokio::test]
 async fn a_retried_write_does_not_replace_another_object() {
     let server = MockS3::start();
     let repository = repository(bucket(&server, &KEYS));
