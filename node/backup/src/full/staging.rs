@@ -17,6 +17,10 @@ use flotilla_client::protocol::spans::{KeySpan, Record, stored_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 
+/// The number of spans that are merged at once. A merge holds the parts that it reads beside those that it writes,
+/// so it needs more memory than a stream that copies from a cut.
+const MERGES: usize = STREAMS as usize / 2;
+
 /// The staged parts of one backup.
 pub(super) struct Staging {
     job: Job,
@@ -120,16 +124,20 @@ impl Staging {
     /// Writes the staged keys with their `changes` to the parts of backup `id`.
     pub(super) async fn merge(&mut self, changes: CutChanges, id: &BackupId) -> Result<Vec<Part>> {
         let (job, changes, mut merges) = (&self.job, Arc::new(changes), Vec::new());
+        let bytes = |parts: &[Part]| parts.iter().map(|part| part.counts.bytes).sum::<u64>();
+        let staged_bytes: u64 = self.staged.iter().map(|staged| bytes(&staged.parts)).sum();
+        job.progress.set_total(job.progress.bytes() + staged_bytes);
         for (number, StagedSpan { span, parts }) in self.staged.drain(..).enumerate() {
-            let (folder, changes) = (self.folder.clone(), changes.clone());
+            let (folder, changes, progress) = (self.folder.clone(), changes.clone(), job.progress.clone());
             let mut writer = PartWriter::new(&job.repository, &job.encryption, id, &format!("1-{number}"));
             merges.push(async move {
                 changes.write_over(&folder, &parts, &span, &mut writer).await?;
+                progress.add(bytes(&parts), 0);
                 writer.finish().await
             });
         }
         let merges = stream::iter(merges).map(Task::spawn).map(Task::join);
-        merges.buffer_unordered(STREAMS as usize).try_concat().await
+        merges.buffer_unordered(MERGES).try_concat().await
     }
 
     /// Deletes the staged parts. Errors are ignored, because `prune` deletes the files that remain.
