@@ -129,7 +129,11 @@ fn failure(verification: &Verification) -> Option<Failure> {
     if let others @ 1.. = faults.count() - 1 {
         failure.message = format!("{} (further faults: {others})", failure.message);
     }
+    let is_last_sound = verification.verdicts.last().is_some_and(Verdict::is_sound);
     Some(failure.hint(match &verification.newest_sound {
+        Some(id) if is_last_sound => {
+            format!("the newest sound backup is {id}; only older backups cannot be restored")
+        }
         Some(id) => {
             format!("the newest sound backup is {id}; take a new full backup if the cluster still runs")
         }
