@@ -20,6 +20,9 @@ use std::time::UNIX_EPOCH;
 
 /// The depth to which folders are listed. It exceeds that of every object, and ends a cycle of symbolic links.
 const DEPTH_MAX: usize = 4;
+/// The most bytes that are written to a file between two syncs. If a node shares the disk, the syncs of its log wait
+/// behind these bytes. A whole part at once delays them by hundreds of milliseconds.
+const SYNC_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
@@ -181,8 +184,23 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
         Some(file) => file,
         None => create()?,
     };
-    file.write_all(content)?;
+    write_in_steps(&mut file, content, |file| file.sync_data())?;
     file.sync_all()
+}
+
+/// Writes `content` in steps of [`SYNC_BYTES`], and calls `sync` between them. The caller syncs the last step.
+fn write_in_steps<W: Write>(
+    file: &mut W,
+    content: &[u8],
+    mut sync: impl FnMut(&W) -> io::Result<()>,
+) -> io::Result<()> {
+    for (number, step) in content.chunks(SYNC_BYTES).enumerate() {
+        if number > 0 {
+            sync(file)?;
+        }
+        file.write_all(step)?;
+    }
+    Ok(())
 }
 
 /// Gives the file `from` the name `to`. Returns `false` if that name exists.
@@ -235,4 +253,36 @@ fn walk(folder: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<()
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_file_is_synced_while_it_is_written() {
+        for (length, expected) in [
+            (0, vec![]),
+            (SYNC_BYTES, vec![]),
+            (2 * SYNC_BYTES + 1, vec![SYNC_BYTES, 2 * SYNC_BYTES]),
+        ] {
+            let content: Vec<u8> = (0..length).map(|at| (at % 251) as u8).collect();
+            let (mut file, mut synced) = (Vec::<u8>::new(), Vec::new());
+            let sync = |file: &Vec<u8>| {
+                synced.push(file.len());
+                Ok(())
+            };
+            write_in_steps(&mut file, &content, sync).unwrap();
+            assert_eq!(synced, expected);
+            assert!(file == content, "the content of {length} bytes differs");
+        }
+    }
+
+    /// Linux reports a failed write only to the first sync after it, so the last sync could succeed.
+    #[test]
+    fn a_failed_sync_between_two_steps_fails_the_write() {
+        let sync = |_: &Vec<u8>| Err(io::ErrorKind::StorageFull.into());
+        let error = write_in_steps(&mut Vec::new(), &vec![0; SYNC_BYTES + 1], sync).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    }
 }
