@@ -26,6 +26,8 @@ pub struct Verification {
     /// The newest sound backup of the repository. If only one chain was to be checked and it is sound, this is
     /// its last backup.
     pub newest_sound: Option<BackupId>,
+    /// The backup that a restore chooses by default, whether it is sound or not.
+    pub newest: Option<BackupId>,
     /// The results for the files of all backups that were read, for [`Findings::update_marks`].
     pub findings: Findings,
 }
@@ -63,16 +65,17 @@ pub fn verify<'a>(
     progress: &'a Progress,
 ) -> LocalBoxFuture<'a, Result<Verification>> {
     Box::pin(async move {
+        let mut all = repository.ids_in_order_taken().await?;
         let mut verifier = Verifier {
             repository,
             identity,
             progress,
             readers: Semaphore::new(FILES_AT_ONCE),
-            manifests: repository.survey(repository.ids().await?).await?,
+            manifests: repository.survey(all.clone()).await?,
             verdicts: BTreeMap::new(),
             findings: Findings::default(),
         };
-        let all: Vec<BackupId> = verifier.manifests.keys().cloned().collect();
+        all.retain(|id| verifier.manifests.contains_key(id));
         let wanted = match id {
             None if all.is_empty() => return Err(repository.empty()),
             None => all.clone(),
@@ -95,6 +98,7 @@ pub fn verify<'a>(
         Ok(Verification {
             verdicts,
             newest_sound,
+            newest: all.pop(),
             findings: verifier.findings,
         })
     })

@@ -64,6 +64,12 @@ impl Repository {
         Ok(self.listed().await?.into_iter().map(|(id, _)| id).collect())
     }
 
+    /// Returns the IDs like [`Repository::ids`], but puts a backup from the future before those that followed
+    /// it.
+    pub(crate) async fn ids_in_order_taken(&self) -> Result<Vec<BackupId>> {
+        Ok(in_order_taken(self.listed().await?))
+    }
+
     /// Returns the IDs like [`Repository::ids`], each with the time at which its manifest was written.
     async fn listed(&self) -> Result<Vec<(BackupId, u64)>> {
         let backup = |object: &Object| {
@@ -136,13 +142,11 @@ impl Repository {
     ///
     /// Fails with `NotFound` if there is no such backup, and otherwise like [`Repository::manifest`].
     pub async fn at(&self, time_ms: u64) -> Result<Manifest> {
-        let (listed, now_ms) = (self.listed().await?, crate::target::now_ms());
+        let listed = self.listed().await?;
         let eligible = listed.iter().filter(|(id, _)| id.time_ms() <= time_ms);
-        // No tolerance applies here, because a clock that was a minute ahead also reverses two backups.
-        let has_future = eligible.clone().any(|(id, _)| id.time_ms() > now_ms);
-        let newest = eligible.max_by_key(|(id, written_ms)| id.taken_ms(*written_ms, has_future));
+        let newest = in_order_taken(eligible.cloned().collect()).pop();
         match (newest, listed.first()) {
-            (Some((id, _)), _) => self.manifest(id).await,
+            (Some(id), _) => self.manifest(&id).await,
             (None, Some((oldest, _))) => {
                 let (wanted, oldest) = (format_time(time_ms), format_time(oldest.time_ms()));
                 let message = format!("no backup is as old as {wanted}: the oldest is of {oldest}");
@@ -235,4 +239,14 @@ impl Repository {
         let how = format!("its parent {parent} has another cluster or scope, or is its descendant");
         DecodeError::Damaged(how).in_file(&self.locate(&child.path(Manifest::FILE)))
     }
+}
+
+/// Returns the IDs of `listed` in the order in which the backups were taken. Each ID comes with the time at
+/// which its manifest was written.
+fn in_order_taken(mut listed: Vec<(BackupId, u64)>) -> Vec<BackupId> {
+    let now_ms = crate::target::now_ms();
+    // No tolerance applies here, because a clock that was a minute ahead also reverses two backups.
+    let has_future = listed.iter().any(|(id, _)| id.time_ms() > now_ms);
+    listed.sort_by_key(|(id, written_ms)| id.taken_ms(*written_ms, has_future));
+    listed.into_iter().map(|(id, _)| id).collect()
 }

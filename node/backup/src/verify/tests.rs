@@ -122,3 +122,18 @@ async fn a_cycle_of_parents_is_a_fault() {
         ErrorKind::Damaged
     );
 }
+
+#[tokio::test]
+async fn a_backup_from_the_future_does_not_hide_later_ones() {
+    let fixture = Fixture::new();
+    let future = fixture.add(crate::target::now_ms() + 86_400_000, None).await;
+    fixture.set_modified(&future.id.path(Manifest::FILE), 5000);
+    let sound = fixture.add(6000, None).await;
+    let damaged = fixture.add(7000, None).await;
+    fixture.flip(&first_part(&damaged), 200);
+    for id in [None, Some(&damaged.id)] {
+        let verification = check(&fixture, id, None).await;
+        assert_eq!(verification.newest_sound.as_ref(), Some(&sound.id));
+        assert_eq!(verification.newest.as_ref(), Some(&damaged.id));
+    }
+}

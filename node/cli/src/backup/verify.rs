@@ -129,9 +129,8 @@ fn failure(verification: &Verification) -> Option<Failure> {
     if let others @ 1.. = faults.count() - 1 {
         failure.message = format!("{} (further faults: {others})", failure.message);
     }
-    let is_last_sound = verification.verdicts.last().is_some_and(Verdict::is_sound);
     Some(failure.hint(match &verification.newest_sound {
-        Some(id) if is_last_sound => {
+        Some(id) if verification.newest.as_ref() == Some(id) => {
             format!("the newest sound backup is {id}; only older backups cannot be restored")
         }
         Some(id) => {
