@@ -4,7 +4,7 @@
 //! leaves a *mark* in the backup's folder, which `create` and `follow` see in their next listing. Only the
 //! existence of a mark counts. Its text is for the operator.
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::folder::Folder;
 use crate::format::{BackupId, StoredFile};
 use crate::progress::Progress;
@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 
 /// The name of the mark in the folder of a damaged backup.
-pub(crate) const MARK: &str = "damaged.txt";
+const MARK: &str = "damaged.txt";
 /// The number of files that are hashed at once.
 const FILES_AT_ONCE: usize = 8;
 
@@ -90,4 +90,11 @@ impl Findings {
         }
         Ok(())
     }
+}
+
+/// Returns the fault of the backup in `folder` if it has a mark.
+pub(crate) fn marked_fault(repository: &Repository, folder: &Folder) -> Option<Error> {
+    let (id, mark) = (&folder.id, repository.locate(&folder.find(MARK)?.path));
+    let message = format!("backup {id} is marked as damaged, for the reason in {mark}");
+    Some(Error::new(ErrorKind::Damaged, message))
 }

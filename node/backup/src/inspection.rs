@@ -5,7 +5,7 @@
 //! manifests that it has read, so a further inspection costs little more than the listing.
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::findings::{Findings, MARK};
+use crate::findings::{Findings, marked_fault};
 use crate::folder::Folder;
 use crate::format::{BackupId, Manifest};
 use crate::repository::{Object, Repository};
@@ -187,11 +187,7 @@ fn file_fault(
     manifest: &Manifest,
     findings: &Findings,
 ) -> Option<Error> {
-    let marked = || {
-        let (id, mark) = (&folder.id, repository.locate(&folder.find(MARK)?.path));
-        let message = format!("backup {id} is marked as damaged, for the reason in {mark}");
-        Some(Error::new(ErrorKind::Damaged, message))
-    };
+    let marked = || marked_fault(repository, folder);
     let read = || {
         findings
             .get(&folder.id)

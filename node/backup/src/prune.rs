@@ -7,7 +7,7 @@
 mod retention;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::findings::Findings;
+use crate::findings::{Findings, marked_fault};
 use crate::folder::Folder;
 use crate::format::{BackupId, LeftOut, Manifest};
 use crate::job::Kind;
@@ -206,8 +206,12 @@ async fn kept_after_hashing(
         }
         let mut files = Vec::new();
         for id in unread {
-            findings.add(id, None);
-            files.extend(manifests[id].contents.files().map(|file| (id, file)));
+            // Matching hashes do not disprove a mark, because `verify` also decodes the records.
+            let fault = marked_fault(repository, &folders[id]);
+            if fault.is_none() {
+                files.extend(manifests[id].contents.files().map(|file| (id, file)));
+            }
+            findings.add(id, fault);
         }
         findings.hash(repository, &files, progress).await?;
         // A failed read may be temporary, so it does not show whether the backup is sound.

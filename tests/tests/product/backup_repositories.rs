@@ -244,6 +244,8 @@ fn damaged_objects_are_named(scene: &Scene) {
         }
         scene.server.put(key, &intact);
     }
+    // This removes the mark of the repaired backup, so that a prune relies on it again.
+    succeed(scene.command("backup verify REPO"));
 }
 
 fn a_killed_command_leaves_no_backup(scene: &Scene) {

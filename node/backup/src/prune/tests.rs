@@ -138,6 +138,23 @@ async fn backups_without_fenced_keys_displace_neither_complete_ones_nor_the_rest
 }
 
 #[tokio::test]
+async fn a_marked_backup_with_matching_hashes_keeps_its_mark_and_displaces_no_sound_one() {
+    let (fixture, mut marks) = (Fixture::new(), Vec::new());
+    for time in 1..=3 {
+        fixture.add(time, None).await;
+    }
+    for time in 4..=5 {
+        let mark = fixture.file(&fixture.add(time, None).await.id.path("damaged.txt"));
+        std::fs::write(&mark, "a record is out of order").unwrap();
+        marks.push(mark);
+    }
+    let plan = plan(&fixture, 99).await;
+    assert_eq!(times(&plan.backups), [1]);
+    plan.findings.update_marks(&fixture.repository).await.unwrap();
+    assert!(marks.iter().all(|mark| mark.exists()));
+}
+
+#[tokio::test]
 async fn all_backups_stay_if_none_is_sound() {
     let fixture = Fixture::new();
     for time in 1..=5 {
