@@ -47,7 +47,7 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
     let time_ms = block_on(async {
         match &arguments.from {
             Some(location) => {
-                let work = of_backup(arguments, location, scope, &sink, &progress);
+                let work = of_backup(arguments, location, scope, &sink, &progress, format);
                 supervise(&sink, &progress, work).await
             }
             None => of_cluster(&arguments.connection, &scope, &sink, &progress).await,
@@ -96,20 +96,31 @@ async fn of_backup(
     scope: Scope,
     sink: &Sink,
     progress: &Progress,
+    format: Format,
 ) -> Result<u64, Failure> {
     let (repository, identity) = (arguments.s3.open(location)?, arguments.identity.load().await?);
     let choice = arguments.choice.choice();
     let selection = Selection::choose(repository, identity, &choice, &scope.into())
         .await
         .map_err(backup_failure)?;
-    super::backup::warn_of_future(&selection.repository).await;
-    for doubt in selection.doubts(&choice).await.map_err(backup_failure)? {
-        output::remark(&format!("warning: {}", doubt.text));
+    let doubts = selection.doubts(&choice).await.map_err(backup_failure)?;
+    let (repository, time_ms) = (selection.repository.clone(), selection.backup.time_ms());
+    let warn = async || {
+        super::backup::warn_of_future(&repository).await;
+        for doubt in &doubts {
+            output::remark(&format!("warning: {}", doubt.text));
+        }
+    };
+    if format != Format::Json {
+        warn().await;
     }
-    let time_ms = selection.backup.time_ms();
     export::from_backup(selection, sink, progress)
         .await
         .map_err(backup_failure)?;
+    // With JSON, programs expect nothing but an error document on standard error if the export fails.
+    if format == Format::Json {
+        warn().await;
+    }
     Ok(time_ms)
 }
 

@@ -95,3 +95,16 @@ fn a_prune_keeps_the_backup_of_an_unfinished_restore() {
     site.ok("backup prune r --keep 14d");
     assert_eq!(stored(), [false, false, true, true]);
 }
+
+#[test]
+fn the_warning_about_an_old_backup_does_not_precede_the_json_error_of_an_export() {
+    let site = Site::start(1, &[]);
+    let backup = site.write_backup("r", &Backup::full(1, [record(0, "a", Some("old"), None)]), 9000);
+    let export = || site.command("export --repository r -o json").output().unwrap();
+    assert!(String::from_utf8_lossy(&export().stderr).contains("days before"));
+
+    let part = backup.id.path(&backup.contents.parts[0].name);
+    std::fs::remove_file(site.path("r").join(part)).unwrap();
+    let document: serde_json::Value = serde_json::from_slice(&export().stderr).unwrap();
+    assert!(document["error"].is_object(), "{document}");
+}
