@@ -10,6 +10,7 @@ mod prune;
 mod report;
 mod verify;
 
+pub(super) use findings::report_damage;
 pub(super) use progress::with_progress;
 pub(super) use report::warn_of_future;
 

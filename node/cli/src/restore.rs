@@ -1,7 +1,7 @@
 //! `flotilla restore`, which loads a backup into a running cluster, and resumes or aborts such a load.
 
 use super::access_client::warn_of_unconfirmed;
-use super::backup::{IdentityArguments, RepositoryArguments, with_progress};
+use super::backup::{IdentityArguments, RepositoryArguments, report_damage, with_progress};
 use super::bulk::{
     ChoiceArguments, KeyArguments, block_on, connect_cluster, free_bytes, interruptible, limits, rate,
 };
@@ -87,7 +87,17 @@ pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Fa
     }
     let report = match arguments.abort {
         true => block_on(abort(arguments, mapping, format))?,
-        false => block_on(restore(arguments, &mapping, format))?,
+        false => block_on(async {
+            let outcome = restore(arguments, &mapping, format).await;
+            if !arguments.dry_run
+                && outcome
+                    .as_ref()
+                    .is_err_and(|failure| failure.code == Code::Corruption)
+            {
+                report_damage(&arguments.repository.open()?, &arguments.connection).await;
+            }
+            outcome
+        })?,
     };
     output::print(&report);
     Ok(())

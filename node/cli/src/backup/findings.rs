@@ -1,4 +1,5 @@
-//! Passes the findings of `verify` and `prune` on to the repository, and to the cluster if one is configured.
+//! Passes the findings of `verify` and `prune` on to the repository, and to the cluster if one is configured. A
+//! restore reports damage only to the cluster.
 //!
 //! These commands must work without a cluster and with a read-only repository, so a failure here is only a warning.
 
@@ -7,6 +8,7 @@ use super::report::{Observations, Reporter};
 use crate::connect::{ConnectArguments, connect};
 use crate::output::{self, Format};
 use flotilla_backup::Repository;
+use flotilla_meta::BackupFault;
 
 /// Updates the marks of damaged backups, and the cluster's record of the repository.
 pub(super) async fn publish(
@@ -38,5 +40,18 @@ pub(super) async fn publish(
     // With JSON, programs expect nothing but an error document on standard error.
     for warning in warnings.iter().filter(|_| format != Format::Json) {
         output::remark(&format!("warning: {warning}"));
+    }
+}
+
+/// Raises the fault `damaged` after a restore has met a damaged file, if the cluster has a record of the repository.
+pub(crate) async fn report_damage(repository: &Repository, connection: &ConnectArguments) {
+    let seen = Observations {
+        faults: vec![(BackupFault::Damaged, true)],
+        ..Observations::default()
+    };
+    // The restore prints its own failure, which explains more than any warning.
+    if let Ok(client) = connect(connection).await {
+        let mut reporter = Reporter::new(repository, absolute_location(repository), None);
+        drop(reporter.report(&client, &seen).await);
     }
 }

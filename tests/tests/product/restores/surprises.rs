@@ -4,6 +4,7 @@ use super::tools::{Backup, Site, now_ms, record};
 use super::{HOUR_MS, carts, start_slowly};
 use flotilla_backup::format::format_time;
 use flotilla_client::protocol::spans::FenceState;
+use flotilla_tests::cluster::wait_until;
 
 #[test]
 fn a_restore_of_no_keys_fails() {
@@ -107,4 +108,29 @@ fn the_warning_about_an_old_backup_does_not_precede_the_json_error_of_an_export(
     std::fs::remove_file(site.path("r").join(part)).unwrap();
     let document: serde_json::Value = serde_json::from_slice(&export().stderr).unwrap();
     assert!(document["error"].is_object(), "{document}");
+}
+
+#[test]
+fn damage_that_a_restore_finds_reaches_the_status() {
+    let site = Site::start(1, &[]);
+    site.ok("kv put a 1");
+    site.ok("backup create r");
+    let entries = |path| {
+        std::fs::read_dir(path)
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().path())
+    };
+    let mut files = entries(site.path("r")).flat_map(entries);
+    let index = files
+        .find(|path| path.to_string_lossy().ends_with(".index.json"))
+        .unwrap();
+    let mut bytes = std::fs::read(&index).unwrap();
+    bytes[10] ^= 1;
+    std::fs::write(index, bytes).unwrap();
+    let has_fault = || site.ok("status -o json").contains(r#""damaged""#);
+    site.fails("restore r --prefix a --as b --dry-run", 71, "damaged");
+    assert!(!has_fault());
+    site.fails("restore r --prefix a --as b", 71, "damaged");
+    wait_until("the status shows the damage", has_fault);
 }
