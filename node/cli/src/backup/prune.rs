@@ -70,6 +70,10 @@ async fn prune(
     if let Some(earlier_ms) = earlier_cutoff_ms(arguments, &plan, &mut warnings).await {
         plan = make_plan(repository, earlier_ms).await?;
     }
+    if plan.kept == 0 {
+        // On S3, a mistyped prefix looks like an empty repository.
+        warnings.push("the repository has no backups: check its location".to_owned());
+    }
     findings.clone_from(&plan.findings);
     warnings.extend(
         findings

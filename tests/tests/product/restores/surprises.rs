@@ -134,3 +134,10 @@ fn damage_that_a_restore_finds_reaches_the_status() {
     site.fails("restore r --prefix a --as b", 71, "damaged");
     wait_until("the status shows the damage", has_fault);
 }
+
+#[test]
+fn a_prune_warns_of_a_repository_without_backups() {
+    let site = Site::start(1, &[]);
+    std::fs::create_dir(site.path("r")).unwrap();
+    site.fails("backup prune r --keep 14d", 0, "the repository has no backups");
+}
