@@ -27,7 +27,8 @@ pub(super) enum BackupCommand {
     /// Write a full backup of a running cluster.
     ///
     /// The backup holds the state of one moment over all ranges. Exits with code 4, and writes nothing, if the
-    /// repository belongs to another cluster or prefix, if this command is already running on it, or during a restore.
+    /// repository belongs to another cluster or prefix, if this command is already running on it, or if a restore
+    /// has fenced all of the keys.
     Create(create::CreateArguments),
     /// Back up a running cluster continuously, so that it can be restored to a point in time.
     ///
