@@ -9,6 +9,7 @@
 
 use crate::answer::{self, Failure};
 use crate::command::Command;
+use crate::decoded::{DecodedSteps, DecodedWrite, steps_of};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::state::State;
@@ -43,15 +44,24 @@ impl<S: State + ?Sized> Applier<'_, S> {
         outcome.unwrap_or_else(answer::failed)
     }
 
-    /// Decodes a command or a write to a span, and applies it unless one of its keys lies outside the range, is
-    /// locked or is fenced.
+    /// Decodes a command or a write to a span, and applies it.
     pub(crate) fn plain_command(&mut self, locks: &Locks, payload: &[u8]) -> Result<Bytes, Failure> {
         if is_for_span(payload) {
             return self.write_span(locks, payload);
         }
-        let command = Command::decode(payload).map_err(|_| Failure::Undecodable)?;
-        let keys = command.info().keys;
-        if !keys.are_within(self.span) {
+        let write = DecodedWrite::decode(payload).map_err(|_| Failure::Undecodable)?;
+        self.check_and_run(locks, &write, payload.len())
+    }
+
+    /// Applies a command unless one of its keys lies outside the range, is locked or is fenced.
+    pub(crate) fn check_and_run(
+        &mut self,
+        locks: &Locks,
+        write: &DecodedWrite<'_>,
+        payload_bytes: usize,
+    ) -> Result<Bytes, Failure> {
+        let keys = write.command.info().keys;
+        if !write.is_within(self.span) {
             return Err(Failure::WrongRange);
         }
         if locks.blocks(keys) {
@@ -59,30 +69,46 @@ impl<S: State + ?Sized> Applier<'_, S> {
         }
         if self.is_fenced(keys) {
             // An earlier copy of a retried command may have taken effect before the fence was raised.
-            let (Command::Once { mark, .. }, Some(key)) = (&command, keys.routing_key()) else {
+            let (Some(mark), Some(key)) = (&write.mark, write.routing_key()) else {
                 return Err(Failure::Loading);
             };
             return self.kept_answer(key, mark)?.ok_or(Failure::Loading);
         }
-        self.budget = Budget::of_request(payload.len());
-        self.run(&command)
+        self.budget = Budget::of_request(payload_bytes);
+        match &write.mark {
+            Some(mark) => self.once(mark, write),
+            None => self.run_with(&write.command, &write.steps),
+        }
     }
 
     /// Applies a command whose keys are known to lie within the range.
     pub(crate) fn run(&mut self, command: &Command<'_>) -> Result<Bytes, Failure> {
+        self.run_with(command, &steps_of(command))
+    }
+
+    /// Applies a command as `run` does, given its decoded `steps`. An undecodable step rejects a transaction before any
+    /// step runs.
+    pub(crate) fn run_with(
+        &mut self,
+        command: &Command<'_>,
+        steps: &DecodedSteps<'_>,
+    ) -> Result<Bytes, Failure> {
+        let steps = steps.as_deref().map_err(|_| Failure::Undecodable)?;
+        self.steps += steps.len() as u64;
         match command {
             Command::String(command) => command.apply(self),
             Command::Key(command) => command.apply(self),
             Command::Typed(typed) => typed.apply(self),
             Command::Install(install) => install.apply(self),
-            Command::Transaction { watched, steps } => self.transaction(watched, steps),
-            Command::Once { mark, command } => self.once(mark, *command),
+            Command::Transaction { watched, .. } => self.transaction(watched, steps),
+            Command::Once { mark, command } => {
+                let write = DecodedWrite::marked(*mark, *command).map_err(|_| Failure::Undecodable)?;
+                self.once(mark, &write)
+            }
             Command::Exec {
-                watched,
-                steps,
-                bytes_max,
+                watched, bytes_max, ..
             } => self.exec(watched, steps, *bytes_max),
-            Command::Atomic { steps, bytes_max } => self.atomic(steps, *bytes_max),
+            Command::Atomic { bytes_max, .. } => self.atomic(steps, *bytes_max),
         }
     }
 }

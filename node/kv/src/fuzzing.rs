@@ -18,14 +18,18 @@ use bytes::Bytes;
 use multiraft::{Queried, Stamp};
 use std::collections::BTreeMap;
 
+#[cfg(test)]
+pub(crate) use collections::collection_cases;
 pub use collections::{collection, collection_seeds};
 pub use transactions::{transaction, transaction_seeds};
 
-/// Decodes a command, and checks that it survives a round trip through its encoding.
+/// Decodes a command, and checks that it survives a round trip through its encoding. Also checks the growth that is
+/// estimated without decoding it.
 pub fn command(data: &[u8]) -> bool {
     let Ok(command) = Command::decode(data) else {
         return false;
     };
+    assert!(crate::growth::peek(data).is_none_or(|growth| growth == command.info().growth));
     let again = command.encode();
     assert_eq!(
         Command::decode(&again),

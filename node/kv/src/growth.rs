@@ -1,14 +1,15 @@
 //! Estimates from an encoded command how much it makes the state grow. The estimate decides which commands are
 //! rejected while disk space or memory is short.
+//!
+//! Every replica makes the estimate for every command that arrives. The growth of most commands follows from the
+//! number that identifies them in the log, so only the others are decoded.
 
-use crate::command::{Command, DecodedStep};
-use crate::encoding::{FORMAT, Slice};
+use crate::command::{Command, DecodedStep, TYPED};
+use crate::encoding::{Slice, body};
 use crate::info::{Growth, Keys};
+use crate::install::INSTALL;
 use crate::operands::Step;
-
-/// The numbers of `Put`, `Set`, `PutMany` and `Add`. These commands are frequent and their growth is always
-/// [`Growth::Payload`], so they are not decoded here. Leaving a command out of this list only costs time.
-const FREQUENT_WRITES: [u8; 4] = [0, 1, 5, 6];
+use postcard::take_from_bytes;
 
 /// Returns an upper bound for the bytes by which applying `payload` makes the state grow, without the overhead
 /// of each row. Returns 0 for a command that only deletes keys or sets deadlines.
@@ -23,6 +24,49 @@ pub fn rewrites(payload: &[u8]) -> u64 {
     Cost::of(payload, || Command::decode(payload).ok()).rewrites
 }
 
+/// Returns the growth of an encoded command without decoding its arguments, or `None` if that is not possible. Leaving a
+/// command out only costs time. The fuzz target for commands compares the result with the command's description.
+pub(crate) fn peek(payload: &[u8]) -> Option<Growth> {
+    let (number, fields) = take_from_bytes::<u32>(body(payload).ok()?).ok()?;
+    Some(match number {
+        0 | 1 | 5..=7 => Growth::Payload, // Put, Set, PutMany, Add and AddFloat
+        2 | 3 | 13 | 16 => Growth::None,  // Delete, Take, Flush and FlushSpan
+        4 | 10 | 15 => Growth::Rewrite,   // Touch, Expire and Rename
+        8 | 19 | 21 => Growth::Extend(0), // Append, Copy and Combine
+        INSTALL if fields.starts_with(&[1]) => Growth::Payload, // The first field is `grows`.
+        INSTALL => Growth::None,
+        TYPED => return peek_typed(fields),
+        _ => return None,
+    })
+}
+
+/// Returns the growth of an encoded `Typed`, given by the positions of its data type and its operation in their enums.
+fn peek_typed(fields: &[u8]) -> Option<Growth> {
+    const HASH: u32 = 0;
+    const LIST: u32 = 1;
+    const SORTED_SET: u32 = 2;
+    const SET: u32 = 4;
+    const STREAM: u32 = 7;
+    let (keys, mut rest) = take_from_bytes::<usize>(fields).ok()?;
+    for _ in 0..keys {
+        rest = take_from_bytes::<Slice<'_>>(rest).ok()?.1;
+    }
+    let ((_seed, data_type, operation), _) = take_from_bytes::<(u16, u32, u32)>(rest).ok()?;
+    Some(match (data_type, operation) {
+        (HASH, 0 | 3 | 4 | 6 | 7) => Growth::Payload, // Set, SetMany, SetIfAbsent and the increments
+        (HASH, 5) => Growth::None,                    // Delete
+        (LIST, 0 | 1 | 4 | 7 | 10) => Growth::Payload, // Push, PushExisting, Move, Set and Insert
+        (LIST, 2 | 3 | 9 | 11) => Growth::None,       // Pop, PopFirst, Trim and Remove
+        (SORTED_SET, 0 | 11) => Growth::Payload,      // Add and StoreRange
+        (SORTED_SET, 1..=4) => Growth::None,          // Remove, RemoveRange, Pop and PopFirst
+        (SET, 0 | 2 | 13) => Growth::Payload,         // Add, Move and Store
+        (SET, 1 | 3 | 4) => Growth::None,             // Remove, PopOne and Pop
+        (STREAM, 0 | 5 | 10 | 11) => Growth::Payload, // Add, SetId, Claim and AutoClaim
+        (STREAM, 3 | 4 | 8) => Growth::None,          // Delete, Trim and Acknowledge
+        _ => return None,
+    })
+}
+
 #[derive(Clone, Copy, Default)]
 struct Cost {
     growth: u64,
@@ -34,22 +78,26 @@ impl Cost {
     /// write again. Both are 0 if `decode` rejects the command, because it then changes nothing.
     fn of<'a>(payload: &[u8], decode: impl FnOnce() -> Option<Command<'a>>) -> Cost {
         let size = payload.len() as u64;
-        if matches!(payload, [FORMAT, number, ..] if FREQUENT_WRITES.contains(number)) {
-            return Cost {
-                growth: size,
-                rewrites: 0,
-            };
+        if let Some(growth) = peek(payload) {
+            return Cost::of_simple(growth, size);
         }
         let Some(command) = decode() else {
             return Cost::default();
         };
         let info = command.info();
-        let (growth, rewrites) = match info.growth {
-            Growth::None => (0, 0),
+        match info.growth {
+            Growth::Nested => Cost::of_nested(info.keys),
+            growth => Cost::of_simple(growth, size),
+        }
+    }
+
+    /// Returns the cost of a command of `size` bytes, without that of any commands inside it.
+    fn of_simple(growth: Growth, size: u64) -> Cost {
+        let (growth, rewrites) = match growth {
+            Growth::None | Growth::Nested => (0, 0),
             Growth::Payload => (size, 0),
             Growth::Rewrite => (0, 1),
             Growth::Extend(padding) => (size.saturating_add(padding), 1),
-            Growth::Nested => return Cost::of_nested(info.keys),
         };
         Cost { growth, rewrites }
     }
@@ -87,6 +135,7 @@ mod tests {
     use crate::KeyCommand;
     use crate::Operation;
     use crate::StringCommand;
+    use crate::encoding::FORMAT;
     use crate::{Condition, Expect, ExpireCondition, Lifetime};
 
     const KEY: Slice<'_> = Slice(b"key");
@@ -186,30 +235,16 @@ mod tests {
     }
 
     #[test]
-    fn the_shortcut_for_frequent_writes_agrees_with_their_descriptions() {
-        let (key, value, pairs) = (KEY, VALUE, vec![(KEY, VALUE)]);
-        let (condition, lifetime) = (Condition::Absent, Lifetime::After(1));
-        let commands = [
-            StringCommand::Put { key, value },
-            StringCommand::Set {
-                key,
-                value,
-                condition,
-                lifetime,
-                get: true,
-            },
-            StringCommand::PutMany { pairs, absent: true },
-            StringCommand::Add { key, delta: 1 },
-        ];
-        assert_eq!(
-            commands.each_ref().map(|command| command.encode()[1]),
-            FREQUENT_WRITES
-        );
-        assert!(
-            commands
-                .iter()
-                .all(|command| command.info().growth == Growth::Payload)
-        );
+    fn the_shortcut_agrees_with_the_description_of_every_command() {
+        let commands = crate::fuzzing::collection_cases()
+            .into_iter()
+            .map(|(_, command)| command);
+        let mut shortcuts = 0;
+        for command in commands.chain(crate::fuzzing::command_seeds()) {
+            assert!(crate::fuzzing::command(&command));
+            shortcuts += usize::from(peek(&command).is_some());
+        }
+        assert!(shortcuts >= 80, "{shortcuts}");
     }
 
     #[test]

@@ -62,9 +62,10 @@ pub mod clock_repair;
 mod collection;
 mod command;
 pub mod cost;
+mod decoded;
 mod encoding;
 pub mod feature_level;
-#[cfg(feature = "fuzzing")]
+#[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod growth;
 pub mod info;

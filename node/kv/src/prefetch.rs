@@ -8,6 +8,7 @@
 //! the disk when the entry is applied.
 
 use crate::command::{Command, DecodedStep};
+use crate::decoded::DecodedWrite;
 use crate::encoding::Slice;
 use crate::info::{Keys, NamedKeys};
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
@@ -18,7 +19,7 @@ use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, USER, deadline_row, deadline_rows, read_deadline_row};
 use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVERY, SWEPT_MAX};
-use crate::operands::{Mark, Step, Watched};
+use crate::operands::Watched;
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
 use crate::spans::protocol::{Action, Write};
@@ -75,13 +76,31 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
 
     /// Reads the rows that an encoded command, or an entry of a transaction across ranges, names.
     pub fn command(&mut self, payload: &[u8]) {
-        if let Ok(command) = Command::decode(payload) {
-            self.budget = Budget::of_request(payload.len());
-            self.write(&command);
+        if let Ok(write) = DecodedWrite::decode(payload) {
+            self.decoded(&write, payload.len());
         } else if let Some(message) = Message::decode(payload) {
             self.message(&message);
         } else if let Some(write) = Write::decode(payload) {
             self.write_span(&write);
+        }
+    }
+
+    /// Reads the rows that a decoded command names.
+    pub(crate) fn decoded(&mut self, write: &DecodedWrite<'_>, payload_bytes: usize) {
+        if let Some(mark) = &write.mark {
+            let kept = write
+                .routing_key()
+                .map(|key| self.state.get(&answer_row(key, mark)));
+            if kept != Some(None) {
+                return;
+            }
+            self.sweeps += usize::from(mark.number.is_multiple_of(SWEEP_EVERY));
+        }
+        self.budget = Budget::of_request(payload_bytes);
+        match (write.command.info().keys, &write.steps) {
+            (_, Err(_)) => {}
+            (Keys::Steps(watched, _), Ok(steps)) => self.transaction(watched, steps),
+            _ => self.write(&write.command),
         }
     }
 
@@ -123,8 +142,9 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             Keys::Named(keys) => self.keys(keys),
             Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.flush(span),
             Keys::All => self.flush(self.span),
-            Keys::Once(mark, command) => self.once(mark, command),
-            Keys::Steps(watched, steps) => self.transaction(watched, steps),
+            Keys::Once(..) | Keys::Steps(..) => {
+                unreachable!("`decoded` unwraps the commands that contain others")
+            }
         }
     }
 
@@ -210,27 +230,14 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }
     }
 
-    fn transaction(&mut self, watched: &[Watched<'_>], steps: &[Step<'_>]) {
+    fn transaction(&mut self, watched: &[Watched<'_>], steps: &[DecodedStep<'_>]) {
         watched.iter().for_each(|one| self.key(one.key, false));
         self.purges += steps.len() / PURGE_KEYS_MAX;
-        for step in steps.iter().map_while(|step| step.decode().ok()) {
+        for step in steps {
             match step {
-                DecodedStep::Write(command) => self.write(&command),
-                DecodedStep::Read(query) => self.read(&query),
+                DecodedStep::Write(command) => self.write(command),
+                DecodedStep::Read(query) => self.read(query),
             }
-        }
-    }
-
-    fn once(&mut self, mark: &Mark, command: Slice<'_>) {
-        let Ok(command) = Command::decode_once(command) else {
-            return;
-        };
-        let kept = command
-            .routing_key()
-            .map(|key| self.state.get(&answer_row(key, mark)));
-        if kept == Some(None) {
-            self.write(&command);
-            self.sweeps += usize::from(mark.number.is_multiple_of(SWEEP_EVERY));
         }
     }
 

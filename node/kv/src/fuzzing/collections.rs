@@ -230,3 +230,23 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
     }
     seeds
 }
+
+/// Returns every operation that writes, encoded, once with the rows of packed collections and once with those of large ones.
+#[cfg(test)]
+pub(crate) fn collection_cases() -> Vec<(Rows, Vec<u8>)> {
+    let mut cases = Vec::new();
+    for (number, (kind, count)) in (0..).zip(OPERATIONS) {
+        for sample in [true, false].map(|is_large| sample(kind, is_large)) {
+            let (mut rows, change) = (
+                Rows::new(),
+                CollectionChange::decode(&sample).expect("it is valid"),
+            );
+            apply(&mut rows, &install(&change, None).encode());
+            let operations = (0..count).map(|variant| operation(kind, [number, variant]));
+            let writes =
+                operations.filter(|encoded| matches!(Command::decode(encoded), Ok(Command::Typed(_))));
+            cases.extend(writes.map(|write| (rows.clone(), write.to_vec())));
+        }
+    }
+    cases
+}

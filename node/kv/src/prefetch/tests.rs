@@ -4,8 +4,8 @@
 use super::*;
 use crate::keyspace::state::{Visit, VisitHeads};
 use crate::{
-    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, KeyCommand, Lifetime,
-    Operation, Scan, StringCommand,
+    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, KeyCommand, Lifetime, Mark,
+    Operation, Scan, Step, StringCommand,
 };
 use bytes::Bytes;
 use std::cell::RefCell;

@@ -14,8 +14,7 @@
 //! for a long time, so every timestamp then deletes some.
 
 use crate::answer::{self, Failure};
-use crate::command::Command;
-use crate::encoding::{Slice, Undecodable};
+use crate::decoded::DecodedWrite;
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
@@ -43,15 +42,16 @@ fn expires(kept: &[u8]) -> u64 {
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
-    /// Runs `command` and stores its answer. If a command with the same `mark` has already run, returns the
+    /// Runs `write` and stores its answer. If a command with the same `mark` has already run, returns the
     /// stored answer instead.
-    pub(crate) fn once(&mut self, mark: &Mark, command: Slice<'_>) -> Result<Bytes, Failure> {
-        let command = Command::decode_once(command).map_err(|Undecodable| Failure::Undecodable)?;
-        let key = command.routing_key().ok_or(Failure::Undecodable)?;
+    pub(crate) fn once(&mut self, mark: &Mark, write: &DecodedWrite<'_>) -> Result<Bytes, Failure> {
+        let key = write.routing_key().ok_or(Failure::Undecodable)?;
         if let Some(kept) = self.kept_answer(key, mark)? {
             return Ok(kept);
         }
-        let answer = self.run(&command).unwrap_or_else(answer::failed);
+        let answer = self
+            .run_with(&write.command, &write.steps)
+            .unwrap_or_else(answer::failed);
         self.keep_answer(key, mark, &answer);
         Ok(answer)
     }

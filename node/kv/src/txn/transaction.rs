@@ -5,12 +5,11 @@
 
 use crate::answer::{self, Failure};
 use crate::command::DecodedStep;
-use crate::encoding::Undecodable;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::draft::Draft;
 use crate::keyspace::state::State;
 use crate::limits::{EXEC_ROWS_BYTES_MAX, GET_MANY_BYTES_MAX, PURGE_KEYS_MAX, STEP_BYTES};
-use crate::operands::{Step, Watched};
+use crate::operands::Watched;
 use crate::query::{self};
 use bytes::Bytes;
 
@@ -20,16 +19,13 @@ const FRAME_BYTES: usize = 4;
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Runs all steps, or none if a watched key has changed.
     ///
-    /// A failed step does not stop the others, but an undecodable step rejects the transaction before any
-    /// step runs. If the answers together are too large, the later ones are replaced with `AnswerTooLong`
-    /// although their steps took effect. `exec` avoids this.
+    /// A failed step does not stop the others. If the answers together are too large, the later ones are
+    /// replaced with `AnswerTooLong` although their steps took effect. `exec` avoids this.
     pub(crate) fn transaction(
         &mut self,
         watched: &[Watched<'_>],
-        steps: &[Step<'_>],
+        steps: &[DecodedStep<'_>],
     ) -> Result<Bytes, Failure> {
-        let steps = decoded(steps)?;
-        self.steps += steps.len() as u64;
         if self.has_changed(watched) {
             return Ok(answer::nil());
         }
@@ -53,22 +49,18 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn exec(
         &mut self,
         watched: &[Watched<'_>],
-        steps: &[Step<'_>],
+        steps: &[DecodedStep<'_>],
         bytes_max: u64,
     ) -> Result<Bytes, Failure> {
-        let steps = decoded(steps)?;
-        self.steps += steps.len() as u64;
         if self.has_changed(watched) {
             return Ok(answer::nil());
         }
-        self.run_on_draft(&steps, bytes_max, |_| false)
+        self.run_on_draft(steps, bytes_max, |_| false)
     }
 
     /// Runs steps that take effect only if none of them fails or finds a mismatch.
-    pub(crate) fn atomic(&mut self, steps: &[Step<'_>], bytes_max: u64) -> Result<Bytes, Failure> {
-        let steps = decoded(steps)?;
-        self.steps += steps.len() as u64;
-        self.run_on_draft(&steps, bytes_max, |answer| {
+    pub(crate) fn atomic(&mut self, steps: &[DecodedStep<'_>], bytes_max: u64) -> Result<Bytes, Failure> {
+        self.run_on_draft(steps, bytes_max, |answer| {
             answer::is_failed(answer) || answer::is_mismatch(answer)
         })
     }
@@ -140,11 +132,6 @@ impl<S: State + ?Sized> Applier<'_, S> {
             }
         }
     }
-}
-
-fn decoded<'a>(steps: &[Step<'a>]) -> Result<Vec<DecodedStep<'a>>, Failure> {
-    let steps = steps.iter().map(Step::decode).collect::<Result<Vec<_>, _>>();
-    steps.map_err(|Undecodable| Failure::Undecodable)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::keyspace::split::rows_of;
-use crate::{Answer, KeyCommand, Query, Span, StringCommand, evaluate, next_expiry};
+use crate::{Answer, Command, KeyCommand, Query, Slice, Span, StringCommand, evaluate, next_expiry};
 use multiraft::{Queried, Stamp};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

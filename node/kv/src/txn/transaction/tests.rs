@@ -1,7 +1,9 @@
 //! Tests that `Exec` either takes effect completely and returns all answers, or has no effect.
 
 use super::*;
-use crate::{Answer, Command, Condition, KeyCommand, Lifetime, Mark, Query, Scan, Slice, StringCommand};
+use crate::{
+    Answer, Command, Condition, KeyCommand, Lifetime, Mark, Query, Scan, Slice, Step, StringCommand,
+};
 use bytes::Bytes;
 use multiraft::Stamp;
 use proptest::prelude::*;
