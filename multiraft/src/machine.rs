@@ -122,8 +122,17 @@ pub type ReleasedState = Box<dyn Any + Send + Sync>;
 /// numbers, and it cannot report I/O errors. If it cannot read or write its state, it must exit the process.
 pub trait StateMachine {
     /// Applies committed entries in order. The worker passes each entry exactly once. Must push exactly one
-    /// answer per entry onto `answers`, which is empty for an entry without a command.
+    /// answer per entry onto `answers`, which may already hold those of [`try_apply`](Self::try_apply). The answer is
+    /// empty for an entry without a command.
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>);
+    /// Applies as many of the first `entries` as it can without waiting for the disk, and pushes one answer for each
+    /// of them. They must have the same effect as in [`apply`](Self::apply), and the others must have none.
+    ///
+    /// The worker calls this first, and passes only the remaining entries to [`prepare`](Self::prepare) and `apply`.
+    /// Entries whose rows are in memory are then examined once instead of twice. The default applies none.
+    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        let _ = (group, entries, answers);
+    }
     /// Starts loading from the disk whatever [`apply`](Self::apply) will read for `entries`. Must not block,
     /// and must not change the state.
     ///
@@ -133,14 +142,15 @@ pub trait StateMachine {
     /// # Errors
     ///
     /// Returns the last load that the entries need. The worker serves other groups until
-    /// [`loaded`](Self::loaded) reaches it, and then calls this again with the same entries. After
+    /// [`loaded`](Self::loaded) reaches it, and then tries the same entries again. After
     /// [`LOAD_ROUNDS_MAX`](crate::limits::LOAD_ROUNDS_MAX) rounds it applies them one at a time without
     /// further loads.
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
         let _ = (group, entries);
         Ok(())
     }
-    /// Returns the groups that the last `apply` split off its group. Called after every `apply`.
+    /// Returns the groups that the last batch of entries split off its group. Called after `try_apply` and `apply`
+    /// have applied a batch or a part of one.
     ///
     /// The worker opens these groups next, with the state that the split gave them. A replay of the log must
     /// return them again, because their state may exist only through that replay.

@@ -34,6 +34,8 @@ pub struct Tally {
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     pub(crate) cold: Vec<Bytes>,
+    /// Whether `try_apply` applies the entries before the first cold one.
+    pub(crate) applies_cached: bool,
     /// The ID of the last load that was queued.
     pub(crate) queued: u64,
     /// The ID of the last load that has completed.
@@ -145,6 +147,16 @@ impl StateMachine for Tally {
                 self.split_off.push(child);
             }
         }
+    }
+
+    #[cfg(test)]
+    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        let is_cached = |entry: &&Entry| match &entry.payload {
+            Payload::Command(_, command) => self.cache.applies_cached && !self.cache.cold.contains(command),
+            _ => false,
+        };
+        let cached = entries.iter().take_while(is_cached).count();
+        self.apply(group, &entries[..cached], answers);
     }
 
     #[cfg(test)]

@@ -4,8 +4,9 @@
 //!
 //! * **Batches.** A group's entries are prepared and applied in batches of at most [`BATCH_ENTRIES_MAX`], so
 //!   that the rows of a batch fit into the state machine's cache together.
-//! * **Loads.** [`StateMachine::prepare`] starts the reads that a batch of entries needs. If it reports a
-//!   load, the batch goes back to its replica until the load has completed, and other groups continue. The
+//! * **Cached rows.** [`StateMachine::try_apply`] applies a batch up to the first entry that misses the cache.
+//! * **Loads.** [`StateMachine::prepare`] starts the reads that the rest of the batch needs. If it reports a
+//!   load, that rest goes back to its replica until the load has completed, and other groups continue. The
 //!   next round covers only that same batch, so newer entries cannot starve it. A read that needs a load
 //!   waits in its group's `Waiters` in the same way.
 //! * **A cache that is too small.** After [`LOAD_ROUNDS_MAX`] rounds, the batch is applied without further
@@ -144,29 +145,24 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     ) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         loop {
-            let entries = group.loads.batch(committed);
-            if group.loads.rounds < LOAD_ROUNDS_MAX
-                && let Err(load) = self.machine.prepare(id, entries)
-            {
-                group.loads.defer(entries, load);
+            let (batch, results) = (group.loads.batch(committed), &mut self.applying.results);
+            let load = apply_batch(&mut self.machine, id, batch, group.loads.rounds, results);
+            let entries = &batch[..results.len()];
+            if !entries.is_empty() {
+                let children = self.machine.split_off();
+                born.extend(children.into_iter().map(|child| (id, child)));
+                group.on_applied(entries, results, &mut self.requests.answers, self.moment.now);
+                self.checkpoints.mark_dirty(id, group);
+                if group.is_removed {
+                    self.lifecycle.removed.push(id);
+                }
+                self.counters.applied += entries.len() as u64;
+            }
+            if let Some(load) = load {
+                group.loads.defer(batch, load);
                 take_back(touch(&mut self.busy, id, group));
                 return self.applying.wait(id, Some(load));
             }
-            self.applying.results.clear();
-            self.machine.apply(id, entries, &mut self.applying.results);
-            let children = self.machine.split_off();
-            born.extend(children.into_iter().map(|child| (id, child)));
-            group.on_applied(
-                entries,
-                &mut self.applying.results,
-                &mut self.requests.answers,
-                self.moment.now,
-            );
-            self.checkpoints.mark_dirty(id, group);
-            if group.is_removed {
-                self.lifecycle.removed.push(id);
-            }
-            self.counters.applied += entries.len() as u64;
             committed = &committed[entries.len()..];
             if committed.is_empty() {
                 return;
@@ -225,6 +221,29 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
         }
     }
+}
+
+/// Applies `batch`, and pushes one answer for each applied entry onto the empty `answers`. Returns the load for which the
+/// remaining entries must wait, if there are any. The batch has already waited `rounds` times.
+fn apply_batch(
+    machine: &mut impl StateMachine,
+    group: GroupId,
+    batch: &[Entry],
+    rounds: u8,
+    answers: &mut Vec<Bytes>,
+) -> Option<LoadId> {
+    if rounds < LOAD_ROUNDS_MAX {
+        machine.try_apply(group, batch, answers);
+        if answers.len() == batch.len() {
+            return None;
+        }
+        if let Err(load) = machine.prepare(group, &batch[answers.len()..]) {
+            return Some(load);
+        }
+    }
+    machine.apply(group, &batch[answers.len()..], answers);
+    assert_eq!(answers.len(), batch.len(), "one answer per applied entry");
+    None
 }
 
 /// Returns to `replica` the committed entries that it handed out and that were not applied.

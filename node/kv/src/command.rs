@@ -110,6 +110,11 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// Returns `true` if `payload` begins as a command does. The other kinds of log entries begin with other bytes.
+    pub fn has_format(payload: &[u8]) -> bool {
+        body(payload).is_ok()
+    }
+
     /// Decodes the payload of a log entry.
     ///
     /// # Errors
@@ -117,6 +122,10 @@ impl<'a> Command<'a> {
     /// Fails if the payload is not exactly one command that this version knows.
     pub fn decode(payload: &'a [u8]) -> Result<Command<'a>, Undecodable> {
         let (number, fields) = postcard::take_from_bytes(body(payload)?).map_err(|_| Undecodable)?;
+        #[cfg(test)]
+        if ![TRANSACTION, ONCE, EXEC, ATOMIC].contains(&number) {
+            crate::counts::DECODED.set(crate::counts::DECODED.get() + 1);
+        }
         if let Some(command) = StringCommand::decode(number, fields) {
             return command.map(Command::String);
         }

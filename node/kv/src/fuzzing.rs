@@ -113,7 +113,7 @@ pub fn answer(data: &[u8]) -> bool {
 }
 
 /// Returns a state that holds a string, an integer and a key with a deadline.
-fn rows() -> BTreeMap<Bytes, Bytes> {
+pub(crate) fn rows() -> BTreeMap<Bytes, Bytes> {
     let mut rows = BTreeMap::new();
     let mut applier = Applier::begin(&mut rows);
     for command in [

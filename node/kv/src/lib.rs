@@ -32,7 +32,7 @@
 //! without further code:
 //!
 //! * Routing and the check of the range's bounds (`command.rs`).
-//! * Loading the rows of a batch before it is applied ([`prefetch`]).
+//! * Applying a command without waiting for the disk ([`trial`]), and loading the rows that it lacks ([`prefetch`]).
 //! * Deciding whether a read may overtake unapplied writes ([`pending`]).
 //! * Rejecting writes while disk space or memory is short ([`mod@growth`]).
 //! * Estimating how long a request holds its worker ([`cost`]).
@@ -62,6 +62,8 @@ pub mod clock_repair;
 mod collection;
 mod command;
 pub mod cost;
+#[cfg(test)]
+mod counts;
 mod decoded;
 mod encoding;
 pub mod feature_level;
@@ -81,6 +83,7 @@ pub mod record;
 pub mod spans;
 pub mod touched;
 mod tree;
+pub mod trial;
 pub mod txn;
 pub mod types;
 

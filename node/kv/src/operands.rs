@@ -65,6 +65,13 @@ pub struct Mark {
     pub expires: u64,
 }
 
+impl Mark {
+    /// Returns `true` if the command with this mark also deletes some expired answers (`txn/once.rs`).
+    pub(crate) fn starts_sweep(&self) -> bool {
+        self.number.is_multiple_of(crate::limits::SWEEP_EVERY)
+    }
+}
+
 /// A key that a transaction requires to be unchanged since the client read its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watched<'a> {

@@ -18,8 +18,8 @@ use crate::keyspace::rows::{count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, USER, deadline_row, deadline_rows, read_deadline_row};
-use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEEP_EVERY, SWEPT_MAX};
-use crate::operands::Watched;
+use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
+use crate::operands::{Mark, Watched};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
 use crate::spans::protocol::{Action, Write};
@@ -56,10 +56,15 @@ pub struct Prefetch<'s, S: ?Sized> {
 impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     /// Begins a batch of a group that serves the keys of `span`.
     pub fn begin(state: &'s S, span: Span<'s>) -> Self {
+        Prefetch::with_counters(state, span, Counters::load(state))
+    }
+
+    /// Begins to prefetch in the middle of a batch, whose `counters` are not stored yet.
+    pub(crate) fn with_counters(state: &'s S, span: Span<'s>, counters: Counters) -> Self {
         Prefetch {
             state,
             span,
-            counters: Counters::load(state),
+            counters,
             row: Vec::new(),
             purges: 0,
             sweeps: 0,
@@ -94,7 +99,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             if kept != Some(None) {
                 return;
             }
-            self.sweeps += usize::from(mark.number.is_multiple_of(SWEEP_EVERY));
+            self.sweep_for(mark);
         }
         self.budget = Budget::of_request(payload_bytes);
         match (write.command.info().keys, &write.steps) {
@@ -102,6 +107,11 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             (Keys::Steps(watched, _), Ok(steps)) => self.transaction(watched, steps),
             _ => self.write(&write.command),
         }
+    }
+
+    /// Records that an entry stores an answer under `mark`, and may therefore delete expired ones.
+    pub(crate) fn sweep_for(&mut self, mark: &Mark) {
+        self.sweeps += usize::from(mark.starts_sweep());
     }
 
     /// Reads the range's feeds and fences, and the expired keys and answers that the batch will remove.
@@ -178,7 +188,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             ..
         }) = message
         {
-            self.sweeps += usize::from(once.mark.number.is_multiple_of(SWEEP_EVERY));
+            self.sweep_for(&once.mark);
         }
     }
 

@@ -7,8 +7,8 @@
 //!
 //! Consecutive ordinary entries are applied as one batch (`batch.rs`). An entry of a split, a merge, an audit
 //! or a clock repair concerns the whole range, so the batch before it is finished first, and its own
-//! submodule then applies it. Before any of this, `cached.rs` loads the rows that the entries need, so that
-//! the worker rarely waits for the disk.
+//! submodule then applies it. Commands are first tried on the cached rows (`flotilla_kv::trial`). `cached.rs`
+//! loads the rows that the remaining entries need, so that the worker rarely waits for the disk.
 
 use crate::range_clock::{RangeClock, WallClock, shown_ahead};
 use crate::range_ops::audit::Audit;
@@ -17,12 +17,13 @@ use crate::range_ops::drain::needs_drain;
 use crate::range_ops::merge::steps::Frozen;
 use crate::range_ops::merge::{self, is_merge};
 use crate::view::View;
-use batch::Batch;
+use batch::{Batch, Reads};
 use bytes::Bytes;
 use cached::CachedRows;
 use flotilla_kv::clock_repair::Repairs;
 use flotilla_kv::pending::PendingWrites;
 use flotilla_kv::spans::protocol::{Write, is_for_span};
+use flotilla_kv::trial::TrialRows;
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::txn::protocol::{Message, is_message};
@@ -37,9 +38,9 @@ use multiraft::{
     Clock, CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
     ReplicaId, RestoredGroup, SplitChild, Stamp, StateMachine, Term, Unapplied,
 };
+use rows::Rows;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use store_redb::{ReleasedRows, WorkerState};
@@ -60,6 +61,7 @@ mod locks_tests;
 mod merges;
 #[cfg(test)]
 mod merges_tests;
+mod rows;
 mod samples;
 mod splits;
 #[cfg(test)]
@@ -250,7 +252,7 @@ impl Machine {
 
     /// Applies entries that contain no clock repair. `clock_repairs.rs` must already have removed the repair
     /// count from their timestamps.
-    fn apply_entries(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+    fn apply_entries(&mut self, group: GroupId, entries: &[Entry], reads: Reads, answers: &mut Vec<Bytes>) {
         let since = std::time::Instant::now();
         let local = self
             .groups
@@ -258,11 +260,11 @@ impl Machine {
             .expect("groups are opened before they apply");
         let generation = local.range.generation;
         let before = (local.last_change, local.is_fenced, local.feeds.is_some());
-        let mut left = entries;
+        let (mut left, answered) = (entries, answers.len());
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
             let (usual, rest) = left.split_at(usual.unwrap_or(left.len()));
-            let changed = local.apply(&mut self.state, usual, answers);
+            let changed = local.apply(&mut self.state, usual, reads, answers);
             self.watch.view.interests().on_change(&changed);
             left = rest;
             if let Some((entry, rest)) = rest.split_first() {
@@ -290,6 +292,7 @@ impl Machine {
                 left = rest;
             }
         }
+        let entries = &entries[..answers.len() - answered];
         // A frozen range keeps its generation when its membership changes, so the generation alone does not
         // show whether the view needs the new descriptor.
         let is_membership = |entry: &Entry| matches!(entry.payload, Payload::Membership(_));
@@ -299,6 +302,7 @@ impl Machine {
         }
         if let Some(last) = entries.last() {
             self.state.mark_applied(group, last.id);
+            local.applied_term = last.id.term;
             local
                 .pending
                 .take_if(|pending| pending.is_obsolete(last.id.index));
@@ -347,9 +351,13 @@ impl Machine {
 
 impl StateMachine for Machine {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        self.apply_stamped(group, entries, answers);
-        if let (Some(local), Some(last)) = (self.groups.get_mut(&group), entries.last()) {
-            local.applied_term = last.id.term;
+        self.apply_stamped(group, entries, Reads::Blocking, answers);
+    }
+
+    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        if self.state.may_miss() && self.groups[&group].serves_keys() {
+            let commands = entries.iter().take_while(|entry| is_command(entry)).count();
+            self.apply_stamped(group, &entries[..commands], Reads::CacheOnly, answers);
         }
     }
 
@@ -606,6 +614,11 @@ impl StateMachine for Machine {
 }
 
 impl LocalGroup {
+    /// Returns `true` if the group is a range that is neither frozen nor repairing its clock.
+    fn serves_keys(&self) -> bool {
+        self.range.group != GroupId::META && self.frozen.is_none() && !self.repairs.is_unfinished()
+    }
+
     /// Evaluates a query. It has no side effects, because `rows` may lack some rows and the result is then discarded.
     fn evaluate(&self, rows: &impl kv::State, query: &[u8], stamp: Stamp) -> Queried {
         let group = self.range.group;
@@ -633,7 +646,13 @@ impl LocalGroup {
 
     /// Applies a run of ordinary entries, which contains no split, merge or audit. Returns the keys whose collections
     /// have changed.
-    fn apply(&mut self, state: &mut WorkerState, entries: &[Entry], answers: &mut Vec<Bytes>) -> Vec<Bytes> {
+    fn apply(
+        &mut self,
+        state: &mut WorkerState,
+        entries: &[Entry],
+        reads: Reads,
+        answers: &mut Vec<Bytes>,
+    ) -> Vec<Bytes> {
         if self.frozen.is_some() {
             self.apply_frozen(state, entries, answers);
             return Vec::new();
@@ -641,20 +660,26 @@ impl LocalGroup {
         let group = self.range.group;
         let mut rows = Rows { state, group };
         let span: Span<'_> = self.range.span();
-        let mut applier = Batch::begin(group, &mut rows, span);
+        let mut trial_rows = TrialRows::new(&mut rows);
+        let Some(mut applier) = Batch::begin(group, &mut trial_rows, span, reads) else {
+            return Vec::new();
+        };
         let (mut members, mut changes) = (None, 0);
-        let (mut commands, mut bytes) = (0, 0);
+        let (mut commands, mut bytes, answered) = (0, 0, answers.len());
         for entry in entries {
             answers.push(match &entry.payload {
                 Payload::Command(stamp, payload) => {
-                    commands += 1;
-                    bytes += payload.len() as u64;
-                    self.clock = self.clock.max(*stamp);
                     let place = Place {
                         group: group.0,
                         generation: self.range.generation + changes,
                     };
-                    applier.command(&mut self.locks, place, *stamp, payload)
+                    let Some(answer) = applier.command(&mut self.locks, place, *stamp, payload) else {
+                        break;
+                    };
+                    commands += 1;
+                    bytes += payload.len() as u64;
+                    self.clock = self.clock.max(*stamp);
+                    answer
                 }
                 Payload::Noop(stamp) => {
                     self.clock = self.clock.max(*stamp);
@@ -670,7 +695,8 @@ impl LocalGroup {
         }
         let changed = applier.take_changed_collections();
         let range_stats = applier.finish();
-        self.load.wrote(entries, commands + range_stats.steps, bytes);
+        let applied = &entries[..answers.len() - answered];
+        self.load.wrote(applied, commands + range_stats.steps, bytes);
         self.publish(range_stats);
         if let Some(members) = members {
             splits::save_roles(&mut rows, members);
@@ -707,89 +733,13 @@ impl LocalGroup {
     }
 }
 
+/// Returns `true` for an entry that has the format of a `kv::Command`.
+fn is_command(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Command(_, payload) if kv::Command::has_format(payload))
+}
+
 /// Returns `true` for an entry of a split, an audit or a merge. Such an entry concerns the whole range, so
 /// the batch of entries before it must be finished first.
 fn is_of_the_range(entry: &Entry) -> bool {
     splits::ordered(entry).is_some() || audits::ordered(entry).is_some() || merges::ordered(entry).is_some()
-}
-
-/// One group's rows in the worker's state.
-struct Rows<'s> {
-    state: &'s mut WorkerState,
-    group: GroupId,
-}
-
-impl kv::State for Rows<'_> {
-    fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.state.get(self.group, key)
-    }
-
-    fn put(&mut self, key: Bytes, value: Bytes) {
-        self.state.put(self.group, &key, value);
-    }
-
-    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
-        self.state.replace(self.group, key, value)
-    }
-
-    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
-        let head = self.state.replace_head(self.group, key, value)?;
-        Some((head.bytes, head.length))
-    }
-
-    fn delete(&mut self, key: &[u8]) {
-        self.state.delete(self.group, key);
-    }
-
-    fn scan(
-        &self,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) {
-        let (start, end) = borders(start, end);
-        self.state
-            .scan(self.group, &start, end.as_deref(), &mut |key, value| {
-                visit(key, &Bytes::copy_from_slice(value))
-            });
-    }
-
-    fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: kv::state::Visit<'_>) {
-        let (start, end) = borders(start, end);
-        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
-        self.state.scan_back(self.group, &start, end.as_deref(), visit);
-    }
-
-    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
-        let head = self.state.head(self.group, key)?;
-        Some((head.bytes, head.length))
-    }
-
-    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: kv::state::VisitHeads<'_>) {
-        let (start, end) = borders(start, end);
-        self.state
-            .scan_heads(self.group, &start, end.as_deref(), &mut |key, head| {
-                visit(key, &head.bytes, head.length)
-            });
-    }
-}
-
-/// Converts scan bounds to an inclusive start key and an optional exclusive end key.
-fn borders(start: Bound<&[u8]>, end: Bound<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>) {
-    let start = match start {
-        Bound::Included(key) => key.to_vec(),
-        Bound::Excluded(key) => after(key),
-        Bound::Unbounded => Vec::new(),
-    };
-    let end = match end {
-        Bound::Included(key) => Some(after(key)),
-        Bound::Excluded(key) => Some(key.to_vec()),
-        Bound::Unbounded => None,
-    };
-    (start, end)
-}
-
-/// Returns the smallest key that is greater than `key`.
-fn after(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
 }

@@ -26,6 +26,8 @@ pub enum Bug {
     FileLosesRows,
     /// A read treats a row that is not in memory as absent.
     ColdRowsSeemAbsent,
+    /// An entry that misses the cache in the middle of a batch keeps its writes, and is applied again later.
+    MissedEntryKeepsItsWrites,
     /// A read is answered before an earlier committed write of the same key, which waits for its rows to be
     /// read from disk.
     ReadOvertakesWriteOfItsKey,
@@ -215,7 +217,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 99] = [
+    pub const ALL: [Bug; 100] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -224,6 +226,7 @@ impl Bug {
         Bug::FileForgetsVotes,
         Bug::FileLosesRows,
         Bug::ColdRowsSeemAbsent,
+        Bug::MissedEntryKeepsItsWrites,
         Bug::ReadOvertakesWriteOfItsKey,
         Bug::MergeDropsTombstones,
         Bug::ConversionSkipsRows,
@@ -333,6 +336,7 @@ impl Bug {
             Bug::FileForgetsVotes
             | Bug::FileLosesRows
             | Bug::ColdRowsSeemAbsent
+            | Bug::MissedEntryKeepsItsWrites
             | Bug::ReadOvertakesWriteOfItsKey
             | Bug::MergeDropsTombstones
             | Bug::ConversionSkipsRows

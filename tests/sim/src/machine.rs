@@ -287,6 +287,10 @@ impl StateMachine for Machine {
         self.lock().apply(group, entries, answers);
     }
 
+    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        self.lock().try_apply(group, entries, answers);
+    }
+
     fn prepare(&mut self, group: GroupId, entries: &[Entry]) -> Result<(), LoadId> {
         self.lock().prepare(group, entries)
     }

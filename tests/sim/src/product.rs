@@ -270,6 +270,46 @@ impl Product {
         self.news.extend(observations.into_iter().map(Step::Observed));
     }
 
+    /// Reports applied `entries` to the checkers. If there is a seeded bug, `range` is the descriptor before them.
+    fn report(
+        &mut self,
+        group: GroupId,
+        range: Option<&RangeDescriptor>,
+        entries: &[Entry],
+        answers: &mut [Bytes],
+    ) {
+        match self.bug {
+            Some(Bug::FrozenRangeAnswers) if group != GroupId::META => self.listen(group),
+            Some(Bug::MergeIsDenied) => answers.iter_mut().for_each(Product::deny),
+            _ => {}
+        }
+        for (entry, answer) in entries.iter().zip(&*answers) {
+            let applied = applied(group, entry, answer);
+            if self.bug == Some(Bug::FileLosesRows) {
+                self.lose(group, &applied, answer);
+            }
+            self.news
+                .extend(executed(group, entry, answer).map(Step::Executed));
+            self.news.push(Step::Applied(applied));
+            if let Some(split::Answer::Done(ranges)) = split::Answer::decode(answer) {
+                let mut ranges: Vec<RangeDescriptor> = ranges.into_iter().map(|range| range.0).collect();
+                if let Some(before) = range {
+                    self.corrupt_parent(entry.id, before, &mut ranges);
+                }
+                self.news.push(Step::Split(entry.id, ranges));
+            }
+            if let Payload::Command(_, payload) = &entry.payload {
+                let merged = merging(payload, answer).map(|step| Step::Merged(group, entry.id, step));
+                let ended = ended(payload, answer).filter(|_| group == GroupId::META);
+                self.news.extend(merged.into_iter().chain(ended.map(Step::Over)));
+            }
+        }
+        if let Some(last) = entries.last() {
+            let state = self.state(group, last.id);
+            self.news.push(Step::Reached(state));
+        }
+    }
+
     /// Returns a group's state after the entry `applied`.
     fn state(&mut self, group: GroupId, applied: EntryId) -> State {
         let descriptor = self.machine.descriptor(group);
@@ -332,35 +372,24 @@ impl StateMachine for Product {
                 None => self.apply_observed(group, entries, answers),
             },
         }
-        match self.bug {
-            Some(Bug::FrozenRangeAnswers) if group != GroupId::META => self.listen(group),
-            Some(Bug::MergeIsDenied) => answers[before..].iter_mut().for_each(Product::deny),
-            _ => {}
+        self.report(group, range.as_ref(), entries, &mut answers[before..]);
+    }
+
+    fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        // The observer of feeds and the seeded bugs of transactions apply each entry themselves.
+        if self.frontier.is_some() || self.faulty(group).is_some() {
+            return;
         }
-        for (entry, answer) in entries.iter().zip(&answers[before..]) {
-            let applied = applied(group, entry, answer);
-            if self.bug == Some(Bug::FileLosesRows) {
-                self.lose(group, &applied, answer);
-            }
-            self.news
-                .extend(executed(group, entry, answer).map(Step::Executed));
-            self.news.push(Step::Applied(applied));
-            if let Some(split::Answer::Done(ranges)) = split::Answer::decode(answer) {
-                let mut ranges: Vec<RangeDescriptor> = ranges.into_iter().map(|range| range.0).collect();
-                if let Some(before) = &range {
-                    self.corrupt_parent(entry.id, before, &mut ranges);
-                }
-                self.news.push(Step::Split(entry.id, ranges));
-            }
-            if let Payload::Command(_, payload) = &entry.payload {
-                let merged = merging(payload, answer).map(|step| Step::Merged(group, entry.id, step));
-                let ended = ended(payload, answer).filter(|_| group == GroupId::META);
-                self.news.extend(merged.into_iter().chain(ended.map(Step::Over)));
-            }
-        }
-        if let Some(last) = entries.last() {
-            let state = self.state(group, last.id);
-            self.news.push(Step::Reached(state));
+        let before = answers.len();
+        self.machine.try_apply(group, entries, answers);
+        let (applied, rest) = entries.split_at(answers.len() - before);
+        self.report(group, None, applied, &mut answers[before..]);
+        if self.bug == Some(Bug::MissedEntryKeepsItsWrites)
+            && !applied.is_empty()
+            && let Some(Payload::Command(_, payload)) = rest.first().map(|missed| &missed.payload)
+            && decode_write(payload).is_some()
+        {
+            self.machine.apply(group, &rest[..1], &mut Vec::new());
         }
     }
 

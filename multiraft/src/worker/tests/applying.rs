@@ -68,6 +68,23 @@ fn a_cold_entry_holds_up_only_its_own_group_and_the_worker_sleeps() {
 }
 
 #[test]
+fn only_the_entries_from_the_first_cache_miss_on_are_prepared() {
+    let mut trio = Trio::led_by_first(1);
+    trio.nodes[0].worker.machine.cache.applies_cached = true;
+    trio.take_prepared(0);
+    trio.set_cold(0, &[Tally::add(2)]);
+    let tickets = [1, 2, 4].map(|number| trio.propose(0, GROUP, Tally::add(number)));
+    trio.settle();
+    assert_eq!(trio.outcome(tickets[0]), answered(1));
+    assert_eq!((trio.sum(0), trio.take_prepared(0)), (1, vec![2]));
+    trio.set_cold(0, &[]);
+    trio.end_loads(0);
+    assert_eq!(trio.outcome(tickets[1]), answered(3));
+    assert_eq!(trio.outcome(tickets[2]), answered(7));
+    assert!(trio.take_prepared(0).is_empty());
+}
+
+#[test]
 fn newer_cold_entries_are_prefetched_and_do_not_delay_a_batch_that_is_loaded() {
     let mut trio = Trio::led_by_first(1);
     trio.set_cold(0, &[Tally::add(1), Tally::add(2)]);

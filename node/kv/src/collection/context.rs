@@ -88,6 +88,8 @@ impl<'c> Context<'c> {
         (counters, stamp): (&Counters, u64),
         seed: u64,
     ) -> Context<'c> {
+        #[cfg(test)]
+        crate::counts::OPERATIONS.set(crate::counts::OPERATIONS.get() + 1);
         Context {
             state,
             budget,

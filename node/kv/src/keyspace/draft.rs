@@ -49,6 +49,10 @@ impl<'a> Draft<'a> {
 }
 
 impl State for Draft<'_> {
+    fn has_missed(&self) -> bool {
+        self.below.has_missed()
+    }
+
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let row = match self.changed.get(key) {
             Some(value) => value.clone(),
@@ -111,6 +115,10 @@ impl State for Draft<'_> {
 
 /// Lets a draft wrap any state as `dyn State`, including a state whose type is unsized.
 impl<S: State + ?Sized> State for &mut S {
+    fn has_missed(&self) -> bool {
+        (**self).has_missed()
+    }
+
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         (**self).get(key)
     }

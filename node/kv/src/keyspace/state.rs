@@ -34,6 +34,16 @@ pub trait State {
     /// Calls `visit` for each row between the bounds, in key order, until it returns `Break`.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>);
 
+    /// Writes a row as `put` does. A state that copies its keys overrides this, which saves an allocation.
+    fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
+        self.put(Bytes::copy_from_slice(key), value);
+    }
+
+    /// Returns `true` if the current command has missed the cache, so that its result will be discarded (`trial.rs`).
+    fn has_missed(&self) -> bool {
+        false
+    }
+
     /// Scans as `scan` does, but in descending order. The default reads all rows between the bounds, so only a small
     /// state may use it.
     fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
@@ -330,6 +340,12 @@ impl Counters {
             bytes: u64::MAX / 2,
             ..Counters::default()
         }
+    }
+
+    /// Returns `true` if an entry with this `stamp` deletes expired keys or stored answers before its command runs.
+    pub(crate) fn is_cleanup_due(&self, stamp: Stamp) -> bool {
+        let clock = self.clock.max(stamp.0);
+        self.next_expiry <= clock || (1..=clock).contains(&self.answers_until)
     }
 
     pub(crate) fn last_change(&self) -> u64 {

@@ -3,8 +3,9 @@
 
 use super::*;
 use crate::keyspace::state::{Visit, VisitHeads};
+use crate::limits::SWEEP_EVERY;
 use crate::{
-    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, KeyCommand, Lifetime, Mark,
+    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, KeyCommand, Lifetime,
     Operation, Scan, Step, StringCommand,
 };
 use bytes::Bytes;

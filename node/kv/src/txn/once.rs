@@ -9,7 +9,7 @@
 //! clock. After that time the command is rejected, so it cannot take effect again once its answer is deleted.
 //!
 //! **Deleting answers.** There is no index of answers by time, because it would cost a second row for each
-//! write. Instead, one command in [`SWEEP_EVERY`] examines the next [`SWEPT_MAX`] answers, wrapping around at
+//! write. Instead, one command in `SWEEP_EVERY` examines the next [`SWEPT_MAX`] answers, wrapping around at
 //! the end, and deletes the expired ones. Once all answers have expired, no further such command may arrive
 //! for a long time, so every timestamp then deletes some.
 
@@ -18,7 +18,7 @@ use crate::decoded::DecodedWrite;
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
-use crate::limits::{ANSWER_KEPT_MS_MAX, SWEEP_EVERY, SWEPT_MAX};
+use crate::limits::{ANSWER_KEPT_MS_MAX, SWEPT_MAX};
 use crate::operands::Mark;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::ops::{Bound, ControlFlow};
@@ -74,7 +74,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn keep_answer(&mut self, key: &[u8], mark: &Mark, answer: &[u8]) {
         self.state.put(answer_row(key, mark), keep(mark.expires, answer));
         self.counters.answers_until = self.counters.answers_until.max(mark.expires);
-        if mark.number.is_multiple_of(SWEEP_EVERY) {
+        if mark.starts_sweep() {
             self.sweep();
         }
     }

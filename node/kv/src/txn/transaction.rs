@@ -80,7 +80,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             usize::try_from(bytes_max).map_or(GET_MANY_BYTES_MAX, |most| most.min(GET_MANY_BYTES_MAX));
         let mut state = &mut *self.state;
         let mut draft = Draft::over(&mut state);
-        let mut trial = Applier {
+        let mut drafted = Applier {
             state: &mut draft,
             loaded: self.counters.clone(),
             counters: self.counters.clone(),
@@ -95,7 +95,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         };
         let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
         for step in steps {
-            let answer = trial.step(step);
+            let answer = drafted.step(step);
             if answer::needs_program(&answer) {
                 return Err(Failure::NeedsProgram);
             }
@@ -103,18 +103,19 @@ impl<S: State + ?Sized> Applier<'_, S> {
             if bytes > bytes_max {
                 return Err(Failure::AnswerTooLong);
             }
-            if trial.state.touched() + (answers.len() + 1) * STEP_BYTES > EXEC_ROWS_BYTES_MAX {
+            if drafted.state.touched() + (answers.len() + 1) * STEP_BYTES > EXEC_ROWS_BYTES_MAX {
                 return Err(Failure::TooMuch);
             }
-            let is_aborted = aborts(&answer);
+            // After a cache miss the result is discarded, so the remaining steps need not run.
+            let is_aborted = aborts(&answer) || drafted.state.has_missed();
             answers.push(answer);
             if is_aborted {
                 return Ok(answer::many(&answers));
             }
         }
-        (self.counters, self.spans) = (trial.counters, trial.spans);
-        self.recorded.extend(trial.recorded);
-        self.changed_collections.extend(trial.changed_collections);
+        (self.counters, self.spans) = (drafted.counters, drafted.spans);
+        self.recorded.extend(drafted.recorded);
+        self.changed_collections.extend(drafted.changed_collections);
         draft.keep();
         Ok(answer::many(&answers))
     }

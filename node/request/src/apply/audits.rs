@@ -4,9 +4,10 @@
 //! stores the row that marks a replica as quarantined (barred). [`Audits`] reports the results to other
 //! threads, which act on them.
 
-use super::{Batch, LocalGroup, Rows};
+use super::{Batch, LocalGroup, Reads, Rows};
 use crate::range_ops::audit::{Answer, Audit, PIECE_BYTES, Step, Verdict, is_audit};
 use bytes::Bytes;
+use flotilla_kv::trial::TrialRows;
 use flotilla_kv::{Failure, State, answer};
 use multiraft::{Entry, EntryId, GroupId, NodeId, Payload, ReplicaId, Stamp};
 use serde::{Deserialize, Serialize};
@@ -277,7 +278,9 @@ impl LocalGroup {
         let group = self.range.group;
         let mut rows = Rows { state, group };
         self.clock = self.clock.max(stamp);
-        let mut applier = Batch::begin(group, &mut rows, self.range.span());
+        let mut rows = TrialRows::new(&mut rows);
+        let applier = Batch::begin(group, &mut rows, self.range.span(), Reads::Blocking);
+        let mut applier = applier.expect("a blocking read never misses");
         applier.stamp(stamp);
         let next = applier.finish();
         self.publish(next);

@@ -3,39 +3,62 @@
 //! Both state machines keep the group clock in the same row, so a timestamp has the same meaning in each.
 
 use bytes::Bytes;
+use flotilla_kv::trial::{CachedState, TrialRows};
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
-use flotilla_kv::{self as kv, RangeStats, Span, State};
+use flotilla_kv::{self as kv, RangeStats, Span};
 use flotilla_meta as meta;
 use multiraft::{GroupId, Stamp};
 
-/// A batch of one group's entries that is being applied.
-pub(super) enum Batch<'s, S: State + ?Sized> {
-    Keys(kv::Applier<'s, S>),
-    Meta(meta::Applier<'s, S>),
+/// The way in which a batch reads rows that are not in memory.
+#[derive(Clone, Copy)]
+pub(super) enum Reads {
+    /// The batch waits for the disk.
+    Blocking,
+    /// The batch ends before the first entry that needs such a row. It must hold only commands of a range.
+    CacheOnly,
 }
 
-impl<'s, S: State + ?Sized> Batch<'s, S> {
-    /// Begins a batch in the state machine that `group` uses.
-    pub(super) fn begin(group: GroupId, rows: &'s mut S, span: Span<'s>) -> Self {
-        match group {
-            GroupId::META => Batch::Meta(meta::Applier::begin(rows)),
-            _ => Batch::Keys(kv::Applier::begin_within(rows, span)),
-        }
+/// A batch of one group's entries that is being applied.
+pub(super) enum Batch<'s, 'r, S: CachedState> {
+    Keys(kv::Applier<'s, TrialRows<'r, S>>, Reads),
+    Meta(meta::Applier<'s, TrialRows<'r, S>>),
+}
+
+impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
+    /// Begins a batch in the state machine that `group` uses. Returns `None` if that misses the cache.
+    pub(super) fn begin(
+        group: GroupId,
+        rows: &'s mut TrialRows<'r, S>,
+        span: Span<'s>,
+        reads: Reads,
+    ) -> Option<Self> {
+        Some(match (group, reads) {
+            (GroupId::META, _) => Batch::Meta(meta::Applier::begin(rows)),
+            (_, Reads::Blocking) => Batch::Keys(kv::Applier::begin_within(rows, span), reads),
+            (_, Reads::CacheOnly) => Batch::Keys(kv::Applier::try_begin(rows, span)?, reads),
+        })
     }
 
-    /// Applies an entry with a command, and returns the encoded answer.
-    pub(super) fn command(&mut self, locks: &mut Locks, place: Place, stamp: Stamp, payload: &[u8]) -> Bytes {
+    /// Applies an entry with a command, and returns the encoded answer. Returns `None` if the batch must end before it.
+    pub(super) fn command(
+        &mut self,
+        locks: &mut Locks,
+        place: Place,
+        stamp: Stamp,
+        payload: &[u8],
+    ) -> Option<Bytes> {
         match self {
-            Batch::Keys(applier) => applier.command_with(locks, place, stamp, payload),
-            Batch::Meta(applier) => applier.command(stamp, payload),
+            Batch::Keys(applier, Reads::Blocking) => Some(applier.command_with(locks, place, stamp, payload)),
+            Batch::Keys(applier, Reads::CacheOnly) => applier.try_command(locks, stamp, payload),
+            Batch::Meta(applier) => Some(applier.command(stamp, payload)),
         }
     }
 
     /// Applies the timestamp of an entry that has no command.
     pub(super) fn stamp(&mut self, stamp: Stamp) {
         match self {
-            Batch::Keys(applier) => applier.stamp(stamp),
+            Batch::Keys(applier, _) => applier.stamp(stamp),
             Batch::Meta(applier) => applier.stamp(stamp),
         }
     }
@@ -43,7 +66,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
     /// Returns the keys whose collections the batch has changed or deleted, and forgets them.
     pub(super) fn take_changed_collections(&mut self) -> Vec<Bytes> {
         match self {
-            Batch::Keys(applier) => std::mem::take(&mut applier.changed_collections),
+            Batch::Keys(applier, _) => std::mem::take(&mut applier.changed_collections),
             Batch::Meta(_) => Vec::new(),
         }
     }
@@ -51,7 +74,7 @@ impl<'s, S: State + ?Sized> Batch<'s, S> {
     /// Finishes the batch, and returns the range's statistics. They are empty for the meta group.
     pub(super) fn finish(self) -> RangeStats {
         match self {
-            Batch::Keys(applier) => applier.finish(),
+            Batch::Keys(applier, _) => applier.finish(),
             Batch::Meta(applier) => {
                 applier.finish();
                 RangeStats {

@@ -1,9 +1,10 @@
-//! Reads that never wait for the disk, for `StateMachine::prepare`, `try_query` and `try_query_ahead`.
+//! Reads that never wait for the disk, for `StateMachine::try_apply`, `prepare`, `try_query` and `try_query_ahead`.
 //!
 //! [`CachedRows`] shows a row that is not in memory as absent, and queues a load for it. The reader continues, so one pass queues
 //! the loads of all rows that it names. Whatever it computed is then discarded, and the worker repeats the pass after the loads.
 
-use super::{LocalGroup, borders, is_of_the_range};
+use super::rows::{Rows, borders};
+use super::{LocalGroup, is_of_the_range};
 use crate::range_ops::audit::Step;
 use bytes::Bytes;
 use flotilla_kv::State;
@@ -11,6 +12,7 @@ use flotilla_kv::clock_repair::Repair;
 use flotilla_kv::pending::{has_deadline, point_keys};
 use flotilla_kv::prefetch::Prefetch;
 use flotilla_kv::state::{Visit, VisitHeads};
+use flotilla_kv::trial::CachedState;
 use multiraft::{Entry, GroupId, LoadId, Payload, Queried, Stamp, Unapplied};
 use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
@@ -132,6 +134,14 @@ impl State for CachedRows<'_> {
     }
 }
 
+impl CachedState for Rows<'_> {
+    fn read_cached<T>(&self, read: impl FnOnce(&dyn State) -> T) -> Option<T> {
+        let rows = CachedRows::new(self.state, self.group);
+        let found = read(&rows);
+        rows.finish().is_ok().then_some(found)
+    }
+}
+
 impl LocalGroup {
     /// Answers a read if the `unapplied` entries cannot change its answer (`node/kv/src/pending.rs`).
     pub(super) fn evaluate_ahead(
@@ -141,7 +151,7 @@ impl LocalGroup {
         stamp: Stamp,
         unapplied: Unapplied<'_>,
     ) -> Option<Bytes> {
-        if self.range.group == GroupId::META || self.frozen.is_some() || self.repairs.is_unfinished() {
+        if !self.serves_keys() {
             return None;
         }
         let keys = point_keys(query)?;
@@ -170,7 +180,7 @@ impl LocalGroup {
         let span = self.range.span();
         let mut keys = Prefetch::begin(rows, span);
         let (mut reads_own_rows, mut repairs) = (false, self.repairs.is_unfinished());
-        let serves = self.frozen.is_none() && !repairs;
+        let serves = self.serves_keys();
         for entry in entries {
             let (Payload::Command(stamp, _) | Payload::Noop(stamp)) = entry.payload else {
                 continue;

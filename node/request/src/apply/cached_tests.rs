@@ -146,6 +146,27 @@ fn one_round_loads_all_keys_of_a_batch_and_a_set_loads_no_large_value() {
 }
 
 #[test]
+fn entries_are_applied_without_preparing_them_up_to_the_first_one_that_misses_the_cache() {
+    let mut cold = UncachedGroup::new();
+    cold.apply([put("key 000", 1)]);
+    let take = StringCommand::Take { key: Slice(b"large") }.encode();
+    let entries = entries(KEYS as u64 + 3, [put("key 000", 2), take, put("key 000", 3)]);
+    let (mut answers, cached_bytes) = (Vec::new(), cold.store.run_stats().cache_bytes);
+    cold.machine.try_apply(GROUP, &entries, &mut answers);
+    assert_eq!(
+        (answers.len(), cold.store.run_stats().cache_bytes),
+        (1, cached_bytes)
+    );
+    cold.retry(|machine| machine.prepare(GROUP, &entries[1..]));
+    cold.machine.try_apply(GROUP, &entries[1..], &mut answers);
+    assert_eq!(answers.len(), 3);
+    assert_eq!(
+        answers[1],
+        kv::Answer::Value(vec![7; LARGE_BYTES].into()).encode()
+    );
+}
+
+#[test]
 fn large_values_and_the_scans_of_flushes_and_audits_are_loaded_before_they_are_applied() {
     let sum = audit::Step::Sum {
         audit: 0,

@@ -3,7 +3,7 @@
 //! This module removes the repair count from each timestamp, so the rest of the state machine sees only
 //! times. It also rejects commands while a repair is in progress.
 
-use super::{LocalGroup, Machine, Rows, lock};
+use super::{LocalGroup, Machine, Reads, Rows, lock};
 use crate::range_clock::RangeClock;
 use crate::range_ops::merge::steps::is_taking;
 use bytes::Bytes;
@@ -37,7 +37,13 @@ fn with_time(entry: &Entry, repairs: &Repairs) -> Entry {
 
 impl Machine {
     /// Applies entries as they are stored in the log, where timestamps may carry a repair count.
-    pub(super) fn apply_stamped(&mut self, group: GroupId, mut entries: &[Entry], answers: &mut Vec<Bytes>) {
+    pub(super) fn apply_stamped(
+        &mut self,
+        group: GroupId,
+        mut entries: &[Entry],
+        reads: Reads,
+        answers: &mut Vec<Bytes>,
+    ) {
         while let Some(first) = entries.first() {
             let repairs = &self.groups[&group].repairs;
             let ordinary = match repairs.is_unfinished() {
@@ -52,9 +58,9 @@ impl Machine {
                 answers.push(self.repair(group, first));
             } else if repairs.has_any() {
                 let run: Vec<Entry> = run.iter().map(|entry| with_time(entry, repairs)).collect();
-                self.apply_entries(group, &run, answers);
+                self.apply_entries(group, &run, reads, answers);
             } else {
-                self.apply_entries(group, run, answers);
+                self.apply_entries(group, run, reads, answers);
             }
             entries = rest;
         }
@@ -90,6 +96,7 @@ impl Machine {
             (None, _) => false,
         };
         self.state.mark_applied(group, entry.id);
+        local.applied_term = entry.id.term;
         self.watch.metrics.raft.applied_entries.inc();
         match must_drain {
             true => kv::answer::failed(kv::Failure::Locked),

@@ -9,6 +9,7 @@ use multiraft::{
     Birth, GroupRow, GroupWrite, HardState, Index, Life, LogBatch, Membership, ReplicaId, RestoredGroup,
     WriteId,
 };
+use std::ops::{Bound, ControlFlow};
 
 pub(super) const PARENT: GroupId = GroupId(7);
 pub(super) const CHILD: GroupId = GroupId(50);

@@ -1,0 +1,210 @@
+//! Applies a command in one pass if its rows are cached, and otherwise leaves no trace of it.
+//!
+//! A worker must not wait for the disk, but only running a command shows which rows it reads. So the command runs as a
+//! *trial*, in which reads use only the cache. The first of two events decides the trial:
+//!
+//! * **A read misses the cache.** From then on all rows appear absent, and all writes are dropped. The applier restores its
+//!   counters, and the worker applies the entry again after it has loaded the rows (`prefetch.rs`).
+//! * **The command writes.** From then on reads may wait for the disk, because the write cannot be undone.
+//!
+//! A command therefore either writes nothing or sees only true rows, so its effect does not depend on the cache.
+//!
+//! Most commands read all their rows before they write, and so never wait. The others, such as a write of several keys or an
+//! entry that deletes expired keys, first look their rows up with a [`Prefetch`].
+
+use crate::answer::{self, Failure};
+use crate::command::{Command, DecodedStep};
+use crate::decoded::DecodedWrite;
+use crate::info::Keys;
+use crate::keyspace::applier::Applier;
+use crate::keyspace::span::Span;
+use crate::keyspace::state::{State, Visit, VisitHeads};
+use crate::prefetch::Prefetch;
+use crate::txn::locks::Locks;
+use bytes::Bytes;
+use multiraft::Stamp;
+use std::cell::Cell;
+use std::ops::Bound;
+
+/// Rows of which only some are in memory.
+pub trait CachedState: State {
+    /// Runs `read` on the rows that are in memory. Returns `None` if it has needed any other row.
+    fn read_cached<T>(&self, read: impl FnOnce(&dyn State) -> T) -> Option<T>;
+}
+
+/// The rows of a group, on which commands can run as trials. Outside a trial, they behave as the rows that they wrap.
+pub struct TrialRows<'s, S> {
+    rows: &'s mut S,
+    phase: Cell<Phase>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// No trial runs, or its command has written. Reads may wait for the disk.
+    Direct,
+    /// The trial has found all its rows in the cache, and has not written.
+    Undecided,
+    /// The trial has missed the cache.
+    Missed,
+}
+
+impl<'s, S: CachedState> TrialRows<'s, S> {
+    /// Wraps the rows of a group.
+    pub fn new(rows: &'s mut S) -> Self {
+        let phase = Cell::new(Phase::Direct);
+        TrialRows { rows, phase }
+    }
+
+    fn begin_trial(&self) {
+        self.phase.set(Phase::Undecided);
+    }
+
+    /// Ends the trial. Returns `None` if it has missed the cache.
+    fn end_trial(&self) -> Option<()> {
+        (self.phase.replace(Phase::Direct) != Phase::Missed).then_some(())
+    }
+
+    fn read<T: Default>(&self, read: impl FnOnce(&dyn State) -> T) -> T {
+        match self.phase.get() {
+            Phase::Direct => read(&*self.rows),
+            Phase::Undecided => self.rows.read_cached(read).unwrap_or_else(|| {
+                self.phase.set(Phase::Missed);
+                T::default()
+            }),
+            Phase::Missed => T::default(),
+        }
+    }
+
+    fn write(&mut self, write: impl FnOnce(&mut S)) {
+        if !self.has_missed() {
+            self.phase.set(Phase::Direct);
+            write(self.rows);
+        }
+    }
+}
+
+impl<S: CachedState> State for TrialRows<'_, S> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.read(|rows| rows.get(key))
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        self.read(|rows| rows.head(key))
+    }
+
+    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        self.read(|rows| rows.scan(start, end, visit));
+    }
+
+    fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
+        self.read(|rows| rows.scan_back(start, end, visit));
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: VisitHeads<'_>) {
+        self.read(|rows| rows.scan_heads(start, end, visit));
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        self.write(|rows| rows.put(key, value));
+    }
+
+    fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
+        self.write(|rows| rows.put_borrowed(key, value));
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.write(|rows| rows.delete(key));
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        let old = self.get(key);
+        self.put_borrowed(key, value);
+        old
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        if self.phase.get() == Phase::Direct {
+            return self.rows.replace_head(key, value);
+        }
+        let old = self.head(key);
+        self.put_borrowed(key, value);
+        old
+    }
+
+    fn has_missed(&self) -> bool {
+        self.phase.get() == Phase::Missed
+    }
+}
+
+impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
+    /// Begins a batch as [`Applier::begin_within`] does. Returns `None` if the group's internal rows are not cached.
+    pub fn try_begin(rows: &'s mut TrialRows<'r, S>, span: Span<'s>) -> Option<Self> {
+        rows.begin_trial();
+        let applier = Applier::begin_within(rows, span);
+        applier.state.end_trial().map(|()| applier)
+    }
+
+    /// Applies an entry as [`Applier::command_with`] does. Changes nothing and returns `None` if the entry needs a row
+    /// that is not cached, or if it does not hold a [`Command`].
+    pub fn try_command(&mut self, locks: &Locks, stamp: Stamp, payload: &[u8]) -> Option<Bytes> {
+        let write = DecodedWrite::decode(payload).ok()?;
+        let run = |applier: &mut Self| {
+            applier.stamp(stamp);
+            applier.check_and_run(locks, &write, payload.len())
+        };
+        let outcome = if self.counters.is_cleanup_due(stamp) || !reads_before_writing(&write) {
+            self.look_up(stamp, |prefetch| prefetch.decoded(&write, payload.len()))?;
+            run(self)
+        } else {
+            if let Some(mark) = write.mark.filter(|mark| mark.starts_sweep()) {
+                self.look_up(stamp, |prefetch| prefetch.sweep_for(&mark))?;
+            }
+            self.trial(run)?
+        };
+        self.store_history();
+        Some(outcome.unwrap_or_else(answer::failed))
+    }
+
+    /// Prefetches an entry with this `stamp`. Returns `None` if one of its rows is not cached.
+    fn look_up(&self, stamp: Stamp, read: impl FnOnce(&mut Prefetch<'_, TrialRows<'r, S>>)) -> Option<()> {
+        self.state.begin_trial();
+        let mut prefetch = Prefetch::with_counters(&*self.state, self.span, self.counters.clone());
+        prefetch.stamp(stamp);
+        read(&mut prefetch);
+        prefetch.finish();
+        self.state.end_trial()
+    }
+
+    /// Runs a command as a trial. Restores the applier and returns `None` if the trial misses the cache.
+    fn trial(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Result<Bytes, Failure>,
+    ) -> Option<Result<Bytes, Failure>> {
+        let before = (self.counters.clone(), self.spans.clone(), self.steps);
+        let changed = self.changed_collections.len();
+        self.state.begin_trial();
+        let outcome = run(self);
+        if self.state.end_trial().is_some() {
+            return Some(outcome);
+        }
+        (self.counters, self.spans, self.steps) = before;
+        self.changed_collections.truncate(changed);
+        self.recorded.clear();
+        None
+    }
+}
+
+/// Returns `true` if the command reads all its rows before it writes one. If that is wrong, the worker may wait
+/// for the disk, but the command still has the right effect.
+fn reads_before_writing(write: &DecodedWrite<'_>) -> bool {
+    let names_keys = |step: &DecodedStep<'_>| matches!(step.keys(), Keys::Named(keys) if keys.count() > 0);
+    match &write.command {
+        Command::Typed(_) | Command::Install(_) => true,
+        // The steps write to a draft.
+        Command::Exec { .. } | Command::Atomic { .. } => write.steps.iter().flatten().all(names_keys),
+        command => matches!(command.info().keys, Keys::Named(keys) if keys.count() == 1),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! The rows of one group in the store, as the state machines access them. These reads may wait for the disk.
+
+use bytes::Bytes;
+use flotilla_kv as kv;
+use multiraft::GroupId;
+use std::ops::{Bound, ControlFlow};
+use store_redb::WorkerState;
+
+/// One group's rows in the worker's state.
+pub(super) struct Rows<'s> {
+    pub(super) state: &'s mut WorkerState,
+    pub(super) group: GroupId,
+}
+
+impl kv::State for Rows<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.state.get(self.group, key)
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) {
+        self.state.put(self.group, &key, value);
+    }
+
+    fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
+        self.state.put(self.group, key, value);
+    }
+
+    fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        self.state.replace(self.group, key, value)
+    }
+
+    fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        let head = self.state.replace_head(self.group, key, value)?;
+        Some((head.bytes, head.length))
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.state.delete(self.group, key);
+    }
+
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) {
+        let (start, end) = borders(start, end);
+        self.state
+            .scan(self.group, &start, end.as_deref(), &mut |key, value| {
+                visit(key, &Bytes::copy_from_slice(value))
+            });
+    }
+
+    fn scan_back(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: kv::state::Visit<'_>) {
+        let (start, end) = borders(start, end);
+        let visit = &mut |key: &[u8], value: &[u8]| visit(key, &Bytes::copy_from_slice(value));
+        self.state.scan_back(self.group, &start, end.as_deref(), visit);
+    }
+
+    fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
+        let head = self.state.head(self.group, key)?;
+        Some((head.bytes, head.length))
+    }
+
+    fn scan_heads(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: kv::state::VisitHeads<'_>) {
+        let (start, end) = borders(start, end);
+        self.state
+            .scan_heads(self.group, &start, end.as_deref(), &mut |key, head| {
+                visit(key, &head.bytes, head.length)
+            });
+    }
+}
+
+/// Converts scan bounds to an inclusive start key and an optional exclusive end key.
+pub(super) fn borders(start: Bound<&[u8]>, end: Bound<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>) {
+    let start = match start {
+        Bound::Included(key) => key.to_vec(),
+        Bound::Excluded(key) => after(key),
+        Bound::Unbounded => Vec::new(),
+    };
+    let end = match end {
+        Bound::Included(key) => Some(after(key)),
+        Bound::Excluded(key) => Some(key.to_vec()),
+        Bound::Unbounded => None,
+    };
+    (start, end)
+}
+
+/// Returns the smallest key that is greater than `key`.
+fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
