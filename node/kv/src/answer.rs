@@ -215,6 +215,14 @@ pub fn needs_program(answer: &[u8]) -> bool {
 
 /// Encodes [`Answer::Tree`].
 pub(crate) fn tree(tree: &Tree) -> Bytes {
+    if let Tree::Integer(_) | Tree::Done = tree {
+        // Most writes have such an answer. A buffer of its exact size saves two allocations.
+        let mut bytes = [TREE; 12];
+        let mut rest = &mut bytes[1..];
+        tree.encode(&mut rest);
+        let unused = rest.len();
+        return Bytes::copy_from_slice(&bytes[..bytes.len() - unused]);
+    }
     let mut bytes = vec![TREE];
     tree.encode(&mut bytes);
     bytes.into()

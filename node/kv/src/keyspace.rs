@@ -13,6 +13,7 @@ pub(crate) mod history;
 pub mod inheritance;
 pub mod members;
 pub(crate) mod overlay;
+pub(crate) mod row_key;
 pub(crate) mod rows;
 pub(crate) mod segments;
 pub mod span;

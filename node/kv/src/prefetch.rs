@@ -17,7 +17,7 @@ use crate::keyspace::members::Sweep;
 use crate::keyspace::rows::{count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{Counters, State, USER, deadline_row, deadline_rows, read_deadline_row};
+use crate::keyspace::state::{Counters, State, deadline_row, deadline_rows, read_deadline_row, user_row_key};
 use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
 use crate::operands::{Mark, Watched};
 use crate::query::{Query, evaluate_now};
@@ -42,8 +42,6 @@ pub struct Prefetch<'s, S: ?Sized> {
     /// The group's counters as they are before the batch, except that the clock is advanced to the batch's
     /// timestamps.
     counters: Counters,
-    /// A reusable buffer for building the row key of a user key.
-    row: Vec<u8>,
     /// The number of times that the batch may purge expired keys.
     purges: usize,
     /// The number of cleanup passes over the stored answers to `Command::Once` that the batch makes.
@@ -65,7 +63,6 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             state,
             span,
             counters,
-            row: Vec::new(),
             purges: 0,
             sweeps: 0,
             scans: 0,
@@ -195,7 +192,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     fn write_span(&mut self, write: &Write<'_>) {
         if let Action::Import(pieces) = &write.action {
             for piece in pieces.iter().filter(|piece| self.span.contains(piece.key.0)) {
-                self.state.head(&[&[USER], piece.key.0].concat());
+                self.state.head(&user_row_key(piece.key.0));
             }
         }
         let reads_keys = matches!(
@@ -257,13 +254,11 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     }
 
     fn key(&mut self, key: Slice<'_>, needs_value: bool) {
-        self.row.clear();
-        self.row.push(USER);
-        self.row.extend_from_slice(key.0);
+        let row = user_row_key(key.0);
         if needs_value {
-            self.state.get(&self.row);
+            self.state.get(&row);
         } else {
-            self.state.head(&self.row);
+            self.state.head(&row);
         }
     }
 
@@ -320,7 +315,8 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     fn answers(&self, from: &[u8], sweeps: usize) {
         let mut left = sweeps * SWEPT_MAX + 1;
         let (start, end) = (Bound::Included(from), Bound::Excluded(BEHIND));
-        self.state.scan(start, end, &mut |_, _| count_down(&mut left));
+        self.state
+            .scan_heads(start, end, &mut |_, _, _| count_down(&mut left));
     }
 }
 

@@ -55,6 +55,12 @@ impl Record {
         row.get(1).is_some_and(|flags| flags & IS_COLLECTION != 0)
     }
 
+    /// Returns the head of the collection in an encoded `row`, or `None` if the row holds a string.
+    pub(crate) fn head_in(row: &[u8]) -> Option<&[u8]> {
+        let flags = row.get(1).filter(|_| Record::is_collection_row(row))?;
+        row.get(Record::header_bytes((flags & HAS_DEADLINE != 0).then_some(0))..)
+    }
+
     /// Encodes the record as a row.
     pub(crate) fn to_row(&self) -> Bytes {
         Record::encode_as(self.is_collection, self.version, self.deadline, &[&self.value])

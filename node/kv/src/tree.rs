@@ -50,7 +50,7 @@ impl Tree {
     }
 
     /// Appends the encoded tree to `out`.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut impl BufMut) {
         let mut begin = |tag: u8, number: u64| {
             out.put_u8(tag);
             put_varint(out, number);
@@ -136,7 +136,7 @@ impl From<bool> for Tree {
     }
 }
 
-fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+fn put_varint(out: &mut impl BufMut, mut number: u64) {
     while number >= 0x80 {
         out.put_u8(number as u8 | 0x80);
         number >>= 7;

@@ -7,10 +7,12 @@ use crate::keyspace::applier::check_length;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::change::{Change, Content};
 use crate::keyspace::head::{Kind, Summary};
-use crate::keyspace::state::{Counters, State, user_row};
+use crate::keyspace::row_key::RowKey;
+use crate::keyspace::state::{Counters, State, user_row_key};
 use crate::record::Record;
 use crate::tree::Tree;
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -48,7 +50,7 @@ enum SavedState {
 
 /// The changes that an operation has saved, each with its key and its deadline.
 #[derive(Default)]
-pub(crate) struct SavedChanges(Vec<(Bytes, Option<u64>, SavedState)>);
+pub(crate) struct SavedChanges(SmallVec<[(RowKey, Option<u64>, SavedState); 1]>);
 
 impl SavedChanges {
     /// Returns the changes in the order in which they were saved.
@@ -137,7 +139,7 @@ impl<'c> Context<'c> {
 
     fn record(&self, key: &[u8]) -> Result<Option<Record>, Stop> {
         self.budget.spend(1, 0)?;
-        let row = self.state.get(&user_row(key));
+        let row = self.state.get(&user_row_key(key));
         let record = row.map(|row| Record::decode(row).expect("rows are checked when they are read"));
         match record.as_ref().and_then(|record| record.deadline) {
             Some(deadline) if deadline <= self.clock => Ok(None),
@@ -179,7 +181,7 @@ impl<'c> Context<'c> {
     /// Saves the changes of `collection`. If it has none, its key keeps its version.
     pub(crate) fn save(&self, collection: Collection<'_>) {
         if collection.is_changed {
-            let (key, deadline) = (collection.key.clone(), collection.deadline);
+            let (key, deadline) = (RowKey::from_slice(&collection.key), collection.deadline);
             let saved = collection
                 .into_stored()
                 .map_or(SavedState::Deleted, SavedState::Collection);
@@ -199,7 +201,7 @@ impl<'c> Context<'c> {
     pub(crate) fn save_string(&self, key: &[u8], value: Bytes, bytes_max: u64) -> Result<(), Stop> {
         check_length(value.len() as u64, bytes_max)?;
         let deadline = self.record(key)?.and_then(|record| record.deadline);
-        let change = (Bytes::copy_from_slice(key), deadline, SavedState::String(value));
+        let change = (RowKey::from_slice(key), deadline, SavedState::String(value));
         self.saved.borrow_mut().0.push(change);
         Ok(())
     }

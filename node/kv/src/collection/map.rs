@@ -7,6 +7,7 @@ use crate::keyspace::change::CollectionChange;
 use crate::keyspace::head::{self, Body, Kind, Summary, decode_head};
 use crate::keyspace::members;
 use crate::keyspace::overlay::{self, Changes, Direction};
+use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::{State, Visit};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_PARTS_MAX, PART_BYTES_MAX};
 use bytes::Bytes;
@@ -58,7 +59,7 @@ pub(crate) struct Collection<'c> {
     /// The number of fields, members, elements or entries. The data type maintains it. Saving a collection of length
     /// 0 deletes the key, unless it is a stream.
     pub(crate) length: u64,
-    pub(super) key: Bytes,
+    pub(super) key: RowKey,
     pub(super) deadline: Option<u64>,
     /// Whether saving the collection changes its key.
     pub(super) is_changed: bool,
@@ -68,7 +69,7 @@ pub(crate) struct Collection<'c> {
     exists: bool,
     meta: Bytes,
     /// The start of the keys of the member rows, or `None` if there are none.
-    prefix: Option<Bytes>,
+    prefix: Option<RowKey>,
     member_bytes: u64,
     /// The bounds of each family's parts. See `Body::extents`.
     extents: RefCell<BTreeMap<u8, (Bytes, Bytes)>>,
@@ -99,7 +100,7 @@ impl<'c> Collection<'c> {
     pub(super) fn empty(state: &'c dyn State, budget: &'c Budget, key: &[u8], kind: Kind) -> Self {
         Collection {
             length: 0,
-            key: Bytes::copy_from_slice(key),
+            key: RowKey::from_slice(key),
             deadline: None,
             is_changed: false,
             state,
@@ -119,13 +120,13 @@ impl<'c> Collection<'c> {
         let (summary, body) = decode_head(head).expect("rows are checked when they are read");
         let share = |slice: &Slice<'_>| head.slice_ref(slice.0);
         (self.exists, self.length, self.meta) = (true, summary.length, share(&body.meta));
-        self.prefix = (!summary.is_packed()).then(|| members::prefix(&self.key, summary.generation));
+        self.prefix = (!summary.is_packed()).then(|| members::prefix_key(&self.key, summary.generation));
         self.member_bytes = summary.member_bytes;
         let extents = body
             .extents
             .iter()
             .map(|(low, high)| (low.0[0], (share(low), share(high))));
-        self.extents = RefCell::new(extents.collect());
+        self.extents.get_mut().extend(extents);
         let packed = body
             .packed
             .iter()
@@ -157,7 +158,7 @@ impl<'c> Collection<'c> {
     pub(crate) fn get(&self, part: &[u8]) -> Result<Option<Bytes>, Failure> {
         let value = match (self.changes.get(part), &self.prefix) {
             (Some(value), _) => value.clone(),
-            (None, Some(prefix)) if self.may_hold(part) => self.state.get(&[&prefix[..], part].concat()),
+            (None, Some(prefix)) if self.may_hold(part) => self.state.get(&join(prefix, part)),
             (None, _) => None,
         };
         self.budget.spend(1, value.as_ref().map_or(0, Bytes::len))?;
@@ -276,7 +277,7 @@ impl<'c> Collection<'c> {
     fn scan(&self, start: &[u8], end: &[u8], direction: Direction, visit: Visit<'_>) {
         let below = |visit: Visit<'_>| {
             let Some(prefix) = &self.prefix else { return };
-            let [start, end] = [start, end].map(|part| [&prefix[..], part].concat());
+            let [start, end] = [start, end].map(|part| join(prefix, part));
             let visit: Visit<'_> = &mut |row, value| visit(&row[prefix.len()..], value);
             match direction {
                 Direction::Forward => self
@@ -340,7 +341,8 @@ impl<'c> Collection<'c> {
             body.packed
                 .extend(parts().map(|(part, value)| (Slice(part), Slice(value))));
         } else if is_new {
-            self.member_bytes = (bytes() + self.changes.len() * members::prefix(&self.key, 0).len()) as u64;
+            self.member_bytes =
+                (bytes() + self.changes.len() * members::prefix_key(&self.key, 0).len()) as u64;
             parts().for_each(|(part, _)| widen(self.extents.get_mut(), part));
         }
         let extents = self.extents.into_inner();

@@ -8,6 +8,7 @@ use super::map::{Collection, Interval};
 use crate::answer::Failure;
 use crate::encoding::Slice;
 use crate::keyspace::overlay::Direction;
+use crate::keyspace::row_key::{RowKey, join};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, Bytes};
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,10 +24,12 @@ pub(crate) type Member = (Bytes, Bytes);
 
 /// Returns `prefix` followed by the form that `name` has in a part. A long name is replaced by its beginning and its
 /// SHA-256, so the value of its part must be made with [`value_with`].
-pub(crate) fn part_with(prefix: &[u8], name: &[u8]) -> Vec<u8> {
+pub(crate) fn part_with(prefix: &[u8], name: &[u8]) -> RowKey {
     match name.len() <= SHORT_BYTES_MAX {
-        true => [prefix, name].concat(),
-        false => [prefix, &name[..SHORT_BYTES_MAX], digest(&SHA256, name).as_ref()].concat(),
+        true => join(prefix, name),
+        false => [prefix, &name[..SHORT_BYTES_MAX], digest(&SHA256, name).as_ref()]
+            .concat()
+            .into(),
     }
 }
 
@@ -39,17 +42,30 @@ pub(crate) fn value_with(name: &[u8], value: &[u8]) -> Bytes {
 }
 
 /// Returns the name and the value in a part that was made with a prefix of `prefix_bytes` bytes.
-pub(crate) fn member_of(prefix_bytes: usize, (part, mut stored): (Bytes, Bytes)) -> Member {
+pub(crate) fn member_of(prefix_bytes: usize, (part, stored): (Bytes, Bytes)) -> Member {
     let name = part.slice(prefix_bytes.min(part.len())..);
     if name.len() <= SHORT_BYTES_MAX {
         return (name, stored);
     }
+    split_long(stored)
+}
+
+/// Returns the value in the stored form that [`value_with`] has made for `name`.
+fn value_in(name: &[u8], stored: Bytes) -> Bytes {
+    match name.len() <= SHORT_BYTES_MAX {
+        true => stored,
+        false => split_long(stored).1,
+    }
+}
+
+/// Splits the stored form of a member with a long name into its name and its value.
+fn split_long(mut stored: Bytes) -> Member {
     let length = stored.try_get_u32().unwrap_or(0) as usize;
     (stored.split_to(length.min(stored.len())), stored)
 }
 
-fn position(hash: u64) -> Vec<u8> {
-    [&[FAMILY], &hash.to_be_bytes()[8 - HASH_BYTES..]].concat()
+fn position(hash: u64) -> RowKey {
+    join(&[FAMILY], &hash.to_be_bytes()[8 - HASH_BYTES..])
 }
 
 fn hash_in(part: &[u8]) -> u64 {
@@ -63,21 +79,21 @@ fn member(stored: (Bytes, Bytes)) -> Member {
 
 fn from_hash(hash: u64) -> Interval {
     Interval {
-        start: position(hash),
+        start: position(hash).to_vec(),
         ..Interval::prefixed(&[FAMILY])
     }
 }
 
 impl Collection<'_> {
-    fn part_of(&self, name: &[u8]) -> Result<Bytes, Failure> {
+    fn part_of(&self, name: &[u8]) -> Result<RowKey, Failure> {
         self.budget.spend(0, name.len())?;
-        Ok(part_with(&position(xxh3_64(name)), name).into())
+        Ok(part_with(&position(xxh3_64(name)), name))
     }
 
     /// Returns the value of the member `name`.
     pub(crate) fn get_named(&self, name: &[u8]) -> Result<Option<Bytes>, Failure> {
         let part = self.part_of(name)?;
-        Ok(self.get(&part)?.map(|stored| member((part, stored)).1))
+        Ok(self.get(&part)?.map(|stored| value_in(name, stored)))
     }
 
     /// Sets the value of the member `name`, and returns its old value. Counts a new member in `length`.
@@ -85,7 +101,7 @@ impl Collection<'_> {
         let part = self.part_of(name)?;
         let old = self.put(&part, value_with(name, value))?;
         self.length += u64::from(old.is_none());
-        Ok(old.map(|stored| member((part, stored)).1))
+        Ok(old.map(|stored| value_in(name, stored)))
     }
 
     /// Removes the member `name`, and returns its value. Subtracts it from `length`.
@@ -93,7 +109,7 @@ impl Collection<'_> {
         let part = self.part_of(name)?;
         let old = self.remove(&part)?;
         self.length = self.length.saturating_sub(u64::from(old.is_some()));
-        Ok(old.map(|stored| member((part, stored)).1))
+        Ok(old.map(|stored| value_in(name, stored)))
     }
 
     /// Iterates over all members in the order of their hashes, which is the same in every collection.

@@ -1,9 +1,10 @@
 //! The keys of the rows that store the answers to `Command::Once` (`txn/once.rs`).
 
-use super::escaped::{self, TERMINATOR};
+use super::escaped;
+use super::row_key::RowKey;
 use super::span::Span;
 use crate::operands::Mark;
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 
 /// The first byte of the row key of a stored answer. These rows sort directly after the rows of user keys.
 pub(crate) const ANSWER: u8 = 0x11;
@@ -16,11 +17,8 @@ pub(crate) fn answer_rows(span: Span<'_>) -> (Bytes, Bytes) {
     escaped::rows(ANSWER, span)
 }
 
-pub(crate) fn answer_row(key: &[u8], mark: &Mark) -> Bytes {
-    const MARK_BYTES: usize = 2 + 16 + 8;
-    let mut row = escaped::prefix(ANSWER, key, MARK_BYTES);
-    row.put_slice(&TERMINATOR);
-    row.put_u128(mark.client);
-    row.put_u64(mark.number);
-    row.freeze()
+pub(crate) fn answer_row(key: &[u8], mark: &Mark) -> RowKey {
+    let mut row = escaped::row(ANSWER, key, &mark.client.to_be_bytes());
+    row.extend_from_slice(&mark.number.to_be_bytes());
+    row
 }

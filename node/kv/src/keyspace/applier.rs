@@ -5,9 +5,10 @@
 
 use super::budget::Budget;
 use super::head::{Summary, weight};
+use super::row_key::RowKey;
 use super::span::Span;
 use super::state::{
-    Counters, RangeStats, State, deadline_row, deadline_rows, read_deadline_row, user_key, user_row,
+    Counters, RangeStats, State, deadline_row, deadline_rows, read_deadline_row, user_key, user_row_key,
 };
 use crate::answer::Failure;
 use crate::keyspace::segments::Spans;
@@ -138,7 +139,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     }
 
     pub(crate) fn find(&self, key: &[u8]) -> KeyLookup {
-        let row = user_row(key);
+        let row = user_row_key(key);
         let bytes = self.state.get(&row);
         KeyLookup::new(row, bytes.map(whole), self.counters.clock)
     }
@@ -146,7 +147,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     /// Finds a key without loading its whole value, which may be large. The result may hold only a prefix of
     /// the value.
     pub(crate) fn find_head(&self, key: &[u8]) -> KeyLookup {
-        let row = user_row(key);
+        let row = user_row_key(key);
         let head = self.state.head(&row);
         KeyLookup::new(row, head, self.counters.clock)
     }
@@ -157,7 +158,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         if is_needed {
             return self.find(key);
         }
-        let row = user_row(key);
+        let row = user_row_key(key);
         let head = self.state.charged_head(&row);
         KeyLookup::new(row, head, self.counters.clock)
     }
@@ -205,7 +206,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     pub(super) fn replace(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
         self.retire(found, deadline);
         self.count(&found.row, weight(&record, record.len()));
-        self.state.put(found.row.clone(), record);
+        self.state.put_borrowed(&found.row, record);
     }
 
     /// Finds a key as `find` does, but fails if it holds a collection.
@@ -220,7 +221,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
         self.counters.version += 1;
         let record = Record::encode(self.counters.version, None, &[value]);
-        let row = user_row(key);
+        let row = user_row_key(key);
         self.count(&row, record.len());
         if let Some(old) = self.state.replace_head(&row, record) {
             let old = KeyLookup::new(row, Some(old), self.counters.clock);
@@ -265,7 +266,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
 /// The result of looking up a key.
 pub(crate) struct KeyLookup {
-    row: Bytes,
+    row: RowKey,
     /// The size of the stored row in bytes, even if the key has expired. `None` if no row is stored.
     stored_bytes: Option<usize>,
     /// The deadline of the stored row, even if it has passed.
@@ -285,7 +286,7 @@ fn whole(row: Bytes) -> (Bytes, usize) {
 impl KeyLookup {
     /// Creates a lookup result from the row key and from `head`, which holds the stored row or a prefix of
     /// it, and the row's full length.
-    pub(crate) fn new(row: Bytes, head: Option<(Bytes, usize)>, clock: u64) -> KeyLookup {
+    pub(crate) fn new(row: RowKey, head: Option<(Bytes, usize)>, clock: u64) -> KeyLookup {
         let stored_bytes = head.as_ref().map(|(_, length)| *length);
         let stored =
             head.map(|(bytes, _)| Record::decode(bytes).expect("rows are checked when they are read"));
@@ -300,11 +301,6 @@ impl KeyLookup {
 
     pub(crate) fn key(&self) -> &[u8] {
         user_key(&self.row).expect("a found row is a user key's")
-    }
-
-    /// Returns the key without copying it.
-    pub(super) fn shared_key(&self) -> Bytes {
-        self.row.slice(1..)
     }
 
     /// Returns the size of the stored row with its member rows, or `None` if no row is stored.

@@ -3,28 +3,39 @@
 //! Zero bytes in the user key are escaped, and a terminator follows it. The rows of a family therefore sort in
 //! the order of their user keys, whatever their suffixes are, and the rows of a span of keys form one interval.
 
+use super::row_key::RowKey;
 use super::span::Span;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 /// The end of the user key. It sorts before an escaped zero and before any other key byte.
-pub(crate) const TERMINATOR: [u8; 2] = [0, 1];
+const TERMINATOR: [u8; 2] = [0, 1];
 
 /// Returns the start (inclusive) and the end (exclusive) of the rows of `family` for the keys in `span`.
 pub(crate) fn rows(family: u8, span: Span<'_>) -> (Bytes, Bytes) {
     let end = span
         .end
-        .map_or_else(|| prefix(family + 1, &[], 0), |end| prefix(family, end, 0));
-    (prefix(family, span.start, 0).freeze(), end.freeze())
+        .map_or_else(|| prefix(family + 1, &[]), |end| prefix(family, end));
+    (
+        Bytes::copy_from_slice(&prefix(family, span.start)),
+        Bytes::copy_from_slice(&end),
+    )
 }
 
-/// Returns the part of a row key that precedes the terminator, with capacity for `more_bytes`.
-pub(crate) fn prefix(family: u8, key: &[u8], more_bytes: usize) -> BytesMut {
-    let mut row = BytesMut::with_capacity(1 + key.len() + more_bytes);
-    row.put_u8(family);
-    for &byte in key {
-        row.put_u8(byte);
-        if byte == 0 {
-            row.put_u8(0xff);
+/// Returns the key of the row of `family` for the user key `key`.
+pub(crate) fn row(family: u8, key: &[u8], suffix: &[u8]) -> RowKey {
+    let mut row = prefix(family, key);
+    row.extend_from_slice(&TERMINATOR);
+    row.extend_from_slice(suffix);
+    row
+}
+
+/// Returns the part of a row key that precedes the terminator.
+fn prefix(family: u8, key: &[u8]) -> RowKey {
+    let mut row = RowKey::from_slice(&[family]);
+    for piece in key.split_inclusive(|byte| *byte == 0) {
+        row.extend_from_slice(piece);
+        if piece.ends_with(&[0]) {
+            row.push(0xff);
         }
     }
     row

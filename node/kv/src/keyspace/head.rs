@@ -3,7 +3,7 @@
 //! A head begins with a [`Summary`] of fixed size, so that deleting or counting a key reads only the start of its
 //! row. A [`Body`] in postcard follows.
 
-use crate::encoding::{Slice, decode};
+use crate::encoding::{Slice, decode, encode_after};
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
@@ -78,13 +78,14 @@ impl Summary {
         self.generation == 0
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(Summary::BYTES);
+    pub(crate) fn encode(&self) -> [u8; Summary::BYTES] {
+        let mut encoded = [0; Summary::BYTES];
+        let mut bytes = &mut encoded[..];
         bytes.put_u8(self.kind as u8);
         bytes.put_u64(self.generation);
         bytes.put_u64(self.member_bytes);
         bytes.put_u64(self.length);
-        bytes
+        encoded
     }
 }
 
@@ -103,8 +104,7 @@ pub struct Body<'a> {
 
 /// Encodes a head.
 pub(crate) fn encode(summary: &Summary, body: &Body<'_>) -> Bytes {
-    let head = postcard::to_extend(body, summary.encode());
-    head.expect("these types always encode").into()
+    encode_after(&summary.encode(), body)
 }
 
 /// Decodes a whole head. Returns `None` if it is malformed.
@@ -119,8 +119,7 @@ pub(crate) fn body_of(head: &[u8]) -> &[u8] {
 
 /// Returns the size that a key counts towards its range, without its row key. `start` is the start of its row, whose
 /// full size is `length`.
-pub(crate) fn weight(start: &Bytes, length: usize) -> usize {
-    let record = Record::is_collection_row(start).then(|| Record::decode(start.clone()));
-    let summary = record.flatten().and_then(|record| Summary::of(&record));
+pub(crate) fn weight(start: &[u8], length: usize) -> usize {
+    let summary = Record::head_in(start).and_then(Summary::decode);
     length + summary.map_or(0, |summary| summary.member_bytes as usize)
 }

@@ -15,12 +15,12 @@ use super::change::CollectionChange;
 use super::segments::Spans;
 use crate::encoding::Slice;
 use crate::keyspace::applier::{Applier, RecordedChange};
-use crate::keyspace::escaped::{self, TERMINATOR};
+use crate::keyspace::escaped;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
 use crate::limits::{HISTORY_STEP_ROWS, INVALIDATION_STEP};
 use crate::record::Record;
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 use std::ops::{Bound, ControlFlow};
 use std::rc::Rc;
@@ -115,10 +115,7 @@ pub(crate) fn history_rows(span: Span<'_>) -> (Bytes, Bytes) {
 }
 
 pub(crate) fn history_row(key: &[u8], version: u64) -> Bytes {
-    let mut row = escaped::prefix(HISTORY, key, TERMINATOR.len() + 8);
-    row.put_slice(&TERMINATOR);
-    row.put_u64(version);
-    row.freeze()
+    Bytes::copy_from_slice(&escaped::row(HISTORY, key, &version.to_be_bytes()))
 }
 
 /// Decodes the history row of the change that `indexed` describes.

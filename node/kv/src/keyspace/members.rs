@@ -10,13 +10,14 @@
 
 use super::applier::{Applier, KeyLookup};
 use super::change::{Change, CollectionChange, Content};
-use super::escaped::{self, TERMINATOR};
+use super::escaped;
 use super::head::{Summary, body_of};
+use super::row_key::{RowKey, join};
 use super::span::Span;
 use super::state::State;
 use crate::limits::SWEPT_MEMBERS_MAX;
 use crate::record::Record;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use std::ops::{Bound, ControlFlow};
 
 /// The first byte of the key of a member row.
@@ -44,16 +45,14 @@ pub fn is_of_collection(row: &[u8]) -> bool {
     matches!(row.first(), Some(&(MEMBER | GARBAGE)))
 }
 
-fn row(family: u8, key: &[u8], generation: u64) -> BytesMut {
-    let mut row = escaped::prefix(family, key, TERMINATOR.len() + 8);
-    row.put_slice(&TERMINATOR);
-    row.put_u64(generation);
-    row
-}
-
 /// Returns the bytes that precede the part in the keys of a collection's member rows.
 pub fn prefix(key: &[u8], generation: u64) -> Bytes {
-    row(MEMBER, key, generation).freeze()
+    Bytes::copy_from_slice(&prefix_key(key, generation))
+}
+
+/// Returns the same bytes as [`prefix`], for a caller that does not keep them.
+pub(crate) fn prefix_key(key: &[u8], generation: u64) -> RowKey {
+    escaped::row(MEMBER, key, &generation.to_be_bytes())
 }
 
 /// Returns the exclusive end of the member rows that begin with `prefix`. No family byte is `ff`.
@@ -156,11 +155,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if !summary.is_packed() {
             summary.generation = kept.unwrap_or(self.counters.version);
             self.counters.has_garbage.get_or_insert(false);
-            let prefix = prefix(key, summary.generation);
+            let prefix = prefix_key(key, summary.generation);
             for (part, value) in &change.members {
-                let row = [&prefix[..], part.0].concat();
+                let row = join(&prefix, part.0);
                 match value {
-                    Some(value) => self.state.put(row.into(), Bytes::copy_from_slice(value.0)),
+                    Some(value) => self.state.put_borrowed(&row, Bytes::copy_from_slice(value.0)),
                     None => self.state.delete(&row),
                 }
             }
@@ -168,18 +167,24 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let head = [&summary.encode()[..], body_of(change.head.0)];
         let record = Record::encode_as(true, self.counters.version, deadline, &head);
         self.record_collection(key, deadline, change);
-        self.changed_collections.push(found.shared_key());
+        self.note_changed_collection(found.key());
         self.replace(found, deadline, record);
+    }
+
+    fn note_changed_collection(&mut self, key: &[u8]) {
+        if self.changed_collections.last().is_none_or(|last| last != key) {
+            self.changed_collections.push(Bytes::copy_from_slice(key));
+        }
     }
 
     /// Leaves the member rows of a key that is deleted or replaced to the sweeper.
     pub(super) fn discard_members(&mut self, found: &KeyLookup) {
         if found.is_stored_collection() {
-            self.changed_collections.push(found.shared_key());
+            self.note_changed_collection(found.key());
         }
         if let Some(generation) = found.generation() {
-            self.state
-                .put(row(GARBAGE, found.key(), generation).freeze(), Bytes::new());
+            let row = escaped::row(GARBAGE, found.key(), &generation.to_be_bytes());
+            self.state.put_borrowed(&row, Bytes::new());
             self.counters.has_garbage = Some(true);
         }
     }

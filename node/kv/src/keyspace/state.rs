@@ -7,6 +7,7 @@
 //! therefore notices immediately when a range is too large. Systems built on LSM trees usually estimate the
 //! size from samples and file properties instead.
 
+use super::row_key::{RowKey, join};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::Stamp;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,7 +59,7 @@ pub trait State {
     /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
     ///
     /// This avoids loading a large value that the caller does not need. For a user key, the head contains
-    /// every field of the record except the value.
+    /// every field of the record except the value. For a stored answer, it contains the expiry time.
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         self.get(key).map(|row| (row.clone(), row.len()))
     }
@@ -244,6 +245,11 @@ pub fn user_row(key: &[u8]) -> Bytes {
     row.put_u8(USER);
     row.put_slice(key);
     row.freeze()
+}
+
+/// Returns the same key as [`user_row`], for a caller that does not keep it.
+pub(crate) fn user_row_key(key: &[u8]) -> RowKey {
+    join(&[USER], key)
 }
 
 /// Returns the user key within a row key, or `None` if the row does not hold a user key.

@@ -22,7 +22,7 @@ pub fn portable_head(head: &[u8]) -> Bytes {
         return Bytes::copy_from_slice(head);
     };
     (summary.generation, summary.member_bytes) = (u64::from(!summary.is_packed()), 0);
-    [&summary.encode(), body_of(head)].concat().into()
+    [&summary.encode()[..], body_of(head)].concat().into()
 }
 
 /// Returns `true` if one entry for `span` may hold these pieces.
@@ -95,7 +95,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let mut summary =
             Summary::decode(piece.change.head.0).expect("pieces are checked before they are written");
         summary.member_bytes = piece.member_bytes()[1];
-        let head = [&summary.encode(), body_of(piece.change.head.0)].concat();
+        let head = [&summary.encode()[..], body_of(piece.change.head.0)].concat();
         let change = CollectionChange {
             head: Slice(&head),
             ..piece.change.clone()

@@ -8,7 +8,7 @@ use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::rows::heads_with_lengths;
 use crate::keyspace::segments::{Feed, Fence, FenceState, Segment, Spans};
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{State, user_row};
+use crate::keyspace::state::{State, user_row_key};
 use crate::limits::{
     DEADLINE_MAX, FEEDS_MAX, FLUSH_KEYS_MAX, LOADED_KEYS_MAX, SPANS_BYTES_MAX, VALUE_BYTES_MAX,
     VERSION_MIN_MAX,
@@ -101,7 +101,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let mut stored = Vec::new();
         heads_with_lengths(self.state, span, FLUSH_KEYS_MAX + 1, |key, head, length| {
             stored.push(KeyLookup::new(
-                user_row(key),
+                user_row_key(key),
                 Some((head.clone(), length)),
                 self.counters.clock,
             ));
@@ -202,7 +202,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             match stored.binary_search_by(|old| old.key().cmp(row.key.0)) {
                 Ok(at) => self.write_until(&stored[at], row.deadline, row.value.0),
                 Err(_) => self.write_until(
-                    &KeyLookup::new(user_row(row.key.0), None, 0),
+                    &KeyLookup::new(user_row_key(row.key.0), None, 0),
                     row.deadline,
                     row.value.0,
                 ),

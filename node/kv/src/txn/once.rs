@@ -17,6 +17,7 @@ use crate::answer::{self, Failure};
 use crate::decoded::DecodedWrite;
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
 use crate::keyspace::applier::Applier;
+use crate::keyspace::row_key::RowKey;
 use crate::keyspace::state::State;
 use crate::limits::{ANSWER_KEPT_MS_MAX, SWEPT_MAX};
 use crate::operands::Mark;
@@ -72,7 +73,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Stores the answer to the command with this routing key and mark.
     pub(crate) fn keep_answer(&mut self, key: &[u8], mark: &Mark, answer: &[u8]) {
-        self.state.put(answer_row(key, mark), keep(mark.expires, answer));
+        self.state
+            .put_borrowed(&answer_row(key, mark), keep(mark.expires, answer));
         self.counters.answers_until = self.counters.answers_until.max(mark.expires);
         if mark.starts_sweep() {
             self.sweep();
@@ -97,15 +99,14 @@ impl<S: State + ?Sized> Applier<'_, S> {
         let clock = self.counters.clock;
         let (mut looked, mut expired, mut next) = (0, Vec::new(), None);
         let bounds = (Bound::Included(from), Bound::Excluded(BEHIND));
-        self.state.scan(bounds.0, bounds.1, &mut |row, kept| {
-            let row = Bytes::copy_from_slice(row);
+        self.state.scan_heads(bounds.0, bounds.1, &mut |row, kept, _| {
             if looked == SWEPT_MAX {
-                next = Some(row);
+                next = Some(Bytes::copy_from_slice(row));
                 return ControlFlow::Break(());
             }
             looked += 1;
             if expires(kept) <= clock {
-                expired.push(row);
+                expired.push(RowKey::from_slice(row));
             }
             ControlFlow::Continue(())
         });

@@ -245,7 +245,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .iter()
             .map(|(part, value)| prefix + part.len() + value.len());
         summary.member_bytes = sizes.sum::<usize>() as u64;
-        let head = [&summary.encode(), body_of(&record.value)].concat();
+        let head = [&summary.encode()[..], body_of(&record.value)].concat();
         let change = CollectionChange {
             head: Slice(&head),
             is_new: true,
@@ -284,7 +284,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     fn flush(&mut self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
         let mut rows = Vec::new();
         self.state.scan_heads(start, end, &mut |row, head, length| {
-            rows.push((Bytes::copy_from_slice(row), (head.clone(), length)));
+            rows.push((row.into(), (head.clone(), length)));
             if rows.len() < FLUSH_KEYS_MAX {
                 ControlFlow::Continue(())
             } else {

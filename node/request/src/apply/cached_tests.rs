@@ -166,6 +166,53 @@ fn entries_are_applied_without_preparing_them_up_to_the_first_one_that_misses_th
     );
 }
 
+/// Returns the allocations with which a replica admits and applies one of the commands, in a batch whose rows are cached.
+fn allocations(command: impl Fn(u64) -> Bytes) -> f64 {
+    const BATCH: u64 = 512;
+    let mut group = UncachedGroup::new();
+    let commands: Vec<Bytes> = (0..2 * BATCH).map(command).collect();
+    let entries = entries(KEYS as u64 + 2, commands.clone());
+    let (first, second) = entries.split_at(BATCH as usize);
+    let mut answers = Vec::with_capacity(entries.len());
+    group.machine.apply(GROUP, first, &mut answers);
+    group.retry(|machine| machine.prepare(GROUP, second));
+    let counted = allocation_counter::measure(|| {
+        for command in &commands[first.len()..] {
+            group.machine.growth(command);
+        }
+        group.machine.try_apply(GROUP, second, &mut answers);
+    });
+    assert_eq!(answers.len(), entries.len());
+    assert!(!answers.iter().any(|answer| kv::answer::is_failed(answer)));
+    counted.count_total as f64 / BATCH as f64
+}
+
+#[test]
+fn a_replica_makes_few_allocations_for_a_set_and_for_an_hset() {
+    let set = allocations(|number| put(&name(number as usize % KEYS), 256));
+    let hset = allocations(|number| {
+        let field = number.to_be_bytes();
+        let operation = kv::types::hash::HashOperation::Set(vec![(Slice(&field), Slice(&[7; 100]))]).into();
+        let typed = Command::Typed(kv::Typed {
+            keys: vec![Slice(b"hash")],
+            seed: 0,
+            operation,
+        })
+        .encode();
+        let mark = kv::Mark {
+            client: 1,
+            number,
+            expires: 9000,
+        };
+        Command::Once {
+            mark,
+            command: Slice(&typed),
+        }
+        .encode()
+    });
+    assert!(set < 2.0 && hset < 17.0, "SET makes {set} and HSET makes {hset}");
+}
+
 #[test]
 fn large_values_and_the_scans_of_flushes_and_audits_are_loaded_before_they_are_applied() {
     let sum = audit::Step::Sum {

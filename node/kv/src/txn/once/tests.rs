@@ -167,7 +167,7 @@ proptest! {
         let row = answer_row(&key, &mark(client, number));
         let of = |span| {
             let [_, (start, end)] = rows_of(span);
-            start <= row && row < end
+            start[..] <= row[..] && row[..] < end[..]
         };
         let (left, right) = (Span { start: &[], end: Some(&at) }, Span { start: &at, end: None });
         prop_assert_eq!((of(left), of(right)), (key < at, key >= at));

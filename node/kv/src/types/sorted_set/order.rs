@@ -84,7 +84,7 @@ pub(super) fn prefix(sortable: u64) -> Vec<u8> {
 
 /// Returns the ordered part of a member.
 pub(super) fn part_of(score: f64, name: &[u8]) -> Vec<u8> {
-    named::part_with(&prefix(sortable(score)), name)
+    named::part_with(&prefix(sortable(score)), name).into_vec()
 }
 
 /// Returns the member that an ordered part describes.

@@ -122,7 +122,7 @@ fn get_named<T: DeserializeOwned + Default>(
     prefix: &[u8],
     name: &[u8],
 ) -> AccessResult<Option<T>> {
-    let part = Bytes::from(named::part_with(prefix, name));
+    let part = Bytes::copy_from_slice(&named::part_with(prefix, name));
     let stored = stream.parts.get(&part)?;
     Ok(stored.map(|stored| decode(&named::member_of(prefix.len(), (part, stored)).1)))
 }
