@@ -4,7 +4,7 @@
 use super::lone::SingleGroupStore;
 use super::world::{Model, World};
 use crate::limits::{LOG_AT, LOG_RING_AT, MARKER_AT};
-use crate::testing::downgrade;
+use crate::testing::{Script, Setting, downgrade};
 use crate::{Cell, Cells, Closed, Disk, Offline, OpenError, Section, SimDisk};
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +13,15 @@ use std::sync::Arc;
 /// Returns the disk of a node with data, checkpoints and a log, which was either shut down cleanly or killed.
 fn stopped(is_clean: bool) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
-    let mut world = World::open(Arc::clone(&disk) as _, Model::new(5)).unwrap();
+    let script = Script {
+        members_one_in: 0, // A membership change would make the shutdown skip its final checkpoint.
+        ..Script::default()
+    };
+    let setting = Setting {
+        script,
+        ..Setting::default()
+    };
+    let mut world = World::open_with(Arc::clone(&disk) as _, Model::new(5), setting).unwrap();
     (0..200).for_each(|_| world.step());
     world.settle();
     if is_clean {
