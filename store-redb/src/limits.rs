@@ -127,8 +127,12 @@ pub(crate) const STAGING_PAUSE: Duration = Duration::from_secs(5);
 /// This lets other groups receive theirs.
 pub(crate) const GROUP_STAGING_PAUSE: Duration = Duration::from_secs(30);
 
-/// The maximum length of a key that is stored inline in the memtable's tree nodes.
+/// The maximum length of a memtable key that can be copied without an allocation.
 pub(crate) const KEY_BYTES_INLINE: usize = 32;
+
+/// The maximum length of a value that the memtable copies if it shares its buffer. Only the value counts towards
+/// the memtable's size, but it would keep the whole buffer allocated.
+pub(crate) const SHARED_VALUE_COPY_BYTES_MAX: usize = 64 << 10;
 
 /// The minimum number of consecutive deleted keys that are remembered as a gap for scans to skip. Passing
 /// this many keys costs about as much as restarting the scan after them. The value is small in tests, so that
@@ -139,8 +143,9 @@ pub(crate) const GAP_KEYS_MIN: usize = if cfg!(test) { 2 } else { 32 };
 /// keys of any other gaps.
 pub(crate) const GAPS_MAX: usize = 1024;
 
-/// The approximate memory that a memtable entry takes in addition to its key and value, in bytes.
-pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 64;
+/// The approximate memory that a memtable entry takes in addition to its key and value, in bytes. Its row takes
+/// 40, the hash index 11 to 21, and the key order 9 to 18.
+pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 72;
 
 /// New proposals are rejected when the memtables hold this many times their configured size. Writes are
 /// throttled once they hold `MEMTABLE_FULL_FACTOR - 1` times that size.

@@ -1,4 +1,4 @@
-//! Deliberate bugs in flushes, merges, sweeps and reads, which tests can switch on.
+//! Deliberate bugs in memtables, flushes, merges, sweeps and reads, which tests can switch on.
 //!
 //! Each bug is one line behind a switch. The bugs show that the crash proof, the simulator and the read tests
 //! are able to fail. Without the feature `testing`, every switch is off and the lines compile to nothing.
@@ -26,6 +26,8 @@ pub enum RunBug {
     LosesParallelMerges,
     /// A group that moves to another worker loses its writes in the active memtable.
     ReleaseDropsWrites,
+    /// A key whose first write to a memtable is a delete enters the hash index, but not the key order.
+    KeyOrderSkipsTombstones,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -25,11 +25,9 @@ impl Engine {
     pub(crate) fn flush(&self, frozen: &[Arc<FrozenMemtable>]) -> Result<Vec<NewExtent>, WriteError> {
         let mut slots = Vec::from_iter(frozen.iter().flat_map(|frozen| &frozen.table.slots));
         slots.sort_by_key(|(slot, _)| **slot);
-        let rows = slots.into_iter().flat_map(|(slot, pairs)| {
-            pairs
-                .iter()
-                .map(|(key, value)| (*slot, &key[..], value.as_deref()))
-        });
+        let rows = slots
+            .into_iter()
+            .flat_map(|(slot, pairs)| pairs.iter().map(|(key, value)| (*slot, key, value.as_deref())));
         let mut rows: Vec<Row<'_>> = rows.collect();
         if frozen.len() > 1 {
             // Two workers can share a slot, but never a key.

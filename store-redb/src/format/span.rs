@@ -7,7 +7,6 @@ use super::codec::{Malformed, Reader, put_bytes, put_varint};
 use super::slot::Slot;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 /// The user keys from `start` up to, but not including, `end`. An `end` of `None` means that there is no
 /// upper bound.
@@ -34,12 +33,6 @@ impl Span {
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.start <= key && self.is_before_end(key)
-    }
-
-    /// Returns the span as the bounds of a range query.
-    pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let end = self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        (Bound::Included(&self.start[..]), end)
     }
 
     fn is_before_end(&self, key: &[u8]) -> bool {

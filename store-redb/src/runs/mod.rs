@@ -63,7 +63,7 @@ pub(crate) use legacy::Legacy;
 pub(crate) use manifest::write_partitions;
 pub(crate) use objects::delete_objects;
 pub(crate) use policy::{Choice, GarbageThreshold};
-pub(crate) use range::{Direction, KeyRange, key_after};
+pub(crate) use range::{Direction, KeyRange, key_after, shared_bytes};
 pub(crate) use version::Version;
 pub(crate) use writer::{Batch, NewExtent, RunWriter};
 

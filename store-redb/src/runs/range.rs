@@ -57,7 +57,7 @@ pub(crate) fn key_after(key: &[u8]) -> Bytes {
 }
 
 /// Returns the number of leading bytes that two keys have in common.
-pub(super) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
+pub(crate) fn shared_bytes(one: &[u8], two: &[u8]) -> usize {
     one.iter().zip(two).take_while(|(one, two)| one == two).count()
 }
 

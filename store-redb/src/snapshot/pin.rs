@@ -109,9 +109,9 @@ fn scan_piece<B>(
     let mut has_row = cursor.advance(runs)?;
     loop {
         let stored = has_row.then(|| Slot::user_key(cursor.key())).transpose()?;
-        let written = writes.next_if(|(key, _)| stored.is_none_or(|stored| &key[..] <= stored));
+        let written = writes.next_if(|(key, _)| stored.is_none_or(|stored| *key <= stored));
         let (key, value) = match (written, stored) {
-            (Some((key, value)), _) => (&key[..], value.clone()),
+            (Some((key, value)), _) => (key, value.clone()),
             (None, Some(key)) => (key, cursor.read(runs, Depth::Whole)?.map(|value| value.bytes)),
             (None, None) => return Ok(ControlFlow::Continue(())),
         };

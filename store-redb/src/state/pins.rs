@@ -1,18 +1,14 @@
 //! Holds the rows that pins have captured, and tracks the live pins so that the store can abort them.
 
-use super::memtable::{FrozenMemtable, Key, Pairs, WorkerMemtables};
+use super::memtable::{FrozenMemtable, Key, WorkerMemtables, Write};
 use crate::format::span::{Piece, Span};
 use crate::locks::lock;
 use crate::runs::Version;
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
 use multiraft::GroupId;
-use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-
-/// A write in a memtable. A value of `None` is a tombstone.
-pub(crate) type Write<'a> = (&'a Key, &'a Option<Bytes>);
 
 /// The rows of one group within one span, as of one moment.
 pub(crate) struct PinnedRows {
@@ -37,7 +33,7 @@ impl PinnedRows {
         let pieces = places.map_or_else(Vec::new, |(places, span)| places.within(span));
         let active = pieces
             .iter()
-            .flat_map(|piece| writes_in(memory.active.slots.get(&piece.slot), &piece.span))
+            .flat_map(|piece| memory.active.writes_in(piece))
             .map(|(key, value)| (Key::from_slice(key), value.clone()));
         Some(PinnedRows {
             version: memory.version.clone()?,
@@ -56,11 +52,10 @@ impl PinnedRows {
         let first = self
             .active
             .partition_point(|(key, _)| key[..] < piece.span.start[..]);
-        let active = self.active[first..].iter().map(|(key, value)| (key, value));
+        let active = self.active[first..].iter().map(|(key, value)| (&key[..], value));
         let mut active = active.take_while(|(key, _)| piece.span.contains(key)).peekable();
-        let frozen = self.frozen.as_ref();
-        let frozen = frozen.and_then(|frozen| frozen.table.slots.get(&piece.slot));
-        let mut frozen = writes_in(frozen, &piece.span).peekable();
+        let frozen = self.frozen.iter();
+        let mut frozen = frozen.flat_map(|frozen| frozen.table.writes_in(piece)).peekable();
         std::iter::from_fn(move || {
             let Some(&(newer, _)) = active.peek() else {
                 return frozen.next();
@@ -71,15 +66,6 @@ impl PinnedRows {
                 .or_else(|| active.next())
         })
     }
-}
-
-/// Returns the writes of one slot that lie in `span`.
-fn writes_in<'m>(pairs: Option<&'m Pairs>, span: &Span) -> impl Iterator<Item = Write<'m>> + use<'m> {
-    let end = span.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let bounds = (Bound::Included(&span.start[..]), end);
-    pairs
-        .map(|pairs| pairs.range::<[u8], _>(bounds))
-        .unwrap_or_default()
 }
 
 /// The part of a pin that its owner shares with the store.

@@ -160,7 +160,7 @@ impl fmt::Display for Bug {
 pub enum AnyBug {
     /// A bug in the log, in checkpoints or in the lifecycle of groups.
     Store(Bug),
-    /// A bug in flushes, merges, sweeps, pins or the conversion.
+    /// A bug in memtables, flushes, merges, sweeps, pins or the conversion.
     Runs(RunBug),
 }
 
@@ -175,6 +175,7 @@ impl AnyBug {
             RunBug::ConversionSkipsRows,
             RunBug::PinSkipsFrozen,
             RunBug::LosesParallelMerges,
+            RunBug::KeyOrderSkipsTombstones,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -191,7 +192,8 @@ impl AnyBug {
                 RunBug::DropsTombstones
                 | RunBug::ConversionSkipsRows
                 | RunBug::LosesParallelMerges
-                | RunBug::ReleaseDropsWrites,
+                | RunBug::ReleaseDropsWrites
+                | RunBug::KeyOrderSkipsTombstones,
             ) => &["[state]"],
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],
             AnyBug::Runs(RunBug::PunchesLivePages) => &["[integrity]"],

@@ -1,5 +1,6 @@
 //! Tests of the crate as a whole, with one file for each subject.
 
+mod allocations;
 mod amend;
 mod backward;
 mod cold;
@@ -15,6 +16,7 @@ mod hangs;
 mod lifecycle;
 mod lone;
 mod members;
+mod memtable;
 mod node;
 mod offline;
 mod pins;

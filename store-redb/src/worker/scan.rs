@@ -11,9 +11,8 @@ use crate::limits::{LITTER_ROWS, LOAD_BYTES_MIN};
 use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, ReadError};
 use crate::state::loads::Load;
 use crate::state::memtable::gaps::RemovedKeys;
-use crate::state::memtable::{Key, WorkerMemtables};
+use crate::state::memtable::{WorkerMemtables, Write};
 use bytes::Bytes;
-use std::collections::btree_map;
 use std::ops::ControlFlow;
 
 /// The read-ahead factor of a scan. After a cache miss, the load reads this many times the bytes that the
@@ -32,9 +31,9 @@ pub(crate) struct Scan<'s, 'v> {
 }
 
 /// An iterator over the writes in one memtable that the scan has not reached yet.
-struct Writes<'m> {
-    next: Option<(&'m Key, &'m Option<Bytes>)>,
-    rest: btree_map::Range<'m, Key, Option<Bytes>>,
+struct Writes<'m, I> {
+    next: Option<Write<'m>>,
+    rest: I,
 }
 
 impl Scan<'_, '_> {
@@ -103,13 +102,17 @@ impl Scan<'_, '_> {
     }
 
     /// Returns the writes of the active and of the frozen memtable, in that order.
-    fn writes<'m>(&self, memory: &'m WorkerMemtables, piece: &Piece) -> Vec<Writes<'m>> {
+    fn writes<'m>(
+        &self,
+        memory: &'m WorkerMemtables,
+        piece: &'m Piece,
+    ) -> Vec<Writes<'m, impl DoubleEndedIterator<Item = Write<'m>> + use<'m>>> {
         let tables =
             std::iter::once(&memory.active).chain(memory.frozen.as_ref().map(|frozen| &frozen.table));
         let writes = tables
             .filter_map(|table| table.slots.get(&piece.slot))
             .map(|pairs| {
-                let mut rest = pairs.range::<[u8], _>(piece.span.bounds());
+                let mut rest = pairs.range(&piece.span.start, piece.span.end.as_deref());
                 Writes {
                     next: self.direction.next(&mut rest),
                     rest,
@@ -120,9 +123,9 @@ impl Scan<'_, '_> {
 
     /// Walks the memtables and the cursor together. `last` is set to the last stored key that the cursor
     /// reached.
-    fn merge(
+    fn merge<'m>(
         &mut self,
-        mut tables: Vec<Writes<'_>>,
+        mut tables: Vec<Writes<'m, impl DoubleEndedIterator<Item = Write<'m>>>>,
         cursor: &mut Cursor,
         removed: &mut RemovedKeys,
         last: &mut Vec<u8>,
@@ -138,7 +141,7 @@ impl Scan<'_, '_> {
                 .min_by(|one, two| direction.order(one.0, two.0));
             let written =
                 written.filter(|(key, _)| stored.is_none_or(|stored| direction.order(key, stored).is_le()));
-            let Some(key) = written.map(|(key, _)| &key[..]).or(stored) else {
+            let Some(key) = written.map(|(key, _)| key).or(stored) else {
                 return Ok(ControlFlow::Continue(()));
             };
             let is_stored = stored == Some(key);
@@ -151,7 +154,7 @@ impl Scan<'_, '_> {
                 None => cursor.read(runs, self.depth)?,
             };
             for table in &mut tables {
-                if table.next.is_some_and(|(next, _)| &next[..] == key) {
+                if table.next.is_some_and(|(next, _)| next == key) {
                     table.next = direction.next(&mut table.rest);
                 }
             }

@@ -135,8 +135,8 @@ impl WorkerState {
 
     /// Sets the value of a key.
     ///
-    /// The store keeps `value` without copying it until the next checkpoint, so a slice of a larger buffer
-    /// keeps that whole buffer allocated.
+    /// The store keeps `value` until the next checkpoint. It copies a value of up to 64 KiB that shares its
+    /// buffer with another `Bytes`. Any other slice of a larger buffer keeps that whole buffer allocated.
     ///
     /// # Panics
     ///

@@ -174,12 +174,11 @@ fn is_long(slot: Slot, start: &Key, end: &Key, tables: [Option<&Memtable>; 2]) -
     if start >= end {
         return false;
     }
-    let between = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
     let pairs = tables
         .into_iter()
         .flatten()
         .filter_map(|table| table.slots.get(&slot));
-    let keys = pairs.flat_map(|pairs| pairs.range::<[u8], _>(between));
+    let keys = pairs.flat_map(|pairs| pairs.range(start, Some(end)));
     keys.take(GAP_KEYS_MIN).count() == GAP_KEYS_MIN
 }
 

@@ -5,17 +5,24 @@
 //! the active memtable, the frozen memtable and the runs, in that order. This module does not depend on the
 //! log.
 //!
+//! * `pairs.rs` holds the writes to one slot, using `arena.rs`, `hash_index.rs` and `key_order.rs`.
 //! * `gaps.rs` remembers ranges in which every key was deleted, so that scans can skip them.
 //! * `relocation.rs` moves a group's writes to another worker.
 //! * `totals.rs` holds the memtables of all workers and their total size.
 
+mod arena;
 pub(crate) mod gaps;
+mod hash_index;
+mod key_order;
+mod pairs;
 pub(crate) mod relocation;
 pub(crate) mod totals;
 
+pub(crate) use pairs::{Pairs, Write};
+
 use crate::format::slot::Slot;
-use crate::format::span::Places;
-use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD};
+use crate::format::span::{Piece, Places};
+use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD, SHARED_VALUE_COPY_BYTES_MAX};
 use crate::runs::Version;
 use bytes::Bytes;
 use gaps::Gaps;
@@ -26,12 +33,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
 use std::sync::Arc;
 
-/// A memtable key. Short keys are stored inline in the tree's nodes, because following a pointer for a
-/// comparison costs a cache miss.
+/// An owned copy of a key. Short keys are stored inline, because following a pointer for a comparison costs a
+/// cache miss.
 pub(crate) type Key = SmallVec<[u8; KEY_BYTES_INLINE]>;
-
-/// The keys of one slot with their values. A value of `None` is a tombstone.
-pub(crate) type Pairs = BTreeMap<Key, Option<Bytes>>;
 
 /// The size of one or more memtables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -171,7 +175,7 @@ impl WorkerMemtables {
             tombstones: u64::from(value.is_none()),
         };
         let pairs = self.active.slots.entry(slot).or_default();
-        let before = if let Some(old) = pairs.insert(Key::from_slice(key), value) {
+        let before = if let Some(old) = pairs.insert(key, value.map(unshared)) {
             (grown.entries, grown.key_bytes) = (0, 0);
             grown.bytes = grown.bytes.saturating_sub(cost(key, old.as_ref()));
             MemtableLookup::Written(old)
@@ -246,14 +250,22 @@ impl WorkerMemtables {
         for piece in places.pieces() {
             self.gaps.forget(piece.slot);
             if let Some(pairs) = self.active.slots.get_mut(&piece.slot) {
-                pairs.retain(|key, _| !piece.span.contains(key));
+                pairs.discard(&piece.span.start, piece.span.end.as_deref());
+                if pairs.is_empty() {
+                    self.active.slots.remove(&piece.slot);
+                }
             }
         }
-        self.active.slots.retain(|_, pairs| !pairs.is_empty());
     }
 }
 
 impl Memtable {
+    /// Returns the writes to the keys of `piece`, in key order.
+    pub(crate) fn writes_in(&self, piece: &Piece) -> impl Iterator<Item = Write<'_>> {
+        let pairs = self.slots.get(&piece.slot).into_iter();
+        pairs.flat_map(|pairs| pairs.range(&piece.span.start, piece.span.end.as_deref()))
+    }
+
     fn find(&self, slot: Slot, key: &[u8]) -> MemtableLookup {
         let value = self.slots.get(&slot).and_then(|pairs| pairs.get(key));
         value.map_or(MemtableLookup::Unknown, |value| {
@@ -268,7 +280,10 @@ impl Memtable {
             self.moved.remove(group);
         }
         for (slot, pairs) in newer.slots {
-            self.slots.entry(slot).or_default().extend(pairs);
+            let older = self.slots.entry(slot).or_default();
+            for (key, value) in pairs.iter() {
+                older.insert(key, value.clone());
+            }
         }
         for (group, progress) in newer.groups {
             self.groups.entry(group).or_default().absorb(&progress);
@@ -283,6 +298,15 @@ impl Progress {
         self.applied = newer.applied.or(self.applied);
         self.is_written |= newer.is_written;
         self.is_unmarked = newer.is_unmarked || (self.is_unmarked && newer.applied.is_none());
+    }
+}
+
+/// Returns `value`, or a copy if it is small and shares its buffer, which may be a whole log record.
+fn unshared(value: Bytes) -> Bytes {
+    if value.len() > SHARED_VALUE_COPY_BYTES_MAX || value.is_unique() {
+        value
+    } else {
+        Bytes::copy_from_slice(&value)
     }
 }
 

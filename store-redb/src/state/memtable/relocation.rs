@@ -1,6 +1,6 @@
 //! Moves one group's part of the active memtable from one worker to another.
 
-use super::{Key, Progress, Size, WorkerMemtables, cost};
+use super::{Key, Progress, Size, WorkerMemtables};
 use crate::format::span::Places;
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
@@ -33,7 +33,8 @@ impl WorkerMemtables {
         self.frozen.is_none() && !self.active.moved.contains_key(&group)
     }
 
-    /// Removes `group` with its writes. Also returns the amount by which the active memtable shrank.
+    /// Removes `group` with its writes. Also returns the amount by which the active memtable shrank. The
+    /// keys still count, because they stay in the arena of a slot that another group shares.
     pub(crate) fn release(&mut self, group: GroupId) -> (ReleasedRows, Size) {
         assert!(
             self.may_release(group),
@@ -42,14 +43,9 @@ impl WorkerMemtables {
         let places = Arc::clone(self.places(group));
         let (mut writes, mut size) = (Vec::new(), Size::default());
         for piece in places.pieces() {
-            let pairs = self.active.slots.get(&piece.slot).into_iter();
-            for (key, value) in pairs.flat_map(|pairs| pairs.range::<[u8], _>(piece.span.bounds())) {
-                size += Size {
-                    entries: 1,
-                    bytes: cost(key, value.as_ref()),
-                    key_bytes: key.len() as u64,
-                    tombstones: u64::from(value.is_none()),
-                };
+            for (key, value) in self.active.writes_in(piece) {
+                size.bytes += value.as_ref().map_or(0, Bytes::len) as u64;
+                size.tombstones += u64::from(value.is_none());
                 writes.push((Key::from_slice(key), value.clone()));
             }
         }
@@ -59,9 +55,7 @@ impl WorkerMemtables {
         let progress = self.active.groups.get(&group).cloned();
         self.drop_group(group);
         let total = &mut self.active.size;
-        total.entries -= size.entries;
         total.bytes -= size.bytes;
-        total.key_bytes -= size.key_bytes;
         total.tombstones -= size.tombstones;
         (
             ReleasedRows {
@@ -158,12 +152,16 @@ mod tests {
     fn a_group_takes_only_its_own_writes_from_a_shared_slot() {
         let (mut old, mut new) = (after_checkpoint(), WorkerMemtables::default());
         old.write(PARENT, b"a", VALUE);
-        let of_parent = old.active.size;
+        let mut of_both = old.active.size;
         old.write(CHILD, b"m", VALUE);
         old.write(CHILD, b"z", None);
         old.mark_applied(CHILD, EntryId::new(2, 7));
+        let before = old.active.size;
         let (rows, shrunk) = old.release(CHILD);
-        assert_eq!((new.adopt(rows), old.active.size), (shrunk, of_parent));
+        of_both += new.adopt(rows);
+        assert_eq!((shrunk.entries, shrunk.bytes, shrunk.tombstones), (0, 5, 1));
+        old.active.size += shrunk;
+        assert_eq!((of_both, old.active.size), (before, before));
         let keys = [b"a", b"m", b"z"];
         assert_eq!(keys.map(|key| written(&old, key)), [Some(VALUE), None, None]);
         assert_eq!(
