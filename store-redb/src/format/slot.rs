@@ -3,9 +3,13 @@
 //! A slot is never reused, so the leftover rows of a deleted group cannot appear in a new group.
 
 use super::codec::{Malformed, Reader, put_varint};
+use smallvec::SmallVec;
 
 /// The length of the slot prefix of every stored key.
 pub(crate) const SLOT_BYTES: usize = 12;
+
+/// The maximum length of a stored key that a point read builds on the stack.
+const LOOKUP_KEY_BYTES_INLINE: usize = 256;
 
 const SHORT: Malformed = Malformed("a stored key is shorter than its slot prefix");
 
@@ -26,11 +30,24 @@ impl Slot {
         key
     }
 
+    /// Returns the stored key for `user_key` as [`Slot::key`] does, but allocates only if the key is long.
+    pub(crate) fn lookup_key(self, user_key: &[u8]) -> SmallVec<[u8; LOOKUP_KEY_BYTES_INLINE]> {
+        let mut key = SmallVec::from_slice(&self.prefix());
+        key.extend_from_slice(user_key);
+        key
+    }
+
+    fn prefix(self) -> [u8; SLOT_BYTES] {
+        let mut prefix = [0; SLOT_BYTES];
+        prefix[..8].copy_from_slice(&self.incarnation.to_be_bytes());
+        prefix[8..].copy_from_slice(&self.counter.to_be_bytes());
+        prefix
+    }
+
     /// Replaces the content of `key` with the stored key for `user_key`.
     pub(crate) fn put_key(self, user_key: &[u8], key: &mut Vec<u8>) {
         key.clear();
-        key.extend_from_slice(&self.incarnation.to_be_bytes());
-        key.extend_from_slice(&self.counter.to_be_bytes());
+        key.extend_from_slice(&self.prefix());
         key.extend_from_slice(user_key);
     }
 

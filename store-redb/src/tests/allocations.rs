@@ -76,3 +76,29 @@ fn a_small_value_does_not_keep_a_shared_buffer_allocated() {
         }
     });
 }
+
+/// Returns the number of allocations for reading `keys` a second time. The first pass fills the cache, and
+/// makes `Bytes` allocate its reference counts.
+fn allocations_of_reads(node: &Node, keys: &[Vec<u8>]) -> u64 {
+    let read_all = || {
+        for key in keys {
+            assert_eq!(node.state.get(GROUP, key).unwrap()[..], [7; 20]);
+            assert_eq!(node.state.try_get(GROUP, key).unwrap().unwrap()[..], [7; 20]);
+            assert_eq!(node.state.try_head(GROUP, key).unwrap().unwrap().length, 20);
+            assert_eq!(node.state.get(GROUP, &key[1..]), None);
+        }
+    };
+    read_all();
+    measure(read_all).count_total
+}
+
+#[test]
+fn a_cached_point_read_allocates_at_most_its_value() {
+    let (mut node, keys) = (Node::open(), keys(20, 244));
+    put_all(&mut node, &keys, || vec![7; 20].into());
+    assert_eq!(allocations_of_reads(&node, &keys), 0, "in the active memtable");
+    node.freeze();
+    assert_eq!(allocations_of_reads(&node, &keys), 0, "in the frozen memtable");
+    assert!(node.store.checkpoint_once() && node.state.may_miss());
+    assert_eq!(allocations_of_reads(&node, &keys), 3 * 20, "in the runs");
+}

@@ -124,11 +124,14 @@ impl WorkerState {
         if let MemtableLookup::Written(value) = found {
             return Ok(value.map(Head::from));
         }
-        let (version, key) = (Arc::clone(memory.version()), slot.key(key));
+        let (version, key) = (Arc::clone(memory.version()), slot.lookup_key(key));
         drop(memory);
         let found = self.engine.runs.get(&version, &key, depth, access);
         found.map_err(|error| match error {
-            ReadError::Miss => self.engine.request_load(self.worker, Load::Key { key, depth }),
+            ReadError::Miss => {
+                let key = key.into_vec();
+                self.engine.request_load(self.worker, Load::Key { key, depth })
+            }
             ReadError::Broken(broken) => self.engine.broken("read the state", broken),
         })
     }
