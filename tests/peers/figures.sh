@@ -12,11 +12,11 @@ defaults=(etcd redis sustained ranges threads types slow probe cost splits idle 
 select_section() {
     case $1 in
     etcd) limit=480 run=(env CLIENTS="1 64 256" ROUNDS=3 SECONDS_EACH=3 WARMUP=1 DIR="$data" "$here/compare.sh" etcd) ;;
-    redis) limit=360 run=("$here/threads.py" "$data" 5) ;;
+    redis) limit=1500 run=("$here/cost.py" "$FLOTILLA" --rounds 5) ;;
     sustained) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts ycsb cold --gb 3 --settle-seconds 10 --kvrocks kvrocks
         --series "$out/sustained.csv") ;;
     ranges) limit=240 run=("$here/splits.py" "$FLOTILLA" ranges --steps "1,16,128,2000" --seconds 8) ;;
-    threads) limit=240 run=(env FLOTILLA_WORKERS=2 "$here/threads.py" "$data" 3) ;;
+    threads) limit=360 run=(env FLOTILLA_WORKERS=2 "$here/cost.py" "$FLOTILLA" --cases three) ;;
     types) limit=600 run=("$here/data_types.py" "$data" types limiter bullmq large) ;;
     slow) limit=180 run=("$here/sustained.py" "$FLOTILLA" slow --settle-seconds 10) ;;
     probe) limit=150 run=(env ROUNDS=3 SECONDS_EACH=2 WARMUP=1 DIR="$data" "$here/compare.sh" probe) ;;
