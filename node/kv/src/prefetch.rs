@@ -12,8 +12,9 @@ use crate::decoded::DecodedWrite;
 use crate::encoding::Slice;
 use crate::info::{Keys, NamedKeys};
 use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
+use crate::keyspace::applier::KeyLookup;
 use crate::keyspace::budget::Budget;
-use crate::keyspace::members::Sweep;
+use crate::keyspace::members::{self, Sweep};
 use crate::keyspace::rows::{count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
@@ -26,6 +27,7 @@ use crate::spans::protocol::{Action, Write};
 use crate::txn::locks::{floor_row, record_row};
 use crate::txn::once::SWEPT;
 use crate::txn::protocol::{Commit, Message};
+use crate::types::keys::KeyCommand;
 use crate::types::typed::{Typed, TypedOperation};
 use multiraft::Stamp;
 use std::ops::{Bound, ControlFlow};
@@ -136,6 +138,9 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         if let Command::Typed(typed) = command {
             return self.typed(typed);
         }
+        if let Command::Key(KeyCommand::Rename { key, .. } | KeyCommand::Copy { key, .. }) = command {
+            self.members(key.0);
+        }
         match command.info().keys {
             // A `StringCommand::Batch` without operations counts the keys that a split or a merge left
             // uncounted, and keeps up the history, so load the rows for both.
@@ -220,8 +225,29 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             // These operations read only their keys. Running them would copy each value, which no budget limits.
             typed.keys.iter().for_each(|key| self.key(*key, true));
         } else if typed.info().keys.are_within(self.span) {
+            if typed.keys.len() > 1 {
+                // An operation may replace a key without reading it, but installing the change reads its head.
+                typed.keys.iter().for_each(|key| self.key(*key, false));
+            }
             typed.evaluate(self.state, &self.budget, (&self.counters, self.counters.clock));
         }
+    }
+
+    /// Reads the member rows of `key`, as far as the entry's budget allows a command to copy them.
+    fn members(&self, key: &[u8]) {
+        let row = user_row_key(key);
+        let head = self.state.head(&row);
+        let Some(generation) = KeyLookup::new(row, head, 0).generation() else {
+            return;
+        };
+        let start = members::prefix_key(key, generation);
+        let end = members::end_of(&start);
+        self.state
+            .scan(Bound::Included(&start), Bound::Excluded(&end), &mut |_, value| {
+                self.budget
+                    .spend(1, value.len())
+                    .map_or(ControlFlow::Break(()), ControlFlow::Continue)
+            });
     }
 
     fn read(&mut self, query: &Query<'_>) {

@@ -231,7 +231,8 @@ pub fn collection_seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Returns every operation that writes, encoded, once with the rows of packed collections and once with those of large ones.
+/// Returns a rename and every operation that writes, encoded. Each comes once with the rows of packed collections,
+/// and once with those of large ones.
 #[cfg(test)]
 pub(crate) fn collection_cases() -> Vec<(Rows, Vec<u8>)> {
     let mut cases = Vec::new();
@@ -245,6 +246,8 @@ pub(crate) fn collection_cases() -> Vec<(Rows, Vec<u8>)> {
             let operations = (0..count).map(|variant| operation(kind, [number, variant]));
             let writes =
                 operations.filter(|encoded| matches!(Command::decode(encoded), Ok(Command::Typed(_))));
+            let (key, to, absent) = (KEYS[0], Slice(b"new"), false);
+            let writes = writes.chain([KeyCommand::Rename { key, to, absent }.encode()]);
             cases.extend(writes.map(|write| (rows.clone(), write.to_vec())));
         }
     }

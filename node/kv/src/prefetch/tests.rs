@@ -5,8 +5,8 @@ use super::*;
 use crate::keyspace::state::{Visit, VisitHeads};
 use crate::limits::SWEEP_EVERY;
 use crate::{
-    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, KeyCommand, Lifetime,
-    Operation, Scan, Step, StringCommand,
+    Applier, BitOperation, Condition, Expect, ExpireCondition, InheritedState, Lifetime, Operation, Scan,
+    Step, StringCommand,
 };
 use bytes::Bytes;
 use std::cell::RefCell;

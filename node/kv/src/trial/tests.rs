@@ -216,3 +216,18 @@ fn a_replica_with_cached_rows_decodes_and_runs_a_command_once() {
         }
     }
 }
+
+#[test]
+fn a_prefetch_reads_every_row_that_a_trial_can_miss() {
+    for (rows, command) in cases() {
+        let mut cache = LimitedCache::new(&rows, usize::MAX);
+        cache.read_cached(|rows| {
+            let mut prefetch = Prefetch::begin(rows, Span::ALL);
+            prefetch.stamp(NOW);
+            prefetch.command(&command);
+            prefetch.finish();
+        });
+        Applier::begin(&mut cache).command(NOW, &command);
+        assert!(!cache.has_waited.get(), "{:?}", Command::decode(&command));
+    }
+}
