@@ -62,6 +62,8 @@ pub(crate) struct Group {
     pub(crate) last_write: Option<SubmittedWrite>,
     /// The number of fetches of log entries that are in flight.
     pub(crate) fetches: u32,
+    /// The end of the lease that was last reported to the state machine.
+    pub(crate) lease: Option<Instant>,
 }
 
 /// A log write that was submitted to the store, without its contents.
@@ -116,6 +118,7 @@ impl Group {
             loads: GroupLoads::default(),
             last_write: None,
             fetches: 0,
+            lease: None,
         }
     }
 

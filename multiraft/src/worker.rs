@@ -30,6 +30,7 @@ mod clock;
 mod completions;
 mod control;
 mod ids;
+mod leases;
 mod lifecycle;
 mod liveness;
 mod messages;
@@ -425,6 +426,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let moment = self.moment;
         self.counters.proposed += group.propose(moment.now, stamp, &mut self.requests.answers);
         let ready = group.enter(self.busy.waiting_since).1.ready();
+        leases::review(&mut self.machine, id, group, self.stopped);
         for lapse in &ready.lapses {
             self.counters.lapses += 1;
             self.turn.lapses.push((id, group.node_of(lapse.member), *lapse));
@@ -454,6 +456,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     fn finish_group(&mut self, id: GroupId, is_late: &dyn Fn() -> bool) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         group.leave();
+        leases::review(&mut self.machine, id, group, self.stopped);
         self.resting += group.count_rest();
         self.requests.waiting_bytes -= group.waiters.released_bytes();
         let (now, room) = (self.moment.now, (&mut self.requests.reads_room, is_late));

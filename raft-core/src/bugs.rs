@@ -68,6 +68,8 @@ pub enum ExtraBug {
     TimeoutResendsEntries,
     /// A follower serves reads with the response to a request that was sent before they arrived.
     ResponseServesLaterReads,
+    /// A leader offers its applied state to other threads although it lacks committed entries.
+    LeaseIgnoresUnapplied,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

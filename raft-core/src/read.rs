@@ -368,6 +368,24 @@ impl Replica {
         quorum::agreed(self.memberships.members(), pledged).unwrap_or_default()
     }
 
+    /// Returns the time until which a read of the applied state is linearizable without a call of this replica.
+    /// That time may have passed. Returns `None` unless this replica leads with a lease, and has applied every
+    /// committed entry, including one of its own term.
+    ///
+    /// Any input can change the result. The host must check it again before it acts on the next
+    /// [`Ready`](crate::Ready).
+    pub fn applied_lease(&self) -> Option<Instant> {
+        let Role::Leader(leader) = &self.role else {
+            return None;
+        };
+        let needed = match bugs::is_extra_on(ExtraBug::LeaseIgnoresUnapplied) {
+            true => leader.first,
+            false => self.marks.commit.max(leader.first),
+        };
+        let end = (self.marks.applied >= needed).then(|| self.lease_end());
+        end.filter(|end| *end > Instant(0))
+    }
+
     fn grant(&mut self, reads: Vec<PendingRead>) {
         for PendingRead { reader, index } in reads {
             match reader {

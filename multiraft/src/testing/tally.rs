@@ -4,7 +4,7 @@
 use super::mem_disk::MemDisk;
 use crate::machine::{Queried, SplitChild, StateMachine};
 use crate::storage::CutId;
-use crate::types::{Entry, EntryId, GroupId, Membership, NodeId, Payload, ReplicaId, Stamp};
+use crate::types::{Entry, EntryId, GroupId, Instant, Membership, NodeId, Payload, ReplicaId, Stamp};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -27,6 +27,8 @@ pub struct Tally {
     pub(crate) hosts: Vec<NodeId>,
     #[cfg(test)]
     pub(crate) cache: Cache,
+    /// The end of each lease that the worker has reported and not withdrawn.
+    pub(crate) leases: BTreeMap<GroupId, Instant>,
 }
 
 /// A simulated row cache. Each command or query in `cold` needs a load every time it is attempted.
@@ -78,6 +80,7 @@ impl Tally {
             hosts: Vec::new(),
             #[cfg(test)]
             cache: Cache::default(),
+            leases: BTreeMap::new(),
         }
     }
 
@@ -136,6 +139,7 @@ impl Tally {
 
 impl StateMachine for Tally {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        assert!(!self.leases.contains_key(&group), "{group} changes under a lease");
         let sum = self
             .groups
             .get_mut(&group)
@@ -147,6 +151,13 @@ impl StateMachine for Tally {
                 self.split_off.push(child);
             }
         }
+    }
+
+    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
+        match until {
+            Some(until) => self.leases.insert(group, until),
+            None => self.leases.remove(&group),
+        };
     }
 
     #[cfg(test)]

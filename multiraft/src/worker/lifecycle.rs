@@ -60,7 +60,7 @@
 //! [`GONE_ASKS_MAX`]: crate::limits::GONE_ASKS_MAX
 
 use super::splits::DeferredChild;
-use super::{Worker, touch};
+use super::{Worker, leases, touch};
 use crate::group::Group;
 use crate::limits::{DESCRIPTOR_BYTES_MAX, STATELESS_MAX, STATELESS_PATIENCE};
 use crate::machine::StateMachine;
@@ -588,7 +588,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Takes a group out of the worker's table and lists, and leaves its pending requests unanswered.
     pub(super) fn detach(&mut self, id: GroupId) -> Option<Box<Group>> {
-        let group = self.groups.swap_remove(&id)?;
+        let mut group = self.groups.swap_remove(&id)?;
+        leases::withdraw(&mut self.machine, id, &mut group);
         self.resting -= isize::from(group.is_counted_resting());
         self.busy.groups.retain(|busy| *busy != id);
         self.checkpoints.dirty.retain(|dirty| *dirty != id);

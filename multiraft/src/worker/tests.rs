@@ -28,6 +28,7 @@ mod backpressure;
 mod bars;
 mod chaos;
 mod hanging;
+mod leases;
 mod lifecycle;
 mod members;
 mod rest;

@@ -1,0 +1,30 @@
+//! Reports to the state machine when other threads may read a group's state ([`StateMachine::set_lease`]).
+//!
+//! The worker reviews a group's lease twice in each visit:
+//!
+//! 1. After the replica has handled the turn's events, and before any of its output is sent or applied. A
+//!    lease is therefore withdrawn before another node can learn of a transfer, a vote or a new commit index,
+//!    and before the state changes.
+//! 2. After the committed entries are applied, and before their proposals are answered. A client that reads
+//!    after its own write therefore finds the lease again.
+//!
+//! A group also loses its lease when it leaves the worker, because it is removed, quarantined or relocated.
+
+use crate::group::Group;
+use crate::machine::StateMachine;
+use crate::types::GroupId;
+
+/// Reports the lease of `group` if it has changed. A worker that has stopped has no leases.
+pub(super) fn review(machine: &mut impl StateMachine, id: GroupId, group: &mut Group, is_stopped: bool) {
+    let lease = group.replica().applied_lease().filter(|_| !is_stopped);
+    if std::mem::replace(&mut group.lease, lease) != lease {
+        machine.set_lease(id, lease);
+    }
+}
+
+/// Withdraws the lease of a group that leaves the worker.
+pub(super) fn withdraw(machine: &mut impl StateMachine, id: GroupId, group: &mut Group) {
+    if group.lease.take().is_some() {
+        machine.set_lease(id, None);
+    }
+}
