@@ -23,7 +23,7 @@
 //! 6. `engine` owns all of these parts and runs the background work.
 //! 7. `snapshot` and `worker` have the handles that callers use.
 //! 8. `recovery` opens the files, and `store` starts and stops the threads. `shutdown` closes a store that
-//!    must not exit the process.
+//!    must not exit the process. `reader` lets any thread read single rows.
 //! 9. `directory` adapts the store to multiraft's builder, and `inspect` works on a stopped store.
 
 mod database;
@@ -39,6 +39,7 @@ mod limits;
 mod locks;
 mod log;
 mod options;
+mod reader;
 mod recovery;
 mod runs;
 mod scrub;
@@ -64,6 +65,7 @@ pub use options::{
     ClusterId, CommitSample, CommitTap, Entropy, Identity, Options, ScrubTap, Scrubbed, SpaceTap,
     system_entropy,
 };
+pub use reader::{RowReader, RowUnavailable};
 pub use recovery::files::Files;
 pub use snapshot::incoming::Staging;
 pub use snapshot::outgoing::{Aborted, NoSnapshot, Snapshot};

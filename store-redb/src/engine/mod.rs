@@ -185,7 +185,12 @@ impl Engine {
 
     /// Returns `true` if no thread holds the memtables of `worker`, and none has unwound while it held them.
     pub(crate) fn is_memory_released(&self, worker: usize) -> bool {
-        self.memtables.workers[worker].try_lock().is_ok()
+        self.try_memory(worker).is_some()
+    }
+
+    /// Locks the memtables of `worker` without waiting. Returns `None` unless they are released.
+    pub(crate) fn try_memory(&self, worker: usize) -> Option<MutexGuard<'_, WorkerMemtables>> {
+        self.memtables.workers[worker].try_lock().ok()
     }
 
     /// Delivers a completion to a worker. The sinks must have been set.
