@@ -76,6 +76,7 @@ mod keyspace;
 pub mod limits;
 mod operands;
 pub mod pending;
+pub mod point_read;
 pub mod prefetch;
 pub mod program;
 pub mod query;

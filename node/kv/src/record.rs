@@ -57,8 +57,14 @@ impl Record {
 
     /// Returns the head of the collection in an encoded `row`, or `None` if the row holds a string.
     pub(crate) fn head_in(row: &[u8]) -> Option<&[u8]> {
-        let flags = row.get(1).filter(|_| Record::is_collection_row(row))?;
-        row.get(Record::header_bytes((flags & HAS_DEADLINE != 0).then_some(0))..)
+        let value = row.get(Record::header_bytes(Record::deadline_in(row))..);
+        value.filter(|_| Record::is_collection_row(row))
+    }
+
+    /// Returns the deadline in an encoded `row`. Decoding the record would need a clone, which can allocate.
+    pub(crate) fn deadline_in(row: &[u8]) -> Option<u64> {
+        let field = row.get(Record::header_bytes(None)..)?.first_chunk()?;
+        (row[1] & HAS_DEADLINE != 0).then(|| u64::from_le_bytes(*field))
     }
 
     /// Encodes the record as a row.

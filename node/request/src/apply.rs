@@ -43,7 +43,7 @@ use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use store_redb::{ReleasedRows, WorkerState};
+use store_redb::{ReleasedRows, RowReader, Store, WorkerState};
 
 mod audits;
 #[cfg(test)]
@@ -55,6 +55,9 @@ mod cached_tests;
 mod captures;
 mod clock_repairs;
 mod installs;
+mod leases;
+#[cfg(test)]
+mod leases_tests;
 mod loads;
 #[cfg(test)]
 mod locks_tests;
@@ -70,12 +73,16 @@ mod splits_tests;
 mod tests;
 
 pub use audits::{AuditResult, Audits, Barred, Finding};
+pub(crate) use leases::LeasedRead;
+pub use leases::Leases;
 pub use loads::{Load, Loads};
 
 /// The state machine of one worker's groups.
 pub struct Machine {
     node: NodeId,
     state: WorkerState,
+    /// The handle through which leased reads see `state`.
+    reader: RowReader,
     groups: FxHashMap<GroupId, Box<LocalGroup>>,
     /// The child replicas that splits created during the last `apply`.
     born: Vec<SplitChild>,
@@ -88,7 +95,7 @@ pub struct Machine {
 }
 
 /// The shared handles through which a state machine reports to the rest of the node. Reporting does not
-/// affect any answer.
+/// affect the replicated state.
 #[derive(Clone)]
 pub struct Watch {
     /// The node's metrics.
@@ -103,6 +110,8 @@ pub struct Watch {
     pub loads: Arc<Loads>,
     /// The results of the audits that compare a range's replicas.
     pub audits: Arc<Audits>,
+    /// The leases under which other threads read.
+    pub leases: Arc<Leases>,
 }
 
 /// The in-memory state of one group's replica, apart from its rows.
@@ -232,15 +241,21 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Machine {
-    /// Creates a state machine on top of `state`. `found` lists the groups that were restored from disk,
-    /// which the worker opens later, one by one.
-    pub fn new(node: NodeId, state: WorkerState, found: &[RestoredGroup], watch: Watch) -> Machine {
+    /// Creates a state machine for one `worker` of `store`. `found` lists the groups that were restored from
+    /// disk, which the worker opens later, one by one.
+    pub fn new(
+        node: NodeId,
+        (store, worker): (&Store, usize),
+        found: &[RestoredGroup],
+        watch: Watch,
+    ) -> Machine {
         for found in found {
-            watch.view.settle(found.group, state.worker());
+            watch.view.settle(found.group, worker);
         }
         Machine {
             node,
-            state,
+            state: store.state(worker),
+            reader: store.reader(worker),
             groups: FxHashMap::default(),
             born: Vec::new(),
             watch,
@@ -437,6 +452,10 @@ impl StateMachine for Machine {
         rows.finish()?;
         let answer = answer.inspect(|_| local.load.read(query));
         Ok(answer.map(|answer| self.installs.date_answer(query, answer, self.now)))
+    }
+
+    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
+        self.publish_lease(group, until);
     }
 
     fn loaded(&mut self) -> LoadId {

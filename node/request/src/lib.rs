@@ -7,6 +7,7 @@
 //! - [`range_ops`] defines the log entries for splits, merges and audits.
 //! - [`range_clock`] is the clock by which the keys of a range expire.
 //! - [`call_kind`] lists the kinds of calls between nodes.
+//! - [`seams`] lets the simulator interrupt an entry, and seed bugs into leased reads.
 //! - [`time`] reads the wall clock, and paces periodic tasks.
 //!
 //! This crate opens no port and reads no option. `flotilla-server` connects it to the gateways.
@@ -16,5 +17,6 @@ pub mod call_kind;
 pub mod range_clock;
 pub mod range_ops;
 pub mod requests;
+pub mod seams;
 pub mod time;
 pub mod view;

@@ -107,6 +107,11 @@ impl WallClock {
         ours.ahead
     }
 
+    /// Returns the offset of this clock from the monotonic clock without slewing it, or `None` if it was never read.
+    pub(crate) fn last_ahead(&self) -> Option<i64> {
+        self.lock().ours.map(|ours| ours.ahead)
+    }
+
     /// Returns this clock's time at `now` in milliseconds since 1970, after slewing it towards the system
     /// clock's reading `shown`.
     pub fn time(&self, now: Instant, shown: Stamp) -> Stamp {

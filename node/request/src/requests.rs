@@ -6,6 +6,8 @@
 //! destination. Each forwarded request is a separate call, and the transport batches the calls that are
 //! waiting. If they were combined into one request, all would wait for the slowest group.
 //!
+//! **Leased reads.** `leased_reads.rs` answers most reads of one key at the leader, without its worker.
+//!
 //! **Retries.** A write is retried only after a definite refusal. If its link or leader is lost after it was
 //! sent, its outcome is `Unknown`. A read is also retried when its outcome is unknown. No request is retried after its
 //! caller has withdrawn it (`flotilla_service::is_wanted`).
@@ -35,6 +37,7 @@ mod fence;
 mod forward;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod leased_reads;
 pub mod limits;
 mod open;
 mod overdue;
@@ -147,6 +150,8 @@ struct Shared {
     unsettled: unsettled::UnsettledWrites,
     hold: cut::Hold,
     peers: peers::Peers,
+    /// Set by [`Requests::use_leases`].
+    leases: OnceLock<leased_reads::LeaseSource>,
     /// The check for feature levels. Until it is set, only commands of `BASE_LEVEL` are allowed.
     level: OnceLock<LevelCheck>,
     /// Set by [`Requests::disable_fences`].
@@ -196,6 +201,7 @@ impl Requests {
             unsettled: unsettled::UnsettledWrites::default(),
             hold: cut::Hold::default(),
             peers: peers::Peers::default(),
+            leases: OnceLock::new(),
             level: OnceLock::new(),
             #[cfg(any(test, feature = "testing"))]
             without_fences: OnceLock::new(),
@@ -294,6 +300,9 @@ impl Requests {
         let Ok(item) = wire::decode_request(request) else {
             return reply(Bytes::new());
         };
+        if let Some(answer) = self.shared.try_forwarded(&item) {
+            return reply(wire::encode_outcome(&Outcome::Answered(answer)));
+        }
         let ticket = ForwardedRequest::ticket(self.shared.clone(), &item, reply);
         self.shared
             .push_request(item.group, item.kind, item.payload, ticket);
@@ -333,7 +342,14 @@ impl Service for ServiceHandle {
     }
 
     fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
-        self.shared.submit(self.api, source, request, ticket);
+        match self.shared.try_submitted(self.api, &source, &request) {
+            Some(answer) => ticket.answer(Outcome::Answered(answer)),
+            None => self.shared.submit(self.api, source, request, ticket),
+        }
+    }
+
+    fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
+        self.shared.read_leased(self.api, source, self.group_of(key), key)
     }
 
     fn group_of(&self, key: &[u8]) -> GroupId {

@@ -28,6 +28,10 @@ use tokio::time::{Instant, sleep_until};
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
 const LOG_TARGET: &str = "flotilla::gateway::resp::connection";
 
+/// The number of reads after which a connection yields its thread. A read that is answered at once waits for
+/// nothing, so a long pipeline of them would otherwise delay the other connections.
+const READS_PER_YIELD: usize = 1024;
+
 /// The queue of answers that the connection's task has not processed yet.
 struct AnswerQueue {
     answers: Mutex<Vec<(u64, Outcome)>>,
@@ -102,6 +106,7 @@ struct Connection {
 
 impl Connection {
     async fn serve(mut self) -> io::Result<()> {
+        self.session.reads_left = READS_PER_YIELD;
         loop {
             self.advance();
             self.write()?;
@@ -115,6 +120,11 @@ impl Connection {
             if self.session.is_finished() && !self.stream.has_unsent() {
                 self.stream.close().await;
                 return Ok(());
+            }
+            if self.session.reads_left == 0 {
+                self.session.reads_left = READS_PER_YIELD;
+                tokio::task::yield_now().await;
+                continue;
             }
             self.wait().await?;
             // Waiting for readiness never yields to other tasks while the client keeps sending.

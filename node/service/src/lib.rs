@@ -104,12 +104,18 @@ pub type Listener = Box<dyn Fn(Bytes, Respond) + Send + Sync>;
 /// never blocks.
 pub trait Service: Send + Sync {
     /// Submits a request. The ticket is answered exactly once, with the state machine's encoded answer, a
-    /// rejection or `Unknown`.
+    /// rejection or `Unknown`. That may happen before this call returns.
     fn submit(&self, request: Request, ticket: Ticket);
     /// Submits a request as `submit` does, and attributes it to a client's command in the slow log.
     fn submit_for(&self, source: Source, request: Request, ticket: Ticket) {
         let _ = source;
         self.submit(request, ticket);
+    }
+    /// Returns the answer to a linearizable `Query::Get` of `key`, if this thread can give it at once and it is
+    /// short. After `None`, the caller submits the query.
+    fn try_get(&self, source: &Source, key: &[u8]) -> Option<Bytes> {
+        let _ = (source, key);
+        None
     }
     /// Returns the group that serves `key` according to the current route table. Use it to batch the keys of
     /// one command by group.

@@ -32,6 +32,7 @@ mod incidents;
 mod job_queues;
 mod joining;
 mod kill_nine;
+mod leased_reads;
 mod library;
 mod limits;
 mod links_through_a_proxy;

@@ -10,7 +10,7 @@ use multiraft::{
 };
 use store_redb::{ClusterId, Options, Store};
 
-const GROUP: GroupId = GroupId(7);
+pub(super) const GROUP: GroupId = GroupId(7);
 const KEYS: usize = 200;
 const LARGE_BYTES: usize = 1 << 20;
 
@@ -21,22 +21,22 @@ impl CompletionSink for Ignore {
 }
 
 /// A group whose rows are all on the disk: `KEYS` small values and the key `large`.
-struct UncachedGroup {
-    machine: Machine,
-    store: Store,
+pub(super) struct UncachedGroup {
+    pub(super) machine: Machine,
+    pub(super) store: Store,
     _directory: tempfile::TempDir,
 }
 
-fn name(number: usize) -> String {
+pub(super) fn name(number: usize) -> String {
     format!("key {number:03}")
 }
 
-fn put(key: &str, bytes: usize) -> Bytes {
+pub(super) fn put(key: &str, bytes: usize) -> Bytes {
     let (key, value) = (Slice(key.as_bytes()), Slice(&vec![7; bytes]));
     StringCommand::Put { key, value }.encode()
 }
 
-fn entries(first: u64, commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> {
+pub(super) fn entries(first: u64, commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> {
     let entry = |(index, command)| Entry {
         id: EntryId::new(1, index),
         payload: Payload::Command(Stamp(1000), command),
@@ -45,7 +45,7 @@ fn entries(first: u64, commands: impl IntoIterator<Item = Bytes>) -> Vec<Entry> 
 }
 
 impl UncachedGroup {
-    fn new() -> UncachedGroup {
+    pub(super) fn new() -> UncachedGroup {
         let directory = tempfile::tempdir().unwrap();
         let identity = store_redb::Identity {
             cluster: ClusterId([7; 16]),
@@ -85,7 +85,7 @@ impl UncachedGroup {
         });
         store.seal();
         assert!(store.commit_once());
-        let mut machine = Machine::new(NodeId(1), store.state(0), &[], watch());
+        let mut machine = Machine::new(NodeId(1), (&store, 0), &[], watch());
         machine.open(group, &range.encode(), EntryId::ZERO);
         assert_eq!(machine.prepare(group, &log), Ok(()));
         machine.apply(group, &log, &mut Vec::new());

@@ -1,6 +1,6 @@
 //! Tracks the size and the request rates of each range on this node.
 //!
-//! The range's worker updates counters, and a periodic task converts them to smoothed rates. The figures do
+//! The range's worker and leased reads update counters, and a periodic task converts them to smoothed rates. The figures do
 //! not affect any answer.
 
 use super::samples::Samples;
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 /// The half-life of the exponential moving average of the rates.
 const HALF_LIFE: Duration = Duration::from_secs(5);
 
-/// The counters of one range. Only its worker writes them.
+/// The counters of one range. Any thread counts reads, and only its worker writes the others.
 #[derive(Debug, Default)]
 pub(super) struct RangeCounters {
     reads: AtomicU64,
@@ -28,11 +28,22 @@ pub(super) struct RangeCounters {
 
 impl RangeCounters {
     pub(super) fn read(&self, query: &Bytes) {
-        raise(&self.reads, 1);
+        self.reads.fetch_add(1, Ordering::Relaxed);
         if self.samples.is_wanted() {
             let queries = std::iter::once(query);
             self.samples
                 .offer(queries, |query, draw| TouchedKeys::by_query(query, draw));
+        }
+    }
+
+    /// Records a read of one key.
+    pub(super) fn read_key(&self, key: &[u8]) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        if self.samples.is_wanted() {
+            let (end, extent) = (None, None);
+            self.samples.offer(std::iter::once(&key), |first, _| {
+                Some(TouchedKeys { first, end, extent })
+            });
         }
     }
 

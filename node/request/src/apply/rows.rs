@@ -1,5 +1,6 @@
 //! The rows of one group in the store, as the state machines access them. These reads may wait for the disk.
 
+use crate::seams;
 use bytes::Bytes;
 use flotilla_kv as kv;
 use multiraft::GroupId;
@@ -18,23 +19,28 @@ impl kv::State for Rows<'_> {
     }
 
     fn put(&mut self, key: Bytes, value: Bytes) {
-        self.state.put(self.group, &key, value);
+        self.put_borrowed(&key, value);
     }
 
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
+        seams::before_write();
+        seams::before_write();
         self.state.put(self.group, key, value);
     }
 
     fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
+        seams::before_write();
         self.state.replace(self.group, key, value)
     }
 
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
+        seams::before_write();
         let head = self.state.replace_head(self.group, key, value)?;
         Some((head.bytes, head.length))
     }
 
     fn delete(&mut self, key: &[u8]) {
+        seams::before_write();
         self.state.delete(self.group, key);
     }
 

@@ -1,7 +1,7 @@
 //! Collects a random sample of one range's requests, which shows how the load is distributed over its keys.
 //!
 //! Sampling is enabled only on demand, when the range is hot or about to be split. Each request
-//! then costs one uncontended lock, and a few requests also cost a copy of their key.
+//! then costs one lock, and a few requests also cost a copy of their key.
 
 use flotilla_kv::{Touch, TouchedKeys};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -74,7 +74,7 @@ impl MachineHarness for NodeFile {
         let opened = Store::open(&self.directory.path().join("node"), identity, options).unwrap();
         let (sender, completions) = channel();
         opened.store.start(vec![Arc::new(Queue(sender))]);
-        let machine = Machine::new(NodeId(1), opened.store.state(0), &opened.groups, watch());
+        let machine = Machine::new(NodeId(1), (&opened.store, 0), &opened.groups, watch());
         self.process = Some(Process {
             storage: opened.store.storage(0),
             store: opened.store,
@@ -183,6 +183,7 @@ pub(super) fn watch() -> Watch {
         node: 1,
     };
     Watch {
+        leases: Arc::default(),
         metrics: Arc::new(Metrics::new(&identity)),
         trace: Arc::default(),
         expiries: Arc::default(),

@@ -103,7 +103,7 @@ fn bits_from(call: &Call<'_>, first: usize) -> Result<Bits, Refused> {
 fn bitcount(call: &mut Call<'_>) -> Outcome {
     let part = bits_from(call, 2);
     let key = Slice(call.argument(1));
-    call.read(&Query::Get { key }, Shape::BitCount(part))
+    call.get(key, Shape::BitCount(part))
 }
 
 fn bitpos(call: &mut Call<'_>) -> Outcome {
@@ -114,5 +114,5 @@ fn bitpos(call: &mut Call<'_>) -> Outcome {
     };
     let key = Slice(call.argument(1));
     let part = bits_from(call, 3);
-    call.read(&Query::Get { key }, Shape::BitPosition(wanted, part))
+    call.get(key, Shape::BitPosition(wanted, part))
 }

@@ -14,7 +14,7 @@ use crate::login::Login;
 use crate::node::{Client, Node};
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
-use crate::protocol::shape::Shape;
+use crate::protocol::shape::{Shape, write_outcome};
 use crate::protocol::spec::{Spec, takes};
 use crate::pubsub::{Message, Subscriptions};
 use crate::routine::Routine;
@@ -25,7 +25,7 @@ use flotilla_access::{Applied, EditError};
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::info::{self, AnswerSize, CommandInfo, NamedKeys};
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
-use flotilla_service::{Kind, Target};
+use flotilla_service::{Kind, Source, Target};
 use multiraft::GroupId;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -110,6 +110,9 @@ pub(crate) struct Call<'a> {
     pub(crate) out: &'a mut BytesMut,
     /// Whether the command runs as a part of EXEC or of a script.
     pub(crate) is_queued: bool,
+    /// Whether a read may run at once, because all earlier commands of the connection have their replies, and the
+    /// output has room.
+    pub(crate) may_read_now: bool,
 }
 
 impl<'a> Call<'a> {
@@ -146,6 +149,28 @@ impl<'a> Call<'a> {
     /// Sends `query` to the range of its key. `shape` says how to convert the answer into the Redis reply.
     pub(crate) fn read(&self, query: &Query<'_>, shape: Shape) -> Outcome {
         Ok(Some(Work::One(self.read_part(query)?, shape)))
+    }
+
+    /// Reads the string at `key`. Writes the reply at once if the service can answer on this thread, and otherwise
+    /// sends the query to the key's range.
+    pub(crate) fn get(&mut self, key: Slice<'_>, shape: Shape) -> Outcome {
+        let spec = self.spec;
+        let source = Source {
+            command: spec.name,
+            client: Some(self.session.client.clone()),
+        };
+        if self.may_read_now
+            && let Some(answer) = self.node.service.try_get(&source, key.0)
+        {
+            write_outcome(
+                &mut self.reply(),
+                spec,
+                &shape,
+                multiraft::Outcome::Answered(answer),
+            );
+            return Ok(None);
+        }
+        self.read(&Query::Get { key }, shape)
     }
 
     /// Returns the request for a write that names at least one key.
@@ -302,6 +327,7 @@ impl<'a> Call<'a> {
             arguments: stored.arguments(),
             out: self.out,
             is_queued: self.is_queued,
+            may_read_now: self.may_read_now,
         };
         call.run_sampled(handler)
     }
@@ -567,6 +593,7 @@ impl QueuedCommand {
             arguments: self.arguments(),
             out,
             is_queued: true,
+            may_read_now: false,
         }
     }
 }

@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[Handler] = commands! {
 
 fn get(call: &mut Call<'_>) -> Outcome {
     let key = Slice(call.argument(1));
-    call.read(&Query::Get { key }, Shape::Plain)
+    call.get(key, Shape::Plain)
 }
 
 fn set(call: &mut Call<'_>) -> Outcome {
@@ -109,7 +109,7 @@ fn getex(call: &mut Call<'_>) -> Outcome {
         Ok(lifetime) if options.expiry.is_some() || options.persist => {
             call.write(StringCommand::Touch { key, lifetime }, Shape::Plain)
         }
-        Ok(_) => call.read(&Query::Get { key }, Shape::Plain),
+        Ok(_) => call.get(key, Shape::Plain),
     }
 }
 

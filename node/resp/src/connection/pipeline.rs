@@ -17,6 +17,9 @@
 //! Requests to different groups do not wait for each other. Requests that had to wait are joined into one log
 //! entry (see `group_order`), so the throughput of a pipeline is limited by the log, whichever keys it uses.
 //!
+//! A `GET` that finds the pipeline empty has nothing to overtake. It never enters the pipeline if the service can
+//! answer it at once (`Call::get`).
+//!
 //! A transaction over several ranges waits for all earlier commands, and all later commands wait for it. With
 //! `resp.strict`, other commands are ordered across keys and groups too (see `lane`).
 //!

@@ -68,6 +68,8 @@ pub(crate) struct Session {
     awaits_replies: bool,
     /// The blocking command that has not been answered yet.
     blocked: Option<BlockedCommand>,
+    /// The number of reads after which `advance` stops executing commands, so that the caller can yield its thread.
+    pub(super) reads_left: usize,
 }
 
 /// The state of a connection's memory for commands.
@@ -114,6 +116,7 @@ impl Session {
             edit: None,
             awaits_replies: false,
             blocked: None,
+            reads_left: usize::MAX,
         };
         if !session.state.login.refresh() {
             session.close_with(b"WRONGPASS the client certificate was revoked");
@@ -328,7 +331,7 @@ impl Session {
             if let Some(blocked) = &mut self.blocked {
                 blocked.review(&self.node, &mut self.state, self.has_ended);
             }
-            if !self.wants_input() || self.awaits_turn() {
+            if self.reads_left == 0 || !self.wants_input() || self.awaits_turn() {
                 break;
             }
             match self.decoder.decode(&input, self.state.login.is_authenticated()) {
@@ -483,6 +486,7 @@ impl Session {
         if let Some(at) = found {
             self.node.options.counters.called(at);
         }
+        self.reads_left -= usize::from(spec.flags.contains(&"readonly"));
         self.state.replies = self.state.replies.of_next();
         let layout = self.node.service.layout();
         let direct = self.pipeline.is_empty();
@@ -495,6 +499,7 @@ impl Session {
             arguments,
             out,
             is_queued: false,
+            may_read_now: direct && start < OUTPUT_BYTES_SOFT,
         };
         let work = dispatch(&mut call, handler, found.map(|at| IDS[at]));
         if let (Some(call::Work::Task(_)), Some(at)) = (&work, found) {

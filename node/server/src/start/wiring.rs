@@ -29,7 +29,7 @@ use flotilla_telemetry::metrics::Metrics;
 use flotilla_telemetry::stages::WriteTrace;
 use multiraft::host::{Host, HostClock, Intake, WorkerParts};
 use multiraft::{
-    CompletionSink, Control, Event, GroupId, InboxLimits, NodeId, Options, Outcome, RestoredGroup,
+    Clock, CompletionSink, Control, Event, GroupId, InboxLimits, NodeId, Options, Outcome, RestoredGroup,
     WorkerOptions,
 };
 use std::collections::BTreeMap;
@@ -230,19 +230,12 @@ impl Core {
         let transport = incoming.listen(plan, &opened, bootstrap.origin, &cluster_file, network.handle())?;
         let turns = Arc::new(Turns::new(workers, &metrics.raft, &view));
         let bootstrap = order_births(&view, &intake, bootstrap);
-        let expiries = Expiries::begin(&intake.clock(), cluster_size(&cluster_file, id));
-        let (loads, audits) = (Arc::new(Loads::default()), Arc::new(Audits::default()));
+        let clock = intake.clock();
+        let expiries = Expiries::begin(&clock, cluster_size(&cluster_file, id));
         opened.store.set_merge_threads(plan.options.threads.merge);
         opened.store.start(sinks_of(&intake, &transport, &traces));
-        let watch = |trace: &Arc<WriteTrace>| Watch {
-            metrics: metrics.clone(),
-            trace: trace.clone(),
-            expiries: expiries.clone(),
-            view: view.clone(),
-            loads: loads.clone(),
-            audits: audits.clone(),
-        };
-        let parts = worker_parts(&opened.store, opened.groups, &traces, id, watch);
+        let watch = new_watch(metrics, &expiries, &view);
+        let parts = worker_parts(&opened.store, opened.groups, &traces, id, &watch);
         let options = worker_options(&plan.options, opened.incarnation, &cluster_file);
         let host = start_host(network.handle(), &intake, &transport, parts, &options, &turns);
         let slow = Arc::new(SlowLog::new(plan.options.log.slow, plan.options.log.keys));
@@ -258,14 +251,15 @@ impl Core {
             traces,
             now: Arc::new(Instant::now),
         });
-        let (store, time) = (Arc::new(opened.store), (&expiries, host.intake().clock()));
+        requests.use_leases(watch.leases, move || clock.now());
+        let (store, time) = (Arc::new(opened.store), (&expiries, clock));
         let heartbeater = cluster_info.heartbeater(&transport, &store, &cluster_file, time);
-        let usage = cluster_info.usage_source(id, &loads, &audits, &view);
+        let usage = cluster_info.usage_source(id, &watch.loads, &watch.audits, &view);
         let (calls, gossip) = (incoming.calls, cluster_info.gossip_source(&transport));
         calls.set(requests.clone(), gossip, heartbeater.clone(), usage, host.rafts());
         requests.set_level_check(level_check(&cluster_file));
         requests.set_peer_list(peer_list(&transport));
-        let [due, lacking] = watch_changes(&view, &audits);
+        let [due, lacking] = watch_changes(&view, &watch.audits);
         Ok(Core {
             bootstrap,
             cluster_file,
@@ -275,8 +269,8 @@ impl Core {
             view,
             turns,
             host,
-            loads,
-            audits,
+            loads: watch.loads,
+            audits: watch.audits,
             requests,
             expiries,
             transport,
@@ -360,6 +354,19 @@ fn watch_changes(view: &View, audits: &Audits) -> [Arc<DueGroups>; 2] {
     due
 }
 
+/// Creates the handles that the state machines of all workers share. [`worker_parts`] gives each its own trace.
+fn new_watch(metrics: &Arc<Metrics>, expiries: &Arc<Expiries>, view: &View) -> Watch {
+    Watch {
+        metrics: metrics.clone(),
+        trace: Arc::default(),
+        expiries: expiries.clone(),
+        view: view.clone(),
+        loads: Arc::default(),
+        audits: Arc::default(),
+        leases: Arc::default(),
+    }
+}
+
 /// Builds the storage, state machine and restored groups of each worker. A worker's storage and state machine
 /// share one write trace.
 fn worker_parts(
@@ -367,7 +374,7 @@ fn worker_parts(
     restored: Vec<RestoredGroup>,
     traces: &[Arc<WriteTrace>],
     node: NodeId,
-    watch: impl Fn(&Arc<WriteTrace>) -> Watch,
+    watch: &Watch,
 ) -> Vec<WorkerParts<TracedStorage, Machine>> {
     let restored = store_redb::divide(restored, traces.len()).into_iter();
     let parts = restored.zip(traces).enumerate().map(|(at, (restored, trace))| {
@@ -375,9 +382,13 @@ fn worker_parts(
             log: store.storage(at),
             trace: trace.clone(),
         };
+        let watch = Watch {
+            trace: trace.clone(),
+            ..watch.clone()
+        };
         WorkerParts {
             storage,
-            machine: Machine::new(node, store.state(at), &restored, watch(trace)),
+            machine: Machine::new(node, (store, at), &restored, watch),
             restored,
         }
     });

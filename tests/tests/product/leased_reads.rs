@@ -1,0 +1,40 @@
+//! Reads of one key, which the leader's node answers without a turn of its worker.
+
+use flotilla_tests::cluster::{Cluster, Node, wait_until};
+use redis::{Commands, Connection};
+
+const READS: u32 = 500;
+const TURNS: &str = "flotilla_raft_turn_duration_seconds_count";
+const TIMED_READS: &str = "flotilla_request_duration_seconds_count{op=\"read\"}";
+
+fn connect(node: &Node) -> Connection {
+    let client = redis::Client::open(format!("redis://127.0.0.1:{}/", node.resp_port));
+    client
+        .and_then(|client| client.get_connection())
+        .expect("the node accepts clients")
+}
+
+#[test]
+fn gets_through_any_node_are_counted_and_need_no_turns() {
+    let cluster = Cluster::start(3, 1, &[]);
+    let total = |series| cluster.nodes.iter().map(|node| node.metric(series)).sum::<f64>();
+    for node in &cluster.nodes {
+        let mut client = connect(node);
+        let mut pipeline = redis::pipe();
+        pipeline
+            .set("key", 1)
+            .ignore()
+            .get("key")
+            .set_ex("key", 2, 3600)
+            .ignore()
+            .get("key");
+        assert_eq!(pipeline.query(&mut client), Ok((1, 2)));
+        // Timers also cause turns, so a series that a busy machine has delayed is repeated.
+        wait_until("most reads need no turn", || {
+            let (turns, reads) = (total(TURNS), total(TIMED_READS));
+            (0..READS).for_each(|_| assert_eq!(client.get("key"), Ok(2)));
+            assert!(total(TIMED_READS) - reads >= f64::from(READS));
+            total(TURNS) - turns < f64::from(READS / 2)
+        });
+    }
+}
