@@ -4,6 +4,7 @@
 //! code and the simulated world. They are never enabled in an ordinary run.
 
 use super::options::DiskKind;
+use raft_core::testing::ExtraBug;
 use std::fmt;
 use store_redb::testing::RunBug;
 
@@ -213,11 +214,23 @@ pub enum Bug {
     ChainPassesItsCut,
     /// A restore removes the fence of each span as soon as that span is loaded.
     LoadRemovesFence,
+    /// A leader that transfers its leadership does not withdraw its published lease.
+    LeaseOutlastsTransfer,
+    /// A leader keeps its published lease while a committed entry, such as a split, waits to be applied.
+    LeaseOutlastsSplit,
+    /// A frozen range publishes its lease.
+    LeasedReadIgnoresFreeze,
+    /// A range with intents publishes its lease.
+    LeasedReadIgnoresLocks,
+    /// A leased read is answered while a cut holds the node's answers.
+    LeasedReadIgnoresCut,
+    /// A lease stays published while entries are applied, so that readers can see half an `MSET`.
+    LeasedReadSeesHalfAnEntry,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 100] = [
+    pub const ALL: [Bug; 106] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -318,6 +331,12 @@ impl Bug {
         Bug::CutDropsPending,
         Bug::ChainPassesItsCut,
         Bug::LoadRemovesFence,
+        Bug::LeaseOutlastsTransfer,
+        Bug::LeaseOutlastsSplit,
+        Bug::LeasedReadIgnoresFreeze,
+        Bug::LeasedReadIgnoresLocks,
+        Bug::LeasedReadIgnoresCut,
+        Bug::LeasedReadSeesHalfAnEntry,
     ];
 
     /// Returns the kind of disk that this bug needs, if it needs a specific one.
@@ -366,8 +385,11 @@ impl Bug {
             | Bug::SnapshotCrawls
             | Bug::ForwardsAreUnfenced
             | Bug::LinkDeniesSending => Some(DiskKind::NodeFile),
-            _ => (self.needs_placement() || self.needs_transactions() || self.needs_feeds())
-                .then_some(DiskKind::NodeFile),
+            _ => (self.needs_placement()
+                || self.needs_transactions()
+                || self.needs_feeds()
+                || self.needs_leases())
+            .then_some(DiskKind::NodeFile),
         }
     }
 
@@ -456,6 +478,19 @@ impl Bug {
         )
     }
 
+    /// Returns `true` if the bug shows only in runs with leased reads.
+    pub fn needs_leases(self) -> bool {
+        matches!(
+            self,
+            Bug::LeaseOutlastsTransfer
+                | Bug::LeaseOutlastsSplit
+                | Bug::LeasedReadIgnoresFreeze
+                | Bug::LeasedReadIgnoresLocks
+                | Bug::LeasedReadIgnoresCut
+                | Bug::LeasedReadSeesHalfAnEntry
+        )
+    }
+
     /// Returns `true` if all nodes have the bug. Some bugs are seeded on one node only, because replicas that
     /// share them would still agree.
     pub(super) fn is_everywhere(self) -> bool {
@@ -480,6 +515,15 @@ impl Bug {
             Bug::JointNeverLeft => Some(raft_core::testing::Bug::JointNeverLeft),
             Bug::OldSnapshotInstalled => Some(raft_core::testing::Bug::OldSnapshotInstalled),
             Bug::SleepsThroughLoss => Some(raft_core::testing::Bug::SleepsThroughLoss),
+            _ => None,
+        }
+    }
+
+    /// Returns the corresponding bug in raft-core's second list, if there is one.
+    pub(super) fn extra_of_core(self) -> Option<ExtraBug> {
+        match self {
+            Bug::TimeoutResendsEntries => Some(ExtraBug::TimeoutResendsEntries),
+            Bug::LeaseOutlastsSplit | Bug::LeasedReadSeesHalfAnEntry => Some(ExtraBug::LeaseIgnoresUnapplied),
             _ => None,
         }
     }

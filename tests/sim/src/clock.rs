@@ -81,6 +81,12 @@ impl NodeClock {
         Instant(self.last)
     }
 
+    /// Returns a function that reads the monotonic clock. It ignores later halts, which no run with leases has.
+    pub(super) fn reader(&self, time: Time) -> impl Fn() -> Instant + use<> {
+        let clock = self.clone();
+        move || Instant(clock.shows(time.0.load(Ordering::Relaxed)))
+    }
+
     /// Returns the wall clock's reading at `now`.
     pub(super) fn stamp(&self, now: Nanos) -> Stamp {
         Stamp((FIRST_STAMP + now / MS).saturating_add_signed(self.wall_ahead_ms))

@@ -33,6 +33,7 @@ mod disks;
 mod faults;
 mod hazards;
 mod keys;
+mod leased_reads;
 mod machine;
 mod members;
 mod merges;
@@ -76,7 +77,7 @@ pub struct Settings {
     /// The bug to seed, if any.
     pub bug: Option<Bug>,
     /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck,
-    /// for those of transactions, feeds and cuts, and for `ReadOvertakesWriteOfItsKey` and
+    /// for those of transactions, feeds, cuts and leased reads, and for `ReadOvertakesWriteOfItsKey` and
     /// `RelocationDropsWrites`.
     pub faults_of: Option<Bug>,
     /// Whether to run without faults.
@@ -119,6 +120,9 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     if settings.unsplit || !settings.bug.is_none_or(Bug::needs_merges) {
         options.merges = None;
     }
+    if settings.bug.is_some() {
+        options.load.probed = 0; // unrelated bugs are found sooner without probes
+    }
     options.hazards.provoke(settings.bug);
     if settings.bug == Some(Bug::MergeDropsTombstones) {
         // With much padding and frequent checkpoints, the store merges its newer sorted runs without the old
@@ -144,6 +148,7 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     match settings.bug.or(settings.faults_of) {
         Some(bug) if bug.needs_transactions() => options.provoke_transactions(seed, bug),
         Some(bug) if bug.needs_feeds() => options.provoke_feeds(seed, bug),
+        Some(bug) if bug.needs_leases() => options.provoke_leased_reads(seed, bug),
         Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
         // Unrelated bugs are found sooner without transactions.
         Some(_) if settings.transactions.or(settings.feeds).is_none() => {}
@@ -159,6 +164,7 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
 /// Runs one seed. The same seed and settings always produce the same report.
 pub fn run(seed: u64, settings: &Settings) -> Report {
     let options = draw_options(seed, settings);
+    leased_reads::begin(settings.bug);
     let mut world = world::World::new(seed, &options, settings.bug, settings.transcript);
     world.checkers.only.clone_from(&settings.only);
     let counts = || {
@@ -169,13 +175,13 @@ pub fn run(seed: u64, settings: &Settings) -> Report {
     };
     let before = counts();
     let mut run = || panics::catch(|| world.run()).err();
-    let panic = match settings.bug.and_then(Bug::of_core) {
-        Some(bug) => raft_core::testing::with_bug(bug, run).expect("panics are caught"),
-        None if settings.bug == Some(Bug::TimeoutResendsEntries) => {
-            raft_core::testing::with_extra_bug(raft_core::testing::ExtraBug::TimeoutResendsEntries, run)
-                .expect("panics are caught")
-        }
-        None => match settings.bug.and_then(Bug::of_store) {
+    let panic = match (
+        settings.bug.and_then(Bug::of_core),
+        settings.bug.and_then(Bug::extra_of_core),
+    ) {
+        (Some(bug), _) => raft_core::testing::with_bug(bug, run).expect("panics are caught"),
+        (_, Some(bug)) => raft_core::testing::with_extra_bug(bug, run).expect("panics are caught"),
+        (None, None) => match settings.bug.and_then(Bug::of_store) {
             Some(bug) => store_redb::testing::with_run_bug(bug, run),
             None => run(),
         },

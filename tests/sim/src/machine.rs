@@ -256,6 +256,11 @@ pub(super) trait ObservableMachine: StateMachine + Send {
     /// Makes the product's state machine report its rows after each entry beyond `frontier`.
     fn observe(&mut self, _frontier: Frontier) {}
 
+    /// Returns the node's published leases, if this is the product's state machine.
+    fn leases(&self) -> Option<Arc<flotilla_request::apply::Leases>> {
+        None
+    }
+
     /// Returns the node's clock and those of its groups, if this is the product's state machine.
     fn expiries(&self) -> Option<Arc<flotilla_request::apply::Expiries>> {
         None
@@ -277,7 +282,9 @@ impl Machine {
         Machine(Arc::new(Mutex::new(played)))
     }
 
+    /// Returns the state machine for one call. In a probed turn, leased reads run first.
     pub(super) fn lock(&self) -> MutexGuard<'_, Box<dyn ObservableMachine>> {
+        super::leased_reads::interrupt();
         self.0.lock().expect("one thread runs the world")
     }
 }
@@ -307,6 +314,10 @@ impl StateMachine for Machine {
         unapplied: Unapplied<'_>,
     ) -> Result<Option<Bytes>, LoadId> {
         self.lock().try_query_ahead(group, query, stamp, unapplied)
+    }
+
+    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
+        self.lock().set_lease(group, until);
     }
 
     fn loaded(&mut self) -> LoadId {

@@ -56,6 +56,7 @@ impl Port {
 
 impl RaftNetwork for Port {
     fn send(&self, outgoing: Outgoing) {
+        super::leased_reads::interrupt();
         self.lock().frames.push(outgoing);
     }
 

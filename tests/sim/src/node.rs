@@ -210,6 +210,11 @@ impl Node {
         self.snapshots = Some(Snapshots::new(staging, Arc::new(way)));
         let router = |view| Router::new((self.id, self.life), view, self.time.clone(), options, bug);
         self.router = view.map(router);
+        if let (Some(router), Some(leases)) = (&self.router, self.seats[0].machine.lock().leases()) {
+            router
+                .requests
+                .use_leases(leases, self.clock.reader(self.time.clone()));
+        }
         (found, missing)
     }
 

@@ -120,6 +120,8 @@ pub(super) struct Load {
     pub(super) bound: Nanos,
     /// The share of the remaining reads, in permille, that the leader may answer under its lease.
     pub(super) lease: u64,
+    /// The share of turns, in permille, that leased reads interrupt (`leased_reads.rs`).
+    pub(super) probed: u64,
     /// The share of reads, in permille, that ask for a group clock ahead of the applied one.
     pub(super) ahead: u64,
     /// Longest pause between two requests.
@@ -273,6 +275,7 @@ impl Options {
             lease: rng.pick(&[0, 500, 1000]),
             bounded: self.load.bounded,
             bound: self.load.bound,
+            probed: self.load.probed,
             ahead: 0,
             think: rng.pick(&[2, 5]) * MS,
             pad: 0,
@@ -352,6 +355,7 @@ fn draw_load(rng: &mut Rng) -> Load {
         routed: rng.fork("routed").pick(&[0, 500, 1000]),
         here: rng.pick(&[0, 0, 200, 500]),
         lease: rng.pick(&[0, 500, 1000]),
+        probed: super::leased_reads::PROBED,
         ahead: rng.pick(&[0, 0, 50, 300]),
         think: rng.pick(&[4, 10, 20]) * MS,
         pad: rng.pick(&[0, 20, 100, 800]),

@@ -5,6 +5,7 @@
 
 use super::bugs::Bug;
 use super::keys;
+use super::leased_reads::LeaseRelay;
 use super::machine::{
     AppliedEntry, Command, DecodedAnswer, ExecutedCommand, List, MergeEffect, ObservableMachine, Query,
     ReportedList, State, Step,
@@ -21,7 +22,7 @@ use flotilla_kv::txn::locks::intent_row;
 use flotilla_kv::{self as kv, Slice, Span};
 use flotilla_meta as meta;
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_request::apply::{Expiries, Machine, Watch};
+use flotilla_request::apply::{Expiries, Leases, Machine, Watch};
 use flotilla_request::range_ops::merge::{self, Merge};
 use flotilla_request::range_ops::split::{self, Split};
 use flotilla_request::view::View;
@@ -77,6 +78,8 @@ pub(super) struct Product {
     rows: WorkerState,
     expiries: Arc<Expiries>,
     view: View,
+    leases: Arc<Leases>,
+    lease_relay: LeaseRelay,
     /// The last observed descriptor of each range, encoded and decoded.
     ranges: BTreeMap<GroupId, (Bytes, Arc<RangeDescriptor>)>,
     news: Vec<Step>,
@@ -90,12 +93,12 @@ pub(super) struct Product {
 }
 
 impl Product {
-    /// Creates the state machine of one worker. The workers of a node share `view`.
+    /// Creates the state machine of one worker. The workers of a node share `view` and `leases`.
     pub(super) fn new(
         node: NodeId,
         (store, worker): (&Store, usize),
         found: &[RestoredGroup],
-        view: &View,
+        (view, leases): (&View, &Arc<Leases>),
         bug: Option<Bug>,
     ) -> Product {
         let watch = Watch {
@@ -105,12 +108,15 @@ impl Product {
             audits: Arc::default(),
             view: view.clone(),
             loads: Arc::default(),
+            leases: leases.clone(),
         };
         Product {
             expiries: Arc::clone(&watch.expiries),
-            machine: Machine::new(node, store.state(worker), found, watch),
+            machine: Machine::new(node, (store, worker), found, watch),
             rows: store.state(worker),
             view: view.clone(),
+            leases: leases.clone(),
+            lease_relay: LeaseRelay::new(bug),
             ranges: BTreeMap::new(),
             news: Vec::new(),
             unopened: Vec::new(),
@@ -345,6 +351,10 @@ impl ObservableMachine for Product {
         Some(Arc::clone(&self.expiries))
     }
 
+    fn leases(&self) -> Option<Arc<Leases>> {
+        Some(Arc::clone(&self.leases))
+    }
+
     fn observe(&mut self, frontier: Frontier) {
         self.frontier = Some(frontier);
     }
@@ -358,6 +368,7 @@ impl StateMachine for Product {
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let before = answers.len();
         let range = self.bug.and_then(|_| self.view.of(group));
+        self.lease_relay.set_applying(&mut self.machine, group, true);
         match self.bug {
             Some(Bug::MetaForgetsGrants) if group == GroupId::META => self.forget_grants(entries, answers),
             Some(Bug::SplitIsIgnored | Bug::SplitMovesBorder) => {
@@ -372,6 +383,7 @@ impl StateMachine for Product {
                 None => self.apply_observed(group, entries, answers),
             },
         }
+        self.lease_relay.set_applying(&mut self.machine, group, false);
         self.report(group, range.as_ref(), entries, &mut answers[before..]);
     }
 
@@ -381,7 +393,9 @@ impl StateMachine for Product {
             return;
         }
         let before = answers.len();
+        self.lease_relay.set_applying(&mut self.machine, group, true);
         self.machine.try_apply(group, entries, answers);
+        self.lease_relay.set_applying(&mut self.machine, group, false);
         let (applied, rest) = entries.split_at(answers.len() - before);
         self.report(group, None, applied, &mut answers[before..]);
         if self.bug == Some(Bug::MissedEntryKeepsItsWrites)
@@ -473,6 +487,10 @@ impl StateMachine for Product {
             self.machine.try_query_ahead(group, query, stamp, unapplied)?
         };
         Ok(answer.inspect(|_| self.news.push(Step::Overtaken)))
+    }
+
+    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
+        self.lease_relay.set(&mut self.machine, group, until);
     }
 
     fn loaded(&mut self) -> LoadId {

@@ -51,6 +51,8 @@ pub(super) struct World {
     pub(super) time: Time,
     pub(super) schedule: Schedule,
     pub(super) rng: Rng,
+    /// The source of the choices of `leased_reads.rs`.
+    pub(super) probe_rng: Rng,
     pub(super) nodes: Vec<Node>,
     pub(super) network: Network,
     pub(super) bandwidth: Bandwidth,
@@ -132,6 +134,7 @@ impl World {
             is_placed: options.placement.is_some(),
             first_id: None,
             shown: BTreeMap::new(),
+            probe_rng: rng.fork("probes"),
             nodes,
             rng,
         };
@@ -274,7 +277,7 @@ impl World {
         let now = self.now;
         self.past.acting = Some(place.node);
         self.publish_room(place.node);
-        let turn = self.node(place.node).turn(place.worker, now);
+        let turn = self.probe_turn(place);
         self.totals.turns += 1;
         self.transcript
             .note(now, "turn", &[place.node.0, place.worker as u64], || {
@@ -293,6 +296,7 @@ impl World {
             router.view.note_leaders(&turn);
         }
         self.route(place.node);
+        self.check_probe();
         self.relocate(place);
         self.arm(place, &turn);
     }

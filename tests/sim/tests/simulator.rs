@@ -118,8 +118,9 @@ fn every_fault_happens(disk: DiskKind) {
 }
 
 /// Returns the counts of the events that need the product's store and state machine.
-fn of_product(sum: &Totals) -> [u64; 9] {
+fn of_product(sum: &Totals) -> [u64; 10] {
     [
+        sum.probed_reads,
         sum.loads,
         sum.run_merges,
         sum.sweeps,
@@ -309,6 +310,13 @@ fn a_program_without_changes_settles_an_abandoned_write() {
 #[test]
 fn marked_writes_leave_a_cut_link_in_time() {
     passes_with_faults_of(Bug::WritesStayOnCutLinks, |sum| [sum.writes_off_cut_links]);
+}
+
+#[test]
+fn leased_reads_in_the_middle_of_turns_are_linearizable() {
+    for bug in Bug::ALL.into_iter().filter(|bug| bug.needs_leases()) {
+        passes_with_faults_of(bug, |sum| [sum.probed_reads]);
+    }
 }
 
 #[test]
@@ -535,6 +543,12 @@ finds! {
     a_cut_without_its_pending_changes_breaks_backup_whole: CutDropsPending, "backup_whole", 5;
     a_chain_that_passes_its_cut_breaks_backup_whole: ChainPassesItsCut, "backup_whole", 5;
     a_fence_that_is_removed_early_breaks_fence_holds: LoadRemovesFence, "fence_holds", 5;
+    a_lease_that_outlasts_a_transfer_breaks_linearizability: LeaseOutlastsTransfer, "linearizability", 5;
+    a_lease_that_outlasts_a_committed_split_breaks_linearizability: LeaseOutlastsSplit, "linearizability", 20;
+    a_leased_read_of_a_frozen_range_breaks_linearizability: LeasedReadIgnoresFreeze, "linearizability", 20;
+    a_leased_read_of_a_locked_key_breaks_serializability: LeasedReadIgnoresLocks, "strict serializability", 5;
+    a_leased_read_during_a_cut_breaks_backup_whole: LeasedReadIgnoresCut, "backup_whole", 10;
+    a_leased_read_of_half_an_entry_breaks_serializability: LeasedReadSeesHalfAnEntry, "strict serializability", 5;
 }
 
 macro_rules! history_finds {

@@ -212,9 +212,9 @@ impl Medium for NodeFile {
         store.connect(sinks.collect());
         let divided = divide(groups, workers);
         let missing = Ledger::restart(&self.ledgers, &divided);
-        let view = View::default();
+        let (view, leases) = (View::default(), Arc::default());
         let parts = divided.into_iter().enumerate().map(|(worker, mut restored)| {
-            let machine = Product::new(self.node, (&store, worker), &restored, &view, self.bug);
+            let machine = Product::new(self.node, (&store, worker), &restored, (&view, &leases), self.bug);
             if self.bug == Some(Bug::ChildWaitsForNobody) {
                 restored.iter_mut().for_each(|found| found.after = None);
             }

@@ -115,6 +115,11 @@ impl Workload {
         (self.clients, self.think) = (16, 50 * MS);
     }
 
+    /// Returns the keys of all lists.
+    pub(crate) fn list_keys(&self) -> impl Iterator<Item = Bytes> {
+        self.lists.iter().copied().map(list_key)
+    }
+
     /// Reads the lists and accounts from a copy. `get` returns `None` for a key that the copy does not cover.
     pub(crate) fn read_copy<'c>(&self, get: impl Fn(&[u8]) -> Option<Option<&'c Bytes>>) -> CopyRead {
         let list = |key: &u8| Some(list_read(*key, get(&list_key(*key))?).expect("lists hold whole numbers"));
