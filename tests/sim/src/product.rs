@@ -388,8 +388,16 @@ impl StateMachine for Product {
     }
 
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        // The observer of feeds and the seeded bugs of transactions apply each entry themselves.
-        if self.frontier.is_some() || self.faulty(group).is_some() {
+        // The observer of feeds applies new entries itself, and the seeded bugs of transactions apply all entries.
+        let has_new_entries = |frontier: &Frontier| {
+            let reported = frontier
+                .lock()
+                .expect("one thread runs the world")
+                .get(&group)
+                .copied();
+            reported < entries.last().map(|last| last.id.index)
+        };
+        if self.frontier.as_ref().is_some_and(has_new_entries) || self.faulty(group).is_some() {
             return;
         }
         let before = answers.len();
