@@ -29,7 +29,8 @@ use tokio::time::{Instant, sleep_until};
 const LOG_TARGET: &str = "flotilla::gateway::resp::connection";
 
 /// The number of reads after which a connection yields its thread. A read that is answered at once waits for
-/// nothing, so a long pipeline of them would otherwise delay the other connections.
+/// nothing, so a long pipeline of them would otherwise delay the other connections. Each KiB of its value counts
+/// as another read.
 const READS_PER_YIELD: usize = 1024;
 
 /// The queue of answers that the connection's task has not processed yet.

@@ -74,6 +74,33 @@ impl Leader {
         self.service.try_get(&Source::default(), key.as_bytes()).is_some()
     }
 
+    /// Starts a gateway on a runtime with one thread, and connects to it. It runs while the returned sender exists.
+    fn connect(
+        &self,
+    ) -> (
+        tokio::runtime::Runtime,
+        TcpStream,
+        tokio::sync::watch::Sender<bool>,
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let client = runtime
+            .block_on(TcpStream::connect(listener.local_addr().unwrap()))
+            .unwrap();
+        let (handshake, (stop, stopped)) = (None, tokio::sync::watch::channel(false));
+        let (ports, service) = (vec![Port { listener, handshake }], self.service.clone());
+        runtime.spawn(flotilla_resp::serve(
+            ports,
+            service,
+            RespOptions::default(),
+            stopped,
+        ));
+        (runtime, client, stop)
+    }
+
     /// Reads `key` as the worker does, which brings its row into the cache.
     fn query(&mut self, key: &str) -> Queried {
         self.group.machine.query(GROUP, &get(key), Stamp(1000))
@@ -92,22 +119,7 @@ fn a_pipelined_get_allocates_at_most_once_and_wakes_no_worker() {
     let mut leader = Leader::new();
     leader.query(&name(0));
     // The gateway and its client both run on this thread, whose allocations are counted.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let mut client = runtime
-        .block_on(TcpStream::connect(listener.local_addr().unwrap()))
-        .unwrap();
-    let (handshake, (_stop, stopped)) = (None, tokio::sync::watch::channel(false));
-    let (ports, service) = (vec![Port { listener, handshake }], leader.service.clone());
-    runtime.spawn(flotilla_resp::serve(
-        ports,
-        service,
-        RespOptions::default(),
-        stopped,
-    ));
+    let (runtime, mut client, _stop) = leader.connect();
     let expected = [&b"$500\r\n"[..], &[7; 500], b"\r\n"].concat().repeat(DEPTH);
     let mut replies = vec![0; expected.len()];
     for key in ["fresh", &name(0)] {
@@ -125,6 +137,21 @@ fn a_pipelined_get_allocates_at_most_once_and_wakes_no_worker() {
         assert!(counts[ROUNDS / 2] <= DEPTH as u64, "{key}: {counts:?}");
     }
     assert_eq!(leader.inbox.try_iter().count(), 0);
+}
+
+#[test]
+fn a_pipeline_of_long_reads_yields_its_thread_early() {
+    const DEPTH: usize = 500;
+    let mut leader = Leader::new();
+    leader.apply(put("k", 60 << 10));
+    let (runtime, mut client, _stop) = leader.connect();
+    runtime.block_on(async {
+        client.write_all(&b"BITCOUNT k\r\n".repeat(DEPTH)).await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), b':');
+    });
+    // The client shares the gateway's thread, so it has received its first reply after a yield.
+    let reads = leader.group.machine.groups[&GROUP].load.reads();
+    assert!(reads < 100, "{reads} of {DEPTH} reads ran without a pause");
 }
 
 #[test]

@@ -110,9 +110,9 @@ pub(crate) struct Call<'a> {
     pub(crate) out: &'a mut BytesMut,
     /// Whether the command runs as a part of EXEC or of a script.
     pub(crate) is_queued: bool,
-    /// Whether a read may run at once, because all earlier commands of the connection have their replies, and the
-    /// output has room.
-    pub(crate) may_read_now: bool,
+    /// The reads that the connection may still run before it yields its thread. It is `None` if no read may run at
+    /// once, because an earlier command has no reply yet or the output has no room.
+    pub(crate) reads_left: Option<&'a mut usize>,
 }
 
 impl<'a> Call<'a> {
@@ -159,9 +159,10 @@ impl<'a> Call<'a> {
             command: spec.name,
             client: Some(self.session.client.clone()),
         };
-        if self.may_read_now
+        if let Some(reads_left) = self.reads_left.as_deref_mut()
             && let Some(answer) = self.node.service.try_get(&source, key.0)
         {
+            *reads_left = reads_left.saturating_sub(answer.len() / 1024);
             write_outcome(
                 &mut self.reply(),
                 spec,
@@ -327,7 +328,7 @@ impl<'a> Call<'a> {
             arguments: stored.arguments(),
             out: self.out,
             is_queued: self.is_queued,
-            may_read_now: self.may_read_now,
+            reads_left: self.reads_left.as_deref_mut(),
         };
         call.run_sampled(handler)
     }
@@ -593,7 +594,7 @@ impl QueuedCommand {
             arguments: self.arguments(),
             out,
             is_queued: true,
-            may_read_now: false,
+            reads_left: None,
         }
     }
 }

@@ -73,7 +73,7 @@ impl BlockedCommand {
             arguments: self.command.arguments(),
             out: &mut BytesMut::new(),
             is_queued: false,
-            may_read_now: false,
+            reads_left: None,
         };
         if let Err(error) = permission::check(&call, self.id) {
             self.waiter.interrupt(Interruption::Error(error));

@@ -499,7 +499,7 @@ impl Session {
             arguments,
             out,
             is_queued: false,
-            may_read_now: direct && start < OUTPUT_BYTES_SOFT,
+            reads_left: (direct && start < OUTPUT_BYTES_SOFT).then_some(&mut self.reads_left),
         };
         let work = dispatch(&mut call, handler, found.map(|at| IDS[at]));
         if let (Some(call::Work::Task(_)), Some(at)) = (&work, found) {

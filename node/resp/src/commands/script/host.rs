@@ -78,7 +78,7 @@ impl ScriptHost<'_, '_, '_> {
             arguments: command.arguments(),
             out,
             is_queued: true,
-            may_read_now: false,
+            reads_left: None,
         };
         let work = check(&call, id, self.is_read_only).and_then(|()| call.run(command.handler));
         let mut run = |part: &Part| {
