@@ -237,6 +237,13 @@ pub fn ask(dir: &Path, node: &Node, words: &[&str]) -> Output {
 
 /// Runs a command as [`ask`] does, but with the command line of another binary.
 pub fn ask_with(binary: &Path, dir: &Path, node: &Node, words: &[&str]) -> Output {
+    command_for(binary, dir, node, words)
+        .output()
+        .expect("the binary runs")
+}
+
+/// Returns the command that [`ask_with`] runs.
+pub fn command_for(binary: &Path, dir: &Path, node: &Node, words: &[&str]) -> Command {
     let path = |name: &str| dir.join(name);
     let mut command = Command::new(binary);
     command
@@ -249,7 +256,7 @@ pub fn ask_with(binary: &Path, dir: &Path, node: &Node, words: &[&str]) -> Outpu
         .arg("--cert")
         .arg(path("client.crt"));
     command.arg("--key").arg(path("client.key"));
-    command.output().expect("the binary runs")
+    command
 }
 
 /// Creates a CA, a certificate for each node and one for a client, using the CLI.

@@ -9,15 +9,15 @@
 //! `store-redb/src/tests/space.rs` checks the same rules on a simulated disk.
 
 use crate::restores::tools::{Backup, Site, record};
-use flotilla_tests::cluster::{Cluster, Node, ask, flotilla, wait_until};
+use flotilla_tests::cluster::{Cluster, Node, ask, command_for, flotilla, wait_until};
 use redis::{Connection, ConnectionLike, RedisError, RedisResult, Value};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -521,6 +521,32 @@ fn deletes_free_a_follower_that_is_stuck_on_a_full_disk() {
     drop(disk);
 }
 
+/// Moves range 2 from node 1 to node 2 with `--wait`, and returns the running command once it has printed `reason`.
+fn start_move(cluster: &Cluster, reason: &str) -> Child {
+    let words = ["range", "move-replica", "2", "--from=1", "--to=2", "--wait=120s"];
+    let mut moving = None;
+    // The order is refused until node 2 can take replicas. Once it is accepted, it cannot be repeated.
+    wait_until("--wait names the reason", || {
+        let mut command = command_for(&flotilla(), cluster.dir.path(), &cluster.nodes[0], &words);
+        let child = moving.insert(command.stderr(Stdio::piped()).spawn().expect("the binary runs"));
+        let lines = BufReader::new(child.stderr.as_mut().expect("it is piped")).lines();
+        if lines
+            .map_while(Result::ok)
+            .inspect(|line| println!("{line}"))
+            .any(|line| line.contains(reason))
+        {
+            return true;
+        }
+        let status = child.wait().expect("the command was started");
+        assert!(
+            !status.success(),
+            "the move has ended without the remark: {reason}"
+        );
+        false
+    });
+    moving.expect("the command was started")
+}
+
 #[test]
 fn a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space() {
     if !may_mount("a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space") {
@@ -553,11 +579,7 @@ fn a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space() {
     cluster.nodes[1].spawn();
     cluster.wait_ready();
     let reason = "waiting for disk space on node 2";
-    wait_until("--wait names the reason", || {
-        say(&cluster, "range move-replica 2 --from=1 --to=2 --wait=3s")
-            .1
-            .contains(reason)
-    });
+    let mut moving = start_move(&cluster, reason);
     for command in ["ops ls", "range explain 2"] {
         let (_, text) = say(&cluster, command);
         assert!(text.contains(reason), "{command}: {text}");
@@ -570,6 +592,7 @@ fn a_move_to_a_full_disk_is_reported_and_completes_when_there_is_space() {
         text.lines()
             .any(|line| line.contains("move-replica") && line.contains(" done "))
     });
+    assert!(moving.wait().expect("the command was started").success());
     drop(cluster);
     drop(disk);
 }
