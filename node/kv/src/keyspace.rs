@@ -16,6 +16,7 @@ pub(crate) mod overlay;
 pub(crate) mod row_key;
 pub(crate) mod rows;
 pub(crate) mod segments;
+pub(crate) mod small_map;
 pub mod span;
 pub mod split;
 pub mod state;

@@ -278,7 +278,7 @@ pub(crate) struct KeyLookup {
 }
 
 /// Converts a complete row to the form that `State::head` returns: its bytes and its length.
-fn whole(row: Bytes) -> (Bytes, usize) {
+pub(super) fn whole(row: Bytes) -> (Bytes, usize) {
     let length = row.len();
     (row, length)
 }

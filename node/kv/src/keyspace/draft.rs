@@ -4,7 +4,10 @@
 //! called. `Command::Exec` runs on a draft, so its steps see each other's writes, and no row changes until
 //! all answers are known to fit within the transaction's size limits.
 
-use crate::keyspace::overlay::{self, Changes, Direction};
+use crate::keyspace::applier::whole;
+use crate::keyspace::overlay::{self, Direction};
+use crate::keyspace::row_key::RowKey;
+use crate::keyspace::small_map::SmallMap;
 use crate::keyspace::state::{State, Visit, VisitHeads};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -13,7 +16,8 @@ use std::ops::Bound;
 /// Uncommitted changes to a group's rows. Dropping the draft discards them.
 pub(crate) struct Draft<'a> {
     below: &'a mut dyn State,
-    changed: Changes,
+    /// The new value of each changed row. `None` marks a deleted row.
+    changed: SmallMap<RowKey, Option<Bytes>>,
     /// The total size in bytes of the rows that were read or written through the draft.
     touched: Cell<usize>,
 }
@@ -23,9 +27,14 @@ impl<'a> Draft<'a> {
     pub(crate) fn over(below: &'a mut dyn State) -> Draft<'a> {
         Draft {
             below,
-            changed: Changes::new(),
+            changed: SmallMap::new(),
             touched: Cell::new(0),
         }
+    }
+
+    /// Makes room for the changes of `rows` rows in an empty draft.
+    pub(crate) fn reserve(&mut self, rows: usize) {
+        self.changed.reserve(rows);
     }
 
     /// Returns the total size in bytes of the rows that were read or written through the draft.
@@ -38,10 +47,10 @@ impl<'a> Draft<'a> {
     }
 
     /// Commits all changes to the underlying state.
-    pub(crate) fn keep(self) {
-        for (row, value) in self.changed {
+    pub(crate) fn keep(mut self) {
+        for (row, value) in self.changed.drain() {
             match value {
-                Some(value) => self.below.put(row, value),
+                Some(value) => self.below.put_borrowed(&row, value),
                 None => self.below.delete(&row),
             }
         }
@@ -63,18 +72,22 @@ impl State for Draft<'_> {
     }
 
     fn put(&mut self, key: Bytes, value: Bytes) {
+        self.put_borrowed(&key, value);
+    }
+
+    fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         self.touch(value.len());
-        self.changed.insert(key, Some(value));
+        self.changed.insert(RowKey::from_slice(key), Some(value));
     }
 
     fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
         let old = self.get(key);
-        self.put(Bytes::copy_from_slice(key), value);
+        self.put_borrowed(key, value);
         old
     }
 
     fn delete(&mut self, key: &[u8]) {
-        self.changed.insert(Bytes::copy_from_slice(key), None);
+        self.changed.insert(RowKey::from_slice(key), None);
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, visit: Visit<'_>) {
@@ -107,9 +120,12 @@ impl State for Draft<'_> {
     }
 
     fn replace_head(&mut self, key: &[u8], value: Bytes) -> Option<(Bytes, usize)> {
-        let old = self.charged_head(key);
-        self.put(Bytes::copy_from_slice(key), value);
-        old
+        self.touch(value.len());
+        let old = match self.changed.insert(RowKey::from_slice(key), Some(value)) {
+            Some(drafted) => drafted.map(whole),
+            None => self.below.head(key),
+        };
+        old.inspect(|(_, length)| self.touch(*length))
     }
 }
 
@@ -125,6 +141,10 @@ impl<S: State + ?Sized> State for &mut S {
 
     fn put(&mut self, key: Bytes, value: Bytes) {
         (**self).put(key, value);
+    }
+
+    fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
+        (**self).put_borrowed(key, value);
     }
 
     fn replace(&mut self, key: &[u8], value: Bytes) -> Option<Bytes> {
@@ -201,6 +221,8 @@ mod tests {
         assert_eq!(draft.touched(), 5000);
         draft.replace_head(&row(1), row(2));
         assert_eq!(draft.touched(), 10_001);
+        assert_eq!(draft.replace_head(&row(1), row(3)), Some((row(2), 1)));
+        assert_eq!(draft.touched(), 10_003);
     }
 
     proptest! {

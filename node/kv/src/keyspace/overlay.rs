@@ -1,13 +1,42 @@
 //! Scans rows together with uncommitted changes, in either direction.
 
+use super::small_map::SmallMap;
 use super::state::{Visit, is_empty};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 /// The new value of each changed row. `None` marks a deleted row.
 pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
+
+/// A map of changed rows, on which [`scan`] works.
+pub(crate) trait Overlay {
+    /// Iterates over the changes between `bounds`, which must not be empty.
+    fn between(
+        &self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Bytes>)>;
+}
+
+impl Overlay for Changes {
+    fn between(
+        &self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Bytes>)> {
+        self.range::<[u8], _>(bounds).map(|(row, new)| (&row[..], new))
+    }
+}
+
+impl<K: Ord + Borrow<[u8]>> Overlay for SmallMap<K, Option<Bytes>> {
+    fn between(
+        &self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Bytes>)> {
+        self.range(bounds).map(|(row, new)| (row.borrow(), new))
+    }
+}
 
 /// The order in which a scan visits rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +49,7 @@ pub enum Direction {
 
 /// Visits the rows between `bounds` as they are after `changes`. `below` scans the same bounds without the changes.
 pub(crate) fn scan(
-    changes: &Changes,
+    changes: &impl Overlay,
     bounds: (Bound<&[u8]>, Bound<&[u8]>),
     direction: Direction,
     below: impl FnOnce(Visit<'_>),
@@ -29,7 +58,7 @@ pub(crate) fn scan(
     if is_empty(bounds.0, bounds.1) {
         return;
     }
-    let mut changed = changes.range::<[u8], _>(bounds);
+    let mut changed = changes.between(bounds);
     let changed = std::iter::from_fn(|| match direction {
         Direction::Forward => changed.next(),
         Direction::Backward => changed.next_back(),

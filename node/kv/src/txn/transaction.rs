@@ -80,6 +80,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
             usize::try_from(bytes_max).map_or(GET_MANY_BYTES_MAX, |most| most.min(GET_MANY_BYTES_MAX));
         let mut state = &mut *self.state;
         let mut draft = Draft::over(&mut state);
+        // A write to a large collection changes its head and a member row.
+        draft.reserve(2 * steps.len());
+        let changed_before = self.changed_collections.len();
         let mut drafted = Applier {
             state: &mut draft,
             loaded: self.counters.clone(),
@@ -91,33 +94,18 @@ impl<S: State + ?Sized> Applier<'_, S> {
             recorded: Vec::new(),
             largest_change: 0,
             budget: self.budget.clone(),
-            changed_collections: Vec::new(),
+            changed_collections: std::mem::take(&mut self.changed_collections),
         };
-        let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
-        for step in steps {
-            let answer = drafted.step(step);
-            if answer::needs_program(&answer) {
-                return Err(Failure::NeedsProgram);
-            }
-            bytes += FRAME_BYTES + answer.len();
-            if bytes > bytes_max {
-                return Err(Failure::AnswerTooLong);
-            }
-            if drafted.state.touched() + (answers.len() + 1) * STEP_BYTES > EXEC_ROWS_BYTES_MAX {
-                return Err(Failure::TooMuch);
-            }
-            // After a cache miss the result is discarded, so the remaining steps need not run.
-            let is_aborted = aborts(&answer) || drafted.state.has_missed();
-            answers.push(answer);
-            if is_aborted {
-                return Ok(answer::many(&answers));
-            }
+        let outcome = drafted.run_steps(steps, bytes_max, aborts);
+        self.changed_collections = drafted.changed_collections;
+        if let Ok(DraftOutcome::Keep(_)) = outcome {
+            (self.counters, self.spans) = (drafted.counters, drafted.spans);
+            self.recorded.extend(drafted.recorded);
+            draft.keep();
+        } else {
+            self.changed_collections.truncate(changed_before);
         }
-        (self.counters, self.spans) = (drafted.counters, drafted.spans);
-        self.recorded.extend(drafted.recorded);
-        self.changed_collections.extend(drafted.changed_collections);
-        draft.keep();
-        Ok(answer::many(&answers))
+        outcome.map(|(DraftOutcome::Keep(answer) | DraftOutcome::Discard(answer))| answer)
     }
 
     fn has_changed(&self, watched: &[Watched<'_>]) -> bool {
@@ -132,6 +120,44 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 query::evaluate_now(self.state, query, &self.counters, self.span, &self.budget)
             }
         }
+    }
+}
+
+/// The encoded answer of the steps that ran on a draft, and whether their changes take effect.
+enum DraftOutcome {
+    Keep(Bytes),
+    Discard(Bytes),
+}
+
+impl Applier<'_, Draft<'_>> {
+    /// Runs `steps` until `aborts` returns `true` for an answer. Fails if they exceed a limit.
+    fn run_steps(
+        &mut self,
+        steps: &[DecodedStep<'_>],
+        bytes_max: usize,
+        aborts: fn(&[u8]) -> bool,
+    ) -> Result<DraftOutcome, Failure> {
+        let (mut answers, mut bytes) = (Vec::with_capacity(steps.len()), 0);
+        for step in steps {
+            let answer = self.step(step);
+            if answer::needs_program(&answer) {
+                return Err(Failure::NeedsProgram);
+            }
+            bytes += FRAME_BYTES + answer.len();
+            if bytes > bytes_max {
+                return Err(Failure::AnswerTooLong);
+            }
+            if self.state.touched() + (answers.len() + 1) * STEP_BYTES > EXEC_ROWS_BYTES_MAX {
+                return Err(Failure::TooMuch);
+            }
+            // After a cache miss the result is discarded, so the remaining steps need not run.
+            let is_aborted = aborts(&answer) || self.state.has_missed();
+            answers.push(answer);
+            if is_aborted {
+                return Ok(DraftOutcome::Discard(answer::many(&answers)));
+            }
+        }
+        Ok(DraftOutcome::Keep(answer::many(&answers)))
     }
 }
 
