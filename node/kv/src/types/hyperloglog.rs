@@ -27,6 +27,8 @@ const REGISTER_MASK: u32 = (1 << REGISTER_BITS) - 1;
 /// The header of a dense value. The highest bit of its last byte marks the cached count as stale.
 const HEADER: [u8; 16] = *b"HYLL\0\0\0\0\0\0\0\0\0\0\0\x80";
 const DENSE_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
+/// The length to which an operation may extend its string.
+pub(crate) const STRING_BYTES_MAX: u64 = (HEADER.len() + DENSE_BYTES) as u64;
 const HASH_SEED: u64 = 0xadc8_3b19;
 
 const INVALID: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";
@@ -61,7 +63,7 @@ impl Operate for HyperLogLogOperation<'_> {
     }
 
     fn string_length(&self) -> Option<u64> {
-        Some((HEADER.len() + DENSE_BYTES) as u64)
+        Some(STRING_BYTES_MAX)
     }
 
     fn run(&self, context: &Context<'_>) -> Outcome {
