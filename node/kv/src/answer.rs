@@ -215,17 +215,24 @@ pub fn needs_program(answer: &[u8]) -> bool {
 
 /// Encodes [`Answer::Tree`].
 pub(crate) fn tree(tree: &Tree) -> Bytes {
-    if let Tree::Integer(_) | Tree::Done = tree {
-        // Most writes have such an answer. A buffer of its exact size saves two allocations.
-        let mut bytes = [TREE; 12];
-        let mut rest = &mut bytes[1..];
-        tree.encode(&mut rest);
-        let unused = rest.len();
-        return Bytes::copy_from_slice(&bytes[..bytes.len() - unused]);
+    match tree {
+        Tree::Done => Bytes::from_static(&[TREE, 0, 0]),
+        Tree::Integer(0) => Bytes::from_static(&[TREE, 3, 0]),
+        Tree::Integer(1) => Bytes::from_static(&[TREE, 3, 1]),
+        Tree::Integer(_) => {
+            // A buffer of the exact size saves two allocations.
+            let mut bytes = [TREE; 12];
+            let mut rest = &mut bytes[1..];
+            tree.encode(&mut rest);
+            let unused = rest.len();
+            Bytes::copy_from_slice(&bytes[..bytes.len() - unused])
+        }
+        _ => {
+            let mut bytes = vec![TREE];
+            tree.encode(&mut bytes);
+            bytes.into()
+        }
     }
-    let mut bytes = vec![TREE];
-    tree.encode(&mut bytes);
-    bytes.into()
 }
 
 /// Returns `true` if the encoded answer is `Mismatch`.

@@ -18,6 +18,7 @@ mod map;
 pub(crate) mod named;
 mod operate;
 mod sample;
+mod stored;
 
 pub(crate) use context::{Context, Outcome, Stop};
 pub(crate) use map::{Collection, Interval};

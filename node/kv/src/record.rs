@@ -3,7 +3,7 @@
 //!
 //! The same bytes serve as the answer to `Query::Get`, so a read does not copy or convert the row.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 
 /// The format byte of a row. It also identifies an answer as `Answer::Record`.
 pub(crate) const RECORD_FORMAT: u8 = 0x01;
@@ -85,18 +85,27 @@ impl Record {
         parts: &[&[u8]],
     ) -> Bytes {
         let length: usize = parts.iter().map(|part| part.len()).sum();
+        let mut row = Record::begin_row(is_collection, version, deadline, length);
+        parts.iter().for_each(|part| row.extend_from_slice(part));
+        row.into()
+    }
+
+    /// Returns the header of a row, to which the caller appends a value of `length` bytes.
+    pub(crate) fn begin_row(
+        is_collection: bool,
+        version: u64,
+        deadline: Option<u64>,
+        length: usize,
+    ) -> Vec<u8> {
         // Allocate the exact size. With spare capacity, `Bytes` needs a second allocation for as long as the
         // row lives.
-        let mut row = BytesMut::with_capacity(Record::header_bytes(deadline) + length);
+        let mut row = Vec::with_capacity(Record::header_bytes(deadline) + length);
         row.put_u8(RECORD_FORMAT);
         row.put_u8((u8::from(deadline.is_some()) * HAS_DEADLINE) | (u8::from(is_collection) * IS_COLLECTION));
         row.put_u64_le(version);
         if let Some(deadline) = deadline {
             row.put_u64_le(deadline);
         }
-        for part in parts {
-            row.put_slice(part);
-        }
-        row.freeze()
+        row
     }
 }

@@ -1,11 +1,11 @@
 //! The keys, the time and the budget of one operation, and the changes that it has saved.
 
-use super::map::{Collection, StoredCollection};
+use super::map::Collection;
+use super::stored::StoredCollection;
 use crate::answer::Failure;
 use crate::encoding::Slice;
-use crate::keyspace::applier::check_length;
+use crate::keyspace::applier::{Applier, check_length};
 use crate::keyspace::budget::Budget;
-use crate::keyspace::change::{Change, Content};
 use crate::keyspace::head::{Kind, Summary};
 use crate::keyspace::row_key::RowKey;
 use crate::keyspace::state::{Counters, State, user_row_key};
@@ -42,6 +42,10 @@ impl From<&'static str> for Stop {
 /// The result of an operation.
 pub(crate) type Outcome = Result<Tree, Stop>;
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost an allocation for each write"
+)]
 enum SavedState {
     Deleted,
     String(Bytes),
@@ -53,17 +57,16 @@ enum SavedState {
 pub(crate) struct SavedChanges(SmallVec<[(RowKey, Option<u64>, SavedState); 1]>);
 
 impl SavedChanges {
-    /// Returns the changes in the order in which they were saved.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Change<'_>> {
-        self.0.iter().map(|(key, deadline, saved)| Change {
-            key: Slice(key),
-            deadline: *deadline,
-            content: match saved {
-                SavedState::Deleted => Content::Deleted,
-                SavedState::String(value) => Content::String(Slice(value)),
-                SavedState::Collection(stored) => Content::Collection(stored.change()),
-            },
-        })
+    /// Installs the changes in the order in which they were saved.
+    pub(crate) fn install<S: State + ?Sized>(mut self, applier: &mut Applier<'_, S>) {
+        for (key, deadline, saved) in &mut self.0 {
+            let found = applier.find_head(key);
+            match saved {
+                SavedState::Deleted => applier.remove(&found),
+                SavedState::String(value) => applier.write_until(&found, *deadline, value),
+                SavedState::Collection(stored) => stored.install(applier, &found, *deadline),
+            }
+        }
     }
 }
 

@@ -1,18 +1,17 @@
 //! An open collection: an ordered map from parts to values, with the changes of one operation.
 
+use super::stored::{Extents, Part, PartChanges, StoredCollection};
 use crate::answer::Failure;
 use crate::encoding::Slice;
 use crate::keyspace::budget::Budget;
-use crate::keyspace::change::CollectionChange;
-use crate::keyspace::head::{self, Body, Kind, Summary, decode_head};
+use crate::keyspace::head::{BodyReader, Kind, Summary};
 use crate::keyspace::members;
-use crate::keyspace::overlay::{self, Changes, Direction};
+use crate::keyspace::overlay::{self, Direction};
 use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::{State, Visit};
 use crate::limits::{PACKED_BYTES_MAX, PACKED_PARTS_MAX, PART_BYTES_MAX};
 use bytes::Bytes;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 /// The number of parts in the first and in the largest page that [`Collection::iter`] reads.
@@ -71,29 +70,9 @@ pub(crate) struct Collection<'c> {
     /// The start of the keys of the member rows, or `None` if there are none.
     prefix: Option<RowKey>,
     member_bytes: u64,
-    /// The bounds of each family's parts. See `Body::extents`.
-    extents: RefCell<BTreeMap<u8, (Bytes, Bytes)>>,
+    extents: RefCell<Extents>,
     /// The changes of the member rows, by part. For a packed collection, these are all parts.
-    changes: Changes,
-}
-
-/// A collection in the form in which it is stored.
-pub(super) struct StoredCollection {
-    head: Bytes,
-    is_new: bool,
-    members: Changes,
-}
-
-impl StoredCollection {
-    pub(super) fn change(&self) -> CollectionChange<'_> {
-        let members = self.members.iter();
-        let members = members.map(|(part, value)| (Slice(part), value.as_deref().map(Slice)));
-        CollectionChange {
-            head: Slice(&self.head),
-            is_new: self.is_new,
-            members: members.collect(),
-        }
-    }
+    changes: PartChanges,
 }
 
 impl<'c> Collection<'c> {
@@ -110,28 +89,29 @@ impl<'c> Collection<'c> {
             meta: Bytes::new(),
             prefix: None,
             member_bytes: 0,
-            extents: RefCell::default(),
-            changes: Changes::new(),
+            extents: RefCell::new(Extents::new()),
+            changes: PartChanges::new(),
         }
     }
 
     /// Fills an empty handle from the key's stored `head`.
     pub(super) fn load(&mut self, head: &Bytes) {
-        let (summary, body) = decode_head(head).expect("rows are checked when they are read");
-        let share = |slice: &Slice<'_>| head.slice_ref(slice.0);
-        (self.exists, self.length, self.meta) = (true, summary.length, share(&body.meta));
+        let summary = Summary::decode(head).expect("rows are checked when they are read");
+        let mut body = BodyReader::of(head);
+        let share = |slice: Slice<'_>| head.slice_ref(slice.0);
+        (self.exists, self.length, self.meta) = (true, summary.length, share(body.field()));
         self.prefix = (!summary.is_packed()).then(|| members::prefix_key(&self.key, summary.generation));
         self.member_bytes = summary.member_bytes;
-        let extents = body
-            .extents
-            .iter()
-            .map(|(low, high)| (low.0[0], (share(low), share(high))));
-        self.extents.get_mut().extend(extents);
-        let packed = body
-            .packed
-            .iter()
-            .map(|(part, value)| (share(part), Some(share(value))));
-        self.changes = packed.collect();
+        for (Slice(low), Slice(high)) in body.pairs() {
+            let extent = (Part::from_slice(low), Part::from_slice(high));
+            self.extents.get_mut().insert(low[0], extent);
+        }
+        let packed = body.pairs();
+        // Leave room for a new member, which has two parts in a sorted set.
+        self.changes.reserve(packed.len() + 2);
+        for (part, value) in packed {
+            self.changes.insert(Part::from_slice(part.0), Some(share(value)));
+        }
     }
 
     /// Returns `true` if the key existed when it was opened.
@@ -179,7 +159,7 @@ impl<'c> Collection<'c> {
         let (old, value) = (self.get(part)?, value.into());
         // Each member row repeats the key.
         self.budget.spend(0, self.key.len() + part.len() + value.len())?;
-        self.set(Bytes::copy_from_slice(part), old.as_ref(), Some(value));
+        self.set(part, old.as_ref(), Some(value));
         Ok(old)
     }
 
@@ -187,20 +167,20 @@ impl<'c> Collection<'c> {
     pub(crate) fn remove(&mut self, part: &[u8]) -> Result<Option<Bytes>, Failure> {
         let old = self.get(part)?;
         if old.is_some() {
-            self.set(Bytes::copy_from_slice(part), old.as_ref(), None);
+            self.set(part, old.as_ref(), None);
         }
         Ok(old)
     }
 
     /// Removes a part that a scan has just returned with this value. It saves the lookup of [`Self::remove`].
-    pub(crate) fn remove_seen(&mut self, part: Bytes, value: &Bytes) {
+    pub(crate) fn remove_seen(&mut self, part: &[u8], value: &Bytes) {
         self.set(part, Some(value), None);
     }
 
-    fn set(&mut self, part: Bytes, old: Option<&Bytes>, new: Option<Bytes>) {
+    fn set(&mut self, part: &[u8], old: Option<&Bytes>, new: Option<Bytes>) {
         self.is_changed = true;
         if self.is_packed() && new.is_none() {
-            self.changes.remove(&part);
+            self.changes.remove(part);
             return;
         }
         if let Some(prefix) = &self.prefix {
@@ -209,22 +189,27 @@ impl<'c> Collection<'c> {
             self.member_bytes =
                 (self.member_bytes + size(new.as_ref()) as u64).saturating_sub(size(old) as u64);
             if new.is_some() {
-                widen(self.extents.get_mut(), &part);
+                widen(self.extents.get_mut(), part);
             }
         }
-        self.changes.insert(part, new);
+        self.changes.insert(Part::from_slice(part), new);
     }
 
     /// Returns two parts between which all parts of `family` lie, both inclusive, without reading a row. The parts
     /// themselves may have been removed. Returns `None` only if the family is empty.
-    pub(crate) fn extent(&self, family: u8) -> Option<(Bytes, Bytes)> {
+    pub(crate) fn extent(&self, family: u8) -> Option<(Part, Part)> {
+        let copy = |low: &[u8], high: &[u8]| (Part::from_slice(low), Part::from_slice(high));
         if !self.is_packed() {
-            return self.extents.borrow().get(&family).cloned();
+            return self
+                .extents
+                .borrow()
+                .get(&family)
+                .map(|(low, high)| copy(low, high));
         }
         let bounds = (Bound::Included(&[family][..]), Bound::Excluded(&[family + 1][..]));
-        let mut parts = self.changes.range::<[u8], _>(bounds).map(|(part, _)| part);
+        let mut parts = self.changes.range(bounds).map(|(part, _)| part);
         let low = parts.next()?;
-        Some((low.clone(), parts.next_back().unwrap_or(low).clone()))
+        Some(copy(low, parts.next_back().unwrap_or(low)))
     }
 
     /// Returns the first part of `interval` in `direction`, with its value.
@@ -266,8 +251,12 @@ impl<'c> Collection<'c> {
         let (is_from_low, is_from_high) = (*start == low[..], *end == after_high[..]);
         let mut extents = self.extents.borrow_mut();
         match (found.first(), extents.get_mut(&family), direction) {
-            (Some((part, _)), Some(extent), Direction::Forward) if is_from_low => extent.0 = part.clone(),
-            (Some((part, _)), Some(extent), Direction::Backward) if is_from_high => extent.1 = part.clone(),
+            (Some((part, _)), Some(extent), Direction::Forward) if is_from_low => {
+                extent.0 = Part::from_slice(part)
+            }
+            (Some((part, _)), Some(extent), Direction::Backward) if is_from_high => {
+                extent.1 = Part::from_slice(part)
+            }
             (None, Some(_), _) if is_from_low && is_from_high => drop(extents.remove(&family)),
             _ => {}
         }
@@ -330,48 +319,44 @@ impl<'c> Collection<'c> {
                 .iter()
                 .filter_map(|(part, value)| Some((part, value.as_ref()?)))
         };
-        let mut body = Body::default();
         let bytes = || {
             parts()
                 .map(|(part, value)| part.len() + value.len())
                 .sum::<usize>()
         };
         let is_packed = is_new && self.changes.len() <= PACKED_PARTS_MAX && bytes() <= PACKED_BYTES_MAX;
-        if is_packed {
-            body.packed
-                .extend(parts().map(|(part, value)| (Slice(part), Slice(value))));
-        } else if is_new {
+        if is_new && !is_packed {
             self.member_bytes =
                 (bytes() + self.changes.len() * members::prefix_key(&self.key, 0).len()) as u64;
             parts().for_each(|(part, _)| widen(self.extents.get_mut(), part));
         }
-        let extents = self.extents.into_inner();
-        body.extents
-            .extend(extents.values().map(|(low, high)| (Slice(low), Slice(high))));
-        body.meta = Slice(&self.meta);
         let summary = Summary {
             kind: self.kind,
             generation: u64::from(!is_packed),
             member_bytes: self.member_bytes,
             length: self.length,
         };
-        let head = head::encode(&summary, &body);
-        let members = if is_packed { Changes::new() } else { self.changes };
+        let (packed, members) = match is_packed {
+            true => (self.changes, PartChanges::new()),
+            false => (PartChanges::new(), self.changes),
+        };
         Some(StoredCollection {
-            head,
+            summary,
             is_new,
+            meta: self.meta,
+            extents: self.extents.into_inner(),
+            packed,
             members,
         })
     }
 }
 
-fn widen(extents: &mut BTreeMap<u8, (Bytes, Bytes)>, part: &Bytes) {
-    let (low, high) = extents
-        .entry(part[0])
-        .or_insert_with(|| (part.clone(), part.clone()));
-    if *part < *low {
-        *low = part.clone();
-    } else if *part > *high {
-        *high = part.clone();
+fn widen(extents: &mut Extents, part: &[u8]) {
+    let copy = || Part::from_slice(part);
+    match extents.get_mut(&part[0]) {
+        Some((low, _)) if *part < low[..] => *low = copy(),
+        Some((_, high)) if *part > high[..] => *high = copy(),
+        Some(_) => {}
+        None => drop(extents.insert(part[0], (copy(), copy()))),
     }
 }

@@ -6,6 +6,7 @@
 use crate::encoding::{Slice, decode, encode_after};
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
+use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 /// The data type of a collection. The numbers are stored, so they must never change.
@@ -102,9 +103,45 @@ pub struct Body<'a> {
     pub packed: Vec<(Slice<'a>, Slice<'a>)>,
 }
 
-/// Encodes a head.
-pub(crate) fn encode(summary: &Summary, body: &Body<'_>) -> Bytes {
+/// Reads the fields of a stored [`Body`] in their order, without allocating. It panics if they are malformed.
+pub(crate) struct BodyReader<'a>(&'a [u8]);
+
+impl<'a> BodyReader<'a> {
+    pub(crate) fn of(head: &'a [u8]) -> Self {
+        BodyReader(body_of(head))
+    }
+
+    /// Returns the next field.
+    pub(crate) fn field<T: Deserialize<'a>>(&mut self) -> T {
+        let (field, rest) = postcard::take_from_bytes(self.0).expect("rows are checked when they are read");
+        self.0 = rest;
+        field
+    }
+
+    /// Iterates over the next field, which is a list of pairs. The caller must read all of them.
+    pub(crate) fn pairs(&mut self) -> impl ExactSizeIterator<Item = (Slice<'a>, Slice<'a>)> {
+        (0..self.field::<usize>()).map(|_| self.field())
+    }
+}
+
+/// Encodes a head. `body` must serialize as a [`Body`] does.
+pub(crate) fn encode(summary: &Summary, body: &impl Serialize) -> Bytes {
     encode_after(&summary.encode(), body)
+}
+
+/// Encodes the row of a key whose value is the head that [`encode`] returns, with one allocation.
+pub(crate) fn encode_row(
+    version: u64,
+    deadline: Option<u64>,
+    summary: &Summary,
+    body: &impl Serialize,
+) -> Bytes {
+    let size = postcard::serialize_with_flavor(body, Size::default()).expect("a body always encodes");
+    let mut row = Record::begin_row(true, version, deadline, Summary::BYTES + size);
+    row.extend_from_slice(&summary.encode());
+    postcard::to_extend(body, row)
+        .expect("a body always encodes")
+        .into()
 }
 
 /// Decodes a whole head. Returns `None` if it is malformed.

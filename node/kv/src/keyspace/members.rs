@@ -137,16 +137,36 @@ impl<S: State + ?Sized> Applier<'_, S> {
         deadline: Option<u64>,
         change: &CollectionChange<'_>,
     ) {
-        let mut summary =
-            Summary::decode(change.head.0).expect("changes are checked before they are installed");
-        // The stored collection counts even if it has expired, because a transaction may have locked it before.
-        let kept = found.generation().filter(|_| !change.is_new);
-        if deadline.is_some_and(|deadline| deadline <= self.counters.clock)
-            || (kept.is_none() && !change.is_new)
-        {
-            return self.remove(found);
+        let summary = Summary::decode(change.head.0).expect("changes are checked before they are installed");
+        let members = change.members.iter();
+        let members =
+            members.map(|(part, value)| (part.0, value.map(|value| Bytes::copy_from_slice(value.0))));
+        if let Some(summary) = self.write_members(found, deadline, summary, change.is_new, members) {
+            let head = [&summary.encode()[..], body_of(change.head.0)];
+            let record = Record::encode_as(true, self.counters.version, deadline, &head);
+            self.record_collection(found.key(), deadline, change);
+            self.write_head(found, deadline, record);
         }
-        if change.is_new {
+    }
+
+    /// Begins the write of a collection: assigns its version and its generation, and changes its member rows.
+    /// Returns the summary that the caller must store with [`Self::write_head`], or `None` if the key was
+    /// deleted instead.
+    pub(crate) fn write_members(
+        &mut self,
+        found: &KeyLookup,
+        deadline: Option<u64>,
+        mut summary: Summary,
+        is_new: bool,
+        members: impl Iterator<Item = (impl AsRef<[u8]>, Option<Bytes>)>,
+    ) -> Option<Summary> {
+        // The stored collection counts even if it has expired, because a transaction may have locked it before.
+        let kept = found.generation().filter(|_| !is_new);
+        if deadline.is_some_and(|deadline| deadline <= self.counters.clock) || (kept.is_none() && !is_new) {
+            self.remove(found);
+            return None;
+        }
+        if is_new {
             self.record_expiry(found);
             self.discard_members(found);
         }
@@ -156,17 +176,19 @@ impl<S: State + ?Sized> Applier<'_, S> {
             summary.generation = kept.unwrap_or(self.counters.version);
             self.counters.has_garbage.get_or_insert(false);
             let prefix = prefix_key(key, summary.generation);
-            for (part, value) in &change.members {
-                let row = join(&prefix, part.0);
+            for (part, value) in members {
+                let row = join(&prefix, part.as_ref());
                 match value {
-                    Some(value) => self.state.put_borrowed(&row, Bytes::copy_from_slice(value.0)),
+                    Some(value) => self.state.put_borrowed(&row, value),
                     None => self.state.delete(&row),
                 }
             }
         }
-        let head = [&summary.encode()[..], body_of(change.head.0)];
-        let record = Record::encode_as(true, self.counters.version, deadline, &head);
-        self.record_collection(key, deadline, change);
+        Some(summary)
+    }
+
+    /// Finishes the write of a collection by storing `record`, which holds its head.
+    pub(crate) fn write_head(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
         self.note_changed_collection(found.key());
         self.replace(found, deadline, record);
     }

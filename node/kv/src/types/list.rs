@@ -234,7 +234,7 @@ fn add(list: &mut Collection<'_>, position: u64, element: Bytes) -> Result<(), F
 /// Moves `rows` to the positions that follow `base` at distances of `step`.
 fn renumber(list: &mut Collection<'_>, rows: Vec<Row>, base: u64, step: u64) -> Result<(), Failure> {
     for (part, element) in &rows {
-        list.remove_seen(part.clone(), element);
+        list.remove_seen(part, element);
     }
     let mut position = base;
     for (_, element) in rows {
@@ -246,7 +246,7 @@ fn renumber(list: &mut Collection<'_>, rows: Vec<Row>, base: u64, step: u64) -> 
 
 fn discard(list: &mut Collection<'_>, rows: &[Row]) {
     for (part, element) in rows {
-        list.remove_seen(part.clone(), element);
+        list.remove_seen(part, element);
     }
     list.length = list.length.saturating_sub(rows.len() as u64);
 }

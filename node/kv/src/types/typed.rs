@@ -131,7 +131,7 @@ impl<'a> Typed<'a> {
         let outcome = self.operation.inner().run(&context);
         let saved = context.finish();
         if outcome.is_ok() {
-            saved.iter().for_each(|change| applier.install(&change));
+            saved.install(applier);
         }
         encode(outcome).expect("no deadline lies between the clock and itself")
     }

@@ -7,6 +7,7 @@
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval, named};
 use crate::keyspace::overlay::Direction;
+use crate::keyspace::row_key::{RowKey, join};
 use crate::types::ranks::Row;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -83,8 +84,8 @@ pub(super) fn prefix(sortable: u64) -> Vec<u8> {
 }
 
 /// Returns the ordered part of a member.
-pub(super) fn part_of(score: f64, name: &[u8]) -> Vec<u8> {
-    named::part_with(&prefix(sortable(score)), name).into_vec()
+pub(super) fn part_of(score: f64, name: &[u8]) -> RowKey {
+    named::part_with(&join(&[FAMILY], &sortable(score).to_be_bytes()), name)
 }
 
 /// Returns the member that an ordered part describes.
@@ -111,10 +112,7 @@ pub(super) fn score(set: &Collection<'_>, name: &[u8]) -> Result<Option<f64>, Fa
 /// Adds the member `name`, or changes its score.
 pub(super) fn put(set: &mut Collection<'_>, name: &[u8], score: f64) -> Result<(), Failure> {
     if let Some(old) = set.put_named(name, &sortable(score).to_be_bytes())? {
-        set.remove_seen(
-            part_of(score_in(&old), name).into(),
-            &named::value_with(name, &[]),
-        );
+        set.remove_seen(&part_of(score_in(&old), name), &named::value_with(name, &[]));
     }
     set.put(&part_of(score, name), named::value_with(name, &[]))
         .map(drop)
@@ -123,17 +121,14 @@ pub(super) fn put(set: &mut Collection<'_>, name: &[u8], score: f64) -> Result<(
 /// Removes the member `name`, if it exists.
 pub(super) fn remove(set: &mut Collection<'_>, name: &[u8]) -> Result<(), Failure> {
     if let Some(old) = set.remove_named(name)? {
-        set.remove_seen(
-            part_of(score_in(&old), name).into(),
-            &named::value_with(name, &[]),
-        );
+        set.remove_seen(&part_of(score_in(&old), name), &named::value_with(name, &[]));
     }
     Ok(())
 }
 
 /// Removes the member whose ordered part a scan has returned, and returns that member.
 pub(super) fn remove_row(set: &mut Collection<'_>, row: Row) -> Result<ScoredMember, Failure> {
-    set.remove_seen(row.0.clone(), &row.1);
+    set.remove_seen(&row.0, &row.1);
     let member = scored(row);
     set.remove_named(&member.0)?;
     Ok(member)
@@ -156,7 +151,7 @@ pub(super) fn rank(set: &Collection<'_>, name: &[u8], direction: Direction) -> R
     let Some(score) = score(set, name)? else {
         return Ok(None);
     };
-    let end = part_of(score, name);
+    let end = part_of(score, name).into_vec();
     let lower = count(set, Interval { end, ..all() })?;
     Ok(Some(match direction {
         Direction::Forward => lower,

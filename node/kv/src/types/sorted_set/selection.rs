@@ -118,7 +118,7 @@ impl NameBound<'_> {
         match self {
             NameBound::Lowest => order::prefix(order::sortable(score)),
             NameBound::Highest => order::prefix(order::sortable(score) + 1),
-            NameBound::Below(name) => order::part_of(score, name.0),
+            NameBound::Below(name) => order::part_of(score, name.0).into_vec(),
             NameBound::Above(name) => Interval::after(&order::part_of(score, name.0)),
         }
     }

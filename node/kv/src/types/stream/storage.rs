@@ -82,7 +82,7 @@ impl<'c> Stream<'c> {
     pub(super) fn remove_all(&mut self, found: Vec<(Bytes, Bytes)>) {
         found
             .into_iter()
-            .for_each(|(part, value)| self.parts.remove_seen(part, &value));
+            .for_each(|(part, value)| self.parts.remove_seen(&part, &value));
     }
 }
 
