@@ -352,9 +352,9 @@ mod tests {
         }
         let next = CURRENT_LEVEL + 1;
         assert_eq!(admission.admit(NodeId(2), 1, &of_level(CURRENT_LEVEL)), Ok(()));
-        assert!(!admission.cluster_file.use_level(next));
+        assert!(!admission.cluster_file.is_ready_for(next));
         assert_eq!(admission.admit(NodeId(2), 2, &of_level(next)), Ok(()));
-        assert!(admission.cluster_file.use_level(next));
+        assert!(admission.cluster_file.is_ready_for(next) && admission.cluster_file.need_rules(next));
         let why = admission
             .admit(NodeId(2), 3, &of_level(CURRENT_LEVEL))
             .unwrap_err();

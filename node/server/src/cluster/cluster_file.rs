@@ -214,8 +214,10 @@ pub struct ClusterFile {
     notes: Mutex<Notes>,
     /// Serializes writes of the file. It is separate from `notes` so that readers do not wait for the disk.
     writing: Mutex<()>,
-    /// A copy of the required feature level in `notes`. It is atomic because it is read for every command.
+    /// A copy of the required feature level in `notes`.
     rules: AtomicU16,
+    /// The level whose commands this process may propose. It is atomic because it is read for every command.
+    used_level: AtomicU16,
     /// The time of the last failed attempt to record a newer feature level. It delays the next attempt.
     unwritten: Mutex<Option<Instant>>,
     heard: Mutex<PeerReports>,
@@ -272,6 +274,7 @@ impl ClusterFile {
             path,
             node,
             rules: notes.rules.into(),
+            used_level: BASE_LEVEL.into(),
             unwritten: Mutex::default(),
             notes: Mutex::new(notes),
             writing: Mutex::default(),
@@ -369,21 +372,24 @@ impl ClusterFile {
         flotilla_config::exit::directory::refused(&self.path, message, error)
     }
 
-    /// Returns `true` if commands of feature level `rules` may be proposed, which requires that all known
-    /// nodes support it.
-    ///
-    /// The first success durably records the level as in use, and nodes with a lower level are rejected from
-    /// then on. Later calls are cheap.
-    pub fn use_level(&self, rules: u16) -> bool {
-        if self.needed_level() >= rules {
-            return true;
-        }
-        let unwritten = *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
-        if unwritten.is_some_and(|at| at.elapsed() < RULES_PAUSE) {
-            return false;
-        }
+    /// Returns `true` if this node may propose commands of the feature level `level` (`levels.rs`).
+    pub fn uses_level(&self, level: u16) -> bool {
+        self.used_level.load(Ordering::Relaxed) >= level
+    }
+
+    /// Lets this process propose commands of `level`, which the cluster must already require.
+    pub(crate) fn start_using(&self, level: u16) {
+        assert!(
+            self.needed_level() >= level,
+            "a level is required before it is used"
+        );
+        self.used_level.store(level, Ordering::Relaxed);
+    }
+
+    /// Returns `true` if the cluster requires the feature level `level`, or if all known nodes support it.
+    pub(crate) fn is_ready_for(&self, level: u16) -> bool {
         let uptime = self.peer_reports().since.elapsed();
-        self.all_have(rules, uptime) && self.need_rules(rules)
+        self.needed_level() >= level || self.all_have(level, uptime)
     }
 
     /// Returns `true` if every other node supports the feature level `rules` or is gone.
@@ -407,17 +413,21 @@ impl ClusterFile {
         notes.belongs() && level < BASE_LEVEL && node != self.node && !notes.left.contains(&node.0)
     }
 
-    /// Returns the feature level that is in use. Before `begin`, it is the level that the previous process
+    /// Returns the feature level that the cluster requires. Before `begin`, it is the level that the previous process
     /// recorded, which can be below `BASE_LEVEL`.
     pub fn needed_level(&self) -> u16 {
         self.rules.load(Ordering::Relaxed)
     }
 
-    /// Records that the cluster uses the feature level `rules`. Returns `false` if the file cannot be
+    /// Records that the cluster requires the feature level `rules`. Returns `false` if the file cannot be
     /// written.
     pub(crate) fn need_rules(&self, rules: u16) -> bool {
         if self.needed_level() >= rules {
             return true;
+        }
+        let unwritten = *self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
+        if unwritten.is_some_and(|at| at.elapsed() < RULES_PAUSE) {
+            return false;
         }
         let written = self.change(|notes| notes.rules = notes.rules.max(rules));
         if let Err(error) = &written {
@@ -992,9 +1002,9 @@ mod tests {
             .change(|notes| drop(notes.met.insert(2, old())))
             .unwrap();
         cluster_file.record_identity(NodeId(2), old());
-        assert!(!cluster_file.use_level(CURRENT_LEVEL));
+        assert!(!cluster_file.is_ready_for(CURRENT_LEVEL));
         cluster_file.change(|notes| notes.left.extend([2])).unwrap();
-        assert!(cluster_file.use_level(CURRENT_LEVEL));
+        assert!(cluster_file.is_ready_for(CURRENT_LEVEL));
     }
 
     #[test]

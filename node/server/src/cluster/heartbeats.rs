@@ -6,8 +6,9 @@
 use super::{ANSWER_TIMEOUT, live_peers};
 use crate::cluster::cluster_file::ClusterFile;
 use crate::cluster::fitness::{Condition, Fitness};
+use crate::cluster::levels::{LevelReport, LevelStep, next_step};
 use bytes::Bytes;
-use flotilla_kv::feature_level::CURRENT_LEVEL;
+use flotilla_kv::feature_level::{BASE_LEVEL, CURRENT_LEVEL};
 use flotilla_request::apply::Expiries;
 use flotilla_request::call_kind::CallKind;
 use flotilla_request::time::wall_clock;
@@ -40,9 +41,9 @@ pub(crate) struct Heartbeat {
     pub clock: u64,
     /// The number of the newest durable record in the sender's log.
     pub record: u64,
-    /// The highest feature level that the sender supports.
+    /// The highest feature level for which the sender and its peers are ready. Release 0.1.2 sends its own level.
     pub rules: u16,
-    /// The feature level that the cluster uses. Nodes with a lower level are rejected.
+    /// The feature level that the cluster requires. Nodes with a lower level are rejected.
     pub(crate) needed: u16,
     /// The time that the sender uses for the ranges that it leads, in milliseconds since 1970. This is its
     /// wall clock, corrected for steps.
@@ -92,14 +93,48 @@ pub(crate) struct Heartbeater {
 
 impl Heartbeater {
     fn own_heartbeat(&self) -> Bytes {
+        let LevelReport { ready, required } = self.own_levels();
         let ours = Heartbeat {
             clock: wall_clock(),
             record: self.store.upgrade().map_or(0, |store| store.last_record()),
-            rules: CURRENT_LEVEL,
-            needed: self.cluster_file.needed_level(),
+            rules: ready,
+            needed: required,
             time: self.expiries.time(self.host_clock),
         };
         ours.encode(self.fitness.condition())
+    }
+
+    fn own_levels(&self) -> LevelReport {
+        let (file, required) = (&self.cluster_file, self.cluster_file.needed_level());
+        let mut peers = self
+            .transport
+            .upgrade()
+            .into_iter()
+            .flat_map(|transport| live_peers(&transport));
+        let ready = match file.is_ready_for(CURRENT_LEVEL) && !peers.any(|node| file.is_outdated(node)) {
+            true => CURRENT_LEVEL,
+            false => BASE_LEVEL,
+        };
+        LevelReport { ready, required }
+    }
+
+    /// Takes the step towards the newest feature level that the `reports` of the linked nodes permit.
+    async fn raise_level(&self, mut reports: Vec<Option<LevelReport>>) {
+        let file = self.cluster_file.clone();
+        reports.push(Some(self.own_levels()));
+        match next_step(&reports, file.nodes().len()) {
+            LevelStep::Wait => {}
+            LevelStep::Require => {
+                drop(tokio::task::spawn_blocking(move || file.need_rules(CURRENT_LEVEL)).await)
+            }
+            LevelStep::Use => {
+                file.start_using(CURRENT_LEVEL);
+                tracing::info!(
+                    feature_level = CURRENT_LEVEL,
+                    "all nodes support the newest feature level, so this node uses it"
+                );
+            }
+        }
     }
 
     /// Records a peer's heartbeat and returns the encoded response. Returns `None` if `call` is not a
@@ -160,10 +195,16 @@ impl Heartbeater {
             }
             self.part_from_outdated(&transport);
             drop(transport);
+            let mut reports = Vec::new();
             while let Some(answered) = asked.join_next().await {
-                if let Ok(Some((node, heard))) = answered {
+                reports.push(answered.ok().flatten().map(|(node, heard)| {
                     self.record(node, heard);
-                }
+                    let (ready, required) = (heard.heartbeat.rules, heard.heartbeat.needed);
+                    LevelReport { ready, required }
+                }));
+            }
+            if !self.cluster_file.uses_level(CURRENT_LEVEL) {
+                self.raise_level(reports).await;
             }
         }
     }

@@ -473,7 +473,7 @@ fn owner(intake: Intake) -> WorkerOf {
 
 fn level_check(cluster_file: &Arc<ClusterFile>) -> LevelCheck {
     let cluster_file = cluster_file.clone();
-    Arc::new(move |level| cluster_file.use_level(level))
+    Arc::new(move |level| cluster_file.uses_level(level))
 }
 
 fn peer_list(transport: &Arc<Transport>) -> flotilla_request::requests::PeerList {
