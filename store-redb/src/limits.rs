@@ -144,8 +144,8 @@ pub(crate) const GAP_KEYS_MIN: usize = if cfg!(test) { 2 } else { 32 };
 pub(crate) const GAPS_MAX: usize = 1024;
 
 /// The approximate memory that a memtable entry takes in addition to its key and value, in bytes. Its row takes
-/// 40, the hash index 11 to 21, and the key order 9 to 18.
-pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 72;
+/// 40, the hash index 11 to 21, the key order 9 to 18, and the reference count and padding of its value about 16.
+pub(crate) const MEMTABLE_ENTRY_OVERHEAD: u64 = 88;
 
 /// New proposals are rejected when the memtables hold this many times their configured size. Writes are
 /// throttled once they hold `MEMTABLE_FULL_FACTOR - 1` times that size.

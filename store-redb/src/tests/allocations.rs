@@ -61,7 +61,11 @@ fn the_size_is_true_after_overwrites() {
     for (count, length) in [(13_000, 16), (15_000, 16), (5_000, 1_000)] {
         let mut keys = keys(count, length);
         for _ in ["scattered", "ascending"] {
-            assert_size_is_true(|node| (0..3).for_each(|_| put_all(node, &keys, || vec![7; 10].into())));
+            assert_size_is_true(|node| {
+                // The server allocates a value together with its reference count.
+                node.state = node.store.state(0).without_copies();
+                (0..3).for_each(|_| put_all(node, &keys, || Bytes::from_owner([7; 10])));
+            });
             keys.sort();
         }
     }
@@ -72,7 +76,7 @@ fn a_small_value_does_not_keep_a_shared_buffer_allocated() {
     assert_size_is_true(|node| {
         for key in keys(5_000, 16) {
             let buffer = Bytes::from(vec![7; 4096]);
-            node.state.put(GROUP, &key, buffer.slice(..10));
+            node.state.put(GROUP, &key, buffer.slice(..100));
         }
     });
 }

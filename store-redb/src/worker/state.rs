@@ -12,6 +12,7 @@ use crate::engine::Engine;
 use crate::format::slot::Slot;
 use crate::format::span::Span;
 use crate::limits::READS_AHEAD_MAX;
+use crate::limits::SHARED_VALUE_COPY_BYTES_MAX;
 use crate::locks::lock;
 use crate::log::index::lifecycle::SplitOutcome;
 use crate::runs::{Access, Depth, Direction, KeyRange, ReadError};
@@ -48,11 +49,32 @@ pub type Child = SplitOutcome;
 pub struct WorkerState {
     engine: Arc<Engine>,
     worker: usize,
+    copies_shared_values: bool,
 }
 
 impl WorkerState {
     pub(crate) fn new(engine: Arc<Engine>, worker: usize) -> WorkerState {
-        WorkerState { engine, worker }
+        WorkerState {
+            engine,
+            worker,
+            copies_shared_values: true,
+        }
+    }
+
+    /// Returns a state that never copies a value, for a caller that stores no slices of larger buffers.
+    /// [`put`](Self::put) cannot distinguish a value of [`Bytes::from_owner`] from such a slice.
+    #[must_use]
+    pub fn without_copies(mut self) -> WorkerState {
+        self.copies_shared_values = false;
+        self
+    }
+
+    /// Returns `value`, or a copy if it is small and shares its buffer, which may be a whole log record.
+    fn unshared(&self, value: Bytes) -> Bytes {
+        if self.copies_shared_values && value.len() <= SHARED_VALUE_COPY_BYTES_MAX && !value.is_unique() {
+            return Bytes::copy_from_slice(&value);
+        }
+        value
     }
 
     /// Returns the value of a key, or `None` if the key does not exist. May wait for the disk.
@@ -145,7 +167,10 @@ impl WorkerState {
     ///
     /// Panics if the group does not exist on this worker, or if a split has removed the key from the group.
     pub fn put(&mut self, group: GroupId, key: &[u8], value: Bytes) {
-        let written = self.engine.memory(self.worker).write(group, key, Some(value));
+        let written = self
+            .engine
+            .memory(self.worker)
+            .write(group, key, Some(self.unshared(value)));
         self.engine.memtable_grew(written.grown);
     }
 
@@ -170,7 +195,7 @@ impl WorkerState {
 
     fn exchange(&mut self, group: GroupId, key: &[u8], value: Bytes, depth: Depth) -> Option<Head> {
         let mut memory = self.engine.memory(self.worker);
-        let written = memory.write(group, key, Some(value));
+        let written = memory.write(group, key, Some(self.unshared(value)));
         self.engine.memtable_grew(written.grown);
         let before = match written.before {
             MemtableLookup::Unknown => memory.find_frozen(written.slot, key),

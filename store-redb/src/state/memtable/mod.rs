@@ -22,7 +22,7 @@ pub(crate) use pairs::{Pairs, Write};
 
 use crate::format::slot::Slot;
 use crate::format::span::{Piece, Places};
-use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD, SHARED_VALUE_COPY_BYTES_MAX};
+use crate::limits::{KEY_BYTES_INLINE, MEMTABLE_ENTRY_OVERHEAD};
 use crate::runs::Version;
 use bytes::Bytes;
 use gaps::Gaps;
@@ -175,7 +175,7 @@ impl WorkerMemtables {
             tombstones: u64::from(value.is_none()),
         };
         let pairs = self.active.slots.entry(slot).or_default();
-        let before = if let Some(old) = pairs.insert(key, value.map(unshared)) {
+        let before = if let Some(old) = pairs.insert(key, value) {
             (grown.entries, grown.key_bytes) = (0, 0);
             grown.bytes = grown.bytes.saturating_sub(cost(key, old.as_ref()));
             MemtableLookup::Written(old)
@@ -298,15 +298,6 @@ impl Progress {
         self.applied = newer.applied.or(self.applied);
         self.is_written |= newer.is_written;
         self.is_unmarked = newer.is_unmarked || (self.is_unmarked && newer.applied.is_none());
-    }
-}
-
-/// Returns `value`, or a copy if it is small and shares its buffer, which may be a whole log record.
-fn unshared(value: Bytes) -> Bytes {
-    if value.len() > SHARED_VALUE_COPY_BYTES_MAX || value.is_unique() {
-        value
-    } else {
-        Bytes::copy_from_slice(&value)
     }
 }
 
