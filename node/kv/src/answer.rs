@@ -91,7 +91,7 @@ pub enum Failure {
     #[error("the answer would be too long: ask for fewer keys")]
     AnswerTooLong = 9,
     /// A `Command::Once` arrived after its retry period (`Mark::expires`) had ended, so the stored answer to
-    /// an earlier attempt may have been deleted.
+    /// an earlier attempt may have been deleted. A `Command::Windowed` fails in this way if its slot was reused or deleted.
     #[error("the command arrived after its retry period had expired")]
     Expired = 10,
     /// A `Command::Exec` would read and write more than `limits::EXEC_ROWS_BYTES_MAX` at once, or `Combine`
@@ -124,6 +124,10 @@ pub enum Failure {
     /// A command of a program would access more than `limits::PROGRAM_BUDGET_PARTS` parts, or too many bytes.
     #[error("the command would access too many members at once: nothing was changed, use smaller steps")]
     TooManyMembers = 18,
+    /// The keys of a `Command::Windowed` lie in several ranges. No copy of it takes effect, and its gateway sends it
+    /// again in another way.
+    #[error("the keys lie in several ranges: nothing was changed")]
+    Divided = 19,
 }
 
 impl Failure {
@@ -148,6 +152,7 @@ impl Failure {
             WrongType,
             NeedsProgram,
             TooManyMembers,
+            Divided,
         ]
         .into_iter()
         .find(|failure| *failure as u8 == code)
@@ -245,13 +250,25 @@ pub fn is_failed(answer: &[u8]) -> bool {
     answer.first() == Some(&FAILED)
 }
 
+/// Returns the failure in an encoded answer, or `None` if the answer is not `Failed`.
+pub fn failure_in(answer: &[u8]) -> Option<Failure> {
+    match answer {
+        [FAILED, code] => Failure::from_code(*code),
+        _ => None,
+    }
+}
+
 /// Splits an encoded `Many` into the encoded answers of its steps. Returns `None` if `bytes` is not a `Many`.
 pub fn parts(mut bytes: Bytes) -> Option<Vec<Bytes>> {
     if bytes.try_get_u8().ok()? != MANY {
         return None;
     }
     let count = bytes.try_get_u32_le().ok()?;
-    (0..count).map(|_| get_block(&mut bytes)?).collect()
+    let mut parts = Vec::with_capacity((count as usize).min(bytes.len() / 4));
+    for _ in 0..count {
+        parts.push(get_block(&mut bytes)??);
+    }
+    Some(parts)
 }
 
 /// Encodes [`Answer::Value`].

@@ -60,6 +60,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         write: &DecodedWrite<'_>,
         payload_bytes: usize,
     ) -> Result<Bytes, Failure> {
+        self.budget = Budget::of_request(payload_bytes);
+        if let Some(mark) = &write.window {
+            return self.windowed(locks, mark, write);
+        }
         let keys = write.command.info().keys;
         if !write.is_within(self.span) {
             return Err(Failure::WrongRange);
@@ -74,7 +78,6 @@ impl<S: State + ?Sized> Applier<'_, S> {
             };
             return self.kept_answer(key, mark)?.ok_or(Failure::Loading);
         }
-        self.budget = Budget::of_request(payload_bytes);
         match &write.mark {
             Some(mark) => self.once(mark, write),
             None => self.run_with(&write.command, &write.steps),
@@ -94,7 +97,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
         steps: &DecodedSteps<'_>,
     ) -> Result<Bytes, Failure> {
         let steps = steps.as_deref().map_err(|_| Failure::Undecodable)?;
-        self.steps += steps.len() as u64;
+        // The entry of a pipeline counts as its first command.
+        self.steps += steps
+            .len()
+            .saturating_sub(usize::from(command.pipelined().is_some())) as u64;
         match command {
             Command::String(command) => command.apply(self),
             Command::Key(command) => command.apply(self),
@@ -105,6 +111,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 let write = DecodedWrite::marked(*mark, *command).map_err(|_| Failure::Undecodable)?;
                 self.once(mark, &write)
             }
+            // Only a whole log entry can have a slot, and `check_and_run` handles that.
+            Command::Windowed { .. } => Err(Failure::Undecodable),
             Command::Exec {
                 watched, bytes_max, ..
             } => self.exec(watched, steps, *bytes_max),

@@ -8,11 +8,12 @@
 //! state. New behaviour needs a new command with a new feature level (`feature_level.rs`).
 
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
-use crate::feature_level::BASE_LEVEL;
+use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
 use crate::info::{AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::{INSTALL, Install};
 use crate::keyspace::span::Span;
-use crate::operands::{Mark, Step, Watched};
+use crate::limits::JOINED_ANSWER_BYTES_MAX;
+use crate::operands::{Mark, Step, Watched, WindowMark};
 use crate::query::Query;
 use crate::types::keys::KeyCommand;
 use crate::types::string::StringCommand;
@@ -24,11 +25,12 @@ pub(crate) const ONCE: u32 = 17;
 pub(crate) const EXEC: u32 = 18;
 const ATOMIC: u32 = 22;
 pub(crate) const TYPED: u32 = 23;
+pub(crate) const WINDOWED: u32 = 25;
 
 const _: () = assert_distinct(&[
     StringCommand::NUMBERS,
     KeyCommand::NUMBERS,
-    &[TRANSACTION, ONCE, EXEC, ATOMIC, TYPED, INSTALL],
+    &[TRANSACTION, ONCE, EXEC, ATOMIC, TYPED, INSTALL, WINDOWED],
 ]);
 
 /// A command that changes the state of a range.
@@ -55,7 +57,15 @@ pub enum Command<'a> {
     Once {
         /// The request's identity, which is the same in every retry.
         mark: Mark,
-        /// The wrapped command, encoded. It must name a key, and must not be another `Once`.
+        /// The wrapped command, encoded. It must name a key, and must not have a mark of its own.
+        command: Slice<'a>,
+    },
+    /// Wraps a command as `Once` does, but stores its answer in a slot of its gateway's window (`txn/window.rs`). It
+    /// cannot run as a transaction across ranges.
+    Windowed {
+        /// The request's identity and its slot.
+        mark: WindowMark,
+        /// The wrapped command, encoded. It must name a key, and must not have a mark of its own.
         command: Slice<'a>,
     },
     /// Runs a transaction as `Transaction` does, but changes nothing and answers `Failed(AnswerTooLong)` if
@@ -101,6 +111,7 @@ impl<'a> Command<'a> {
             Command::Install(install) => encode(&(INSTALL, install)),
             Command::Transaction { watched, steps } => encode(&(TRANSACTION, watched, steps)),
             Command::Once { mark, command } => encode(&(ONCE, mark, command)),
+            Command::Windowed { mark, command } => encode(&(WINDOWED, mark, command)),
             Command::Exec {
                 watched,
                 steps,
@@ -122,8 +133,8 @@ impl<'a> Command<'a> {
     /// Fails if the payload is not exactly one command that this version knows.
     pub fn decode(payload: &'a [u8]) -> Result<Command<'a>, Undecodable> {
         let (number, fields) = postcard::take_from_bytes(body(payload)?).map_err(|_| Undecodable)?;
-        #[cfg(test)]
-        if ![TRANSACTION, ONCE, EXEC, ATOMIC].contains(&number) {
+        #[cfg(any(test, feature = "fuzzing"))]
+        if ![TRANSACTION, ONCE, EXEC, ATOMIC, WINDOWED].contains(&number) {
             crate::counts::DECODED.set(crate::counts::DECODED.get() + 1);
         }
         if let Some(command) = StringCommand::decode(number, fields) {
@@ -135,6 +146,7 @@ impl<'a> Command<'a> {
         match number {
             TRANSACTION => decode(fields).map(|(watched, steps)| Command::Transaction { watched, steps }),
             ONCE => decode(fields).map(|(mark, command)| Command::Once { mark, command }),
+            WINDOWED => decode(fields).map(|(mark, command)| Command::Windowed { mark, command }),
             EXEC => decode(fields).map(|(watched, steps, bytes_max)| Command::Exec {
                 watched,
                 steps,
@@ -147,10 +159,11 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Decodes the command inside a [`Command::Once`]. Another `Once` is rejected, which bounds the recursion.
+    /// Decodes the command inside a [`Command::Once`] or a [`Command::Windowed`]. Another such command is
+    /// rejected, which bounds the recursion.
     pub(crate) fn decode_once(command: Slice<'a>) -> Result<Command<'a>, Undecodable> {
         match Command::decode(command.0)? {
-            Command::Once { .. } => Err(Undecodable),
+            Command::Once { .. } | Command::Windowed { .. } => Err(Undecodable),
             command => Ok(command),
         }
     }
@@ -164,7 +177,8 @@ impl<'a> Command<'a> {
             Command::Typed(typed) => return typed.info(),
             Command::Install(install) => return install.info(),
             Command::Transaction { watched, steps } => (Keys::Steps(watched, steps), BASE_LEVEL),
-            Command::Once { mark, command } => (Keys::Once(mark, *command), BASE_LEVEL),
+            Command::Once { command, .. } => (Keys::Once(*command), BASE_LEVEL),
+            Command::Windowed { command, .. } => (Keys::Once(*command), WINDOW_LEVEL),
             Command::Exec { watched, steps, .. } => (Keys::Steps(watched, steps), BASE_LEVEL),
             Command::Atomic { steps, .. } => (Keys::Steps(&[], steps), BASE_LEVEL),
         };
@@ -173,6 +187,16 @@ impl<'a> Command<'a> {
             growth: Growth::Nested,
             answer: AnswerSize::Steps,
             level,
+        }
+    }
+
+    /// Returns the number of steps if the command joins those of a pipeline, which need not be atomic together.
+    pub(crate) fn pipelined(&self) -> Option<usize> {
+        match self {
+            Command::Exec { steps, bytes_max, .. } if *bytes_max == JOINED_ANSWER_BYTES_MAX as u64 => {
+                Some(steps.len())
+            }
+            _ => None,
         }
     }
 
@@ -207,7 +231,8 @@ impl<'a> Step<'a> {
                 | Command::Exec { .. }
                 | Command::Atomic { .. }
                 | Command::Install(_)
-                | Command::Once { .. } => Err(Undecodable),
+                | Command::Once { .. }
+                | Command::Windowed { .. } => Err(Undecodable),
                 command => Ok(DecodedStep::Write(command)),
             },
         }
@@ -223,7 +248,7 @@ impl<'a> Keys<'_, 'a> {
             Keys::All => None,
             Keys::Steps([first, ..], _) => Some(first.key.0),
             Keys::Steps([], steps) => steps.first()?.decode().ok()?.keys().routing_key(),
-            Keys::Once(_, command) => Command::decode_once(command).ok()?.routing_key(),
+            Keys::Once(command) => Command::decode_once(command).ok()?.routing_key(),
         }
     }
 
@@ -241,7 +266,7 @@ impl<'a> Keys<'_, 'a> {
                 watched.iter().all(|watched| bounds.contains(watched.key.0))
                     && steps.all(|step| step.keys().are_within(bounds))
             }
-            Keys::Once(_, command) => {
+            Keys::Once(command) => {
                 let command = Command::decode_once(command).ok();
                 command.is_none_or(|command| command.info().keys.are_within(bounds))
             }

@@ -86,12 +86,29 @@ pub fn repetition_bytes(request: Step<'_>) -> usize {
 }
 
 fn of_decoded(request: &DecodedStep<'_>, limit: u64) -> u64 {
-    let own = match request {
-        DecodedStep::Write(Command::Typed(typed)) | DecodedStep::Read(Query::Typed(typed)) => of_typed(typed),
-        DecodedStep::Write(Command::String(StringCommand::AddFloat { .. })) => FLOAT,
+    match request {
+        DecodedStep::Write(command) => of_command(command, limit),
+        DecodedStep::Read(query) => of_query(query),
+    }
+}
+
+/// Returns the cost of a command. The count stops soon after it has exceeded `limit`.
+pub fn of_command(command: &Command<'_>, limit: u64) -> u64 {
+    let own = match command {
+        Command::Typed(typed) => of_typed(typed),
+        Command::String(StringCommand::AddFloat { .. }) => FLOAT,
         _ => 0,
     };
-    STEP + own + of_keys(request.keys(), limit)
+    STEP + own + of_keys(command.info().keys, limit)
+}
+
+/// Returns the cost of a query.
+pub fn of_query(query: &Query<'_>) -> u64 {
+    let own = match query {
+        Query::Typed(typed) => of_typed(typed),
+        _ => 0,
+    };
+    STEP + own + of_keys(query.info().keys, COST_MAX)
 }
 
 fn of_keys(keys: Keys<'_, '_>, limit: u64) -> u64 {
@@ -107,9 +124,7 @@ fn of_keys(keys: Keys<'_, '_>, limit: u64) -> u64 {
             }
             sum
         }
-        Keys::Once(_, command) => {
-            Command::decode_once(command).map_or(0, |command| of_decoded(&DecodedStep::Write(command), limit))
-        }
+        Keys::Once(command) => Command::decode_once(command).map_or(0, |command| of_command(&command, limit)),
         // A request for a span examines a limited number of keys.
         Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => 0,
     }

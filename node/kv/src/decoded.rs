@@ -4,7 +4,7 @@ use crate::command::{Command, DecodedStep};
 use crate::encoding::{Slice, Undecodable};
 use crate::info::Keys;
 use crate::keyspace::span::Span;
-use crate::operands::{Mark, Step};
+use crate::operands::{Mark, WindowMark};
 
 /// The steps of a transaction, or an error if one of them cannot be decoded.
 pub(crate) type DecodedSteps<'a> = Result<Vec<DecodedStep<'a>>, Undecodable>;
@@ -13,7 +13,9 @@ pub(crate) type DecodedSteps<'a> = Result<Vec<DecodedStep<'a>>, Undecodable>;
 pub(crate) struct DecodedWrite<'a> {
     /// The mark of the `Command::Once` that wraps the command, if there is one.
     pub(crate) mark: Option<Mark>,
-    /// The command, which is never a `Command::Once`.
+    /// The mark of the `Command::Windowed` that wraps the command, if there is one.
+    pub(crate) window: Option<WindowMark>,
+    /// The command, without such a wrapper.
     pub(crate) command: Command<'a>,
     /// The steps of the command. There are none unless it is a transaction.
     pub(crate) steps: DecodedSteps<'a>,
@@ -24,6 +26,10 @@ impl<'a> DecodedWrite<'a> {
     pub(crate) fn decode(payload: &'a [u8]) -> Result<Self, Undecodable> {
         match Command::decode(payload)? {
             Command::Once { mark, command } => DecodedWrite::marked(mark, command),
+            Command::Windowed { mark, command } => Ok(DecodedWrite {
+                window: Some(mark),
+                ..DecodedWrite::new(None, Command::decode_once(command)?)
+            }),
             command => Ok(DecodedWrite::new(None, command)),
         }
     }
@@ -35,7 +41,12 @@ impl<'a> DecodedWrite<'a> {
 
     fn new(mark: Option<Mark>, command: Command<'a>) -> Self {
         let steps = steps_of(&command);
-        DecodedWrite { mark, command, steps }
+        DecodedWrite {
+            mark,
+            window: None,
+            command,
+            steps,
+        }
     }
 
     /// Returns the key that routes the command, as `Keys::routing_key` does.
@@ -62,7 +73,11 @@ impl<'a> DecodedWrite<'a> {
 pub(crate) fn steps_of<'a>(command: &Command<'a>) -> DecodedSteps<'a> {
     match command {
         Command::Transaction { steps, .. } | Command::Exec { steps, .. } | Command::Atomic { steps, .. } => {
-            steps.iter().map(Step::decode).collect()
+            let mut decoded = Vec::with_capacity(steps.len());
+            for step in steps {
+                decoded.push(step.decode()?);
+            }
+            Ok(decoded)
         }
         _ => Ok(Vec::new()),
     }

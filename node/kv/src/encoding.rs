@@ -1,7 +1,7 @@
 //! The encoding of commands and queries: a format byte, the number of the command, and its fields in postcard.
 
+use crate::buffer;
 use bytes::Bytes;
-use postcard::ser_flavors::Size;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -54,17 +54,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// Returns the byte `format` followed by `value`.
 pub(crate) fn encode_as<T: Serialize>(format: u8, value: &T) -> Bytes {
-    encode_after(&[format], value)
-}
-
-/// Returns `start` followed by `value`, with one allocation.
-pub(crate) fn encode_after<T: Serialize>(start: &[u8], value: &T) -> Bytes {
-    let size = postcard::serialize_with_flavor(value, Size::default()).expect("these types always encode");
-    let mut bytes = Vec::with_capacity(start.len() + size);
-    bytes.extend_from_slice(start);
-    postcard::to_extend(value, bytes)
-        .expect("these types always encode")
-        .into()
+    buffer::serialize(&[&[format]], value)
 }
 
 /// Returns the bytes of `payload` that follow its format byte.

@@ -12,7 +12,7 @@ use crate::record::Record;
 use crate::{
     Answer, Applier, BitOperation, Command, Condition, Expect, ExpireCondition, Expiring, Failure,
     KeyCommand, Lifetime, Mark, MultiGet, Operation, Query, Scan, Slice, Span, Step, StringCommand, Tree,
-    Watched, evaluate,
+    Watched, WindowMark, evaluate, read_batch,
 };
 use bytes::Bytes;
 use multiraft::{Queried, Stamp};
@@ -79,8 +79,14 @@ pub fn clock_repair_seeds() -> Vec<Vec<u8>> {
 /// Evaluates `data` as a query on a state with a few keys, and checks that a valid query survives a round
 /// trip.
 pub fn query(data: &[u8]) -> bool {
-    if let Queried::Answer(answer) = evaluate(&rows(), data, Stamp(1_500)) {
+    let rows = rows();
+    if let Queried::Answer(answer) = read_batch::evaluate(data, |query| evaluate(&rows, query, Stamp(1_500)))
+    {
         Answer::decode(answer).expect("a query answers with an answer");
+    }
+    if let Some(queries) = read_batch::decode(data) {
+        assert_eq!(read_batch::decode(&read_batch::encode(&queries)), Some(queries));
+        return true;
     }
     if let Ok(expiring) = Expiring::decode(data) {
         assert_eq!(Expiring::decode(&expiring.encode()), Ok(expiring));
@@ -205,6 +211,7 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         copy(),
         set_bit(),
         combine(),
+        windowed(),
     ];
     commands
         .into_iter()
@@ -270,6 +277,22 @@ fn once() -> Command<'static> {
             number: 32,
             expires: 2_000,
         },
+        command: Slice(ADD),
+    }
+}
+
+fn windowed() -> Command<'static> {
+    let mark = WindowMark {
+        node: 2,
+        incarnation: 3,
+        number: 1 << 60,
+        group: 4,
+        slot: 5,
+        expires: 2_000,
+        sweeps: true,
+    };
+    Command::Windowed {
+        mark,
         command: Slice(ADD),
     }
 }
@@ -347,7 +370,12 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
         database: None,
     }
     .encode();
-    let queries = queries.iter().map(Query::encode).chain(looks).chain([expiring]);
+    let batch = read_batch::encode(&[Slice(&queries[0].encode()), Slice(&queries[3].encode())]);
+    let queries = queries
+        .iter()
+        .map(Query::encode)
+        .chain(looks)
+        .chain([expiring, batch]);
     queries.map(|query| query.to_vec()).collect()
 }
 

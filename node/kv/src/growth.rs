@@ -9,12 +9,18 @@ use crate::encoding::{Slice, body};
 use crate::info::{Growth, Keys};
 use crate::install::INSTALL;
 use crate::operands::Step;
+use crate::types::hyperloglog::STRING_BYTES_MAX;
 use postcard::take_from_bytes;
 
 /// Returns an upper bound for the bytes by which applying `payload` makes the state grow, without the overhead
 /// of each row. Returns 0 for a command that only deletes keys or sets deadlines.
 pub fn growth(payload: &[u8]) -> u64 {
     Cost::of(payload, || Command::decode(payload).ok()).growth
+}
+
+/// Returns the [`growth`] of a command whose encoding has `size` bytes.
+pub fn growth_of(command: &Command<'_>, size: usize) -> u64 {
+    Cost::of_decoded(command, size as u64).growth
 }
 
 /// Returns the number of stored values that applying `payload` may write again, as APPEND does. With long
@@ -27,42 +33,12 @@ pub fn rewrites(payload: &[u8]) -> u64 {
 /// Returns the growth of an encoded command without decoding its arguments, or `None` if that is not possible. Leaving a
 /// command out only costs time. The fuzz target for commands compares the result with the command's description.
 pub(crate) fn peek(payload: &[u8]) -> Option<Growth> {
-    use crate::operands::{Expect, Operation};
-    const SET_RANGE: u32 = 9;
-    const COMPARE_AND_SET: u32 = 11;
-    const BATCH: u32 = 12;
-    const SET_BIT: u32 = 20;
     let (number, fields) = take_from_bytes::<u32>(body(payload).ok()?).ok()?;
     Some(match number {
         0 | 1 | 5..=7 => Growth::Payload, // Put, Set, PutMany, Add and AddFloat
         2 | 3 | 13 | 16 => Growth::None,  // Delete, Take, Flush and FlushSpan
         4 | 10 | 15 => Growth::Rewrite,   // Touch, Expire and Rename
         8 | 19 | 21 => Growth::Extend(0), // Append, Copy and Combine
-        SET_RANGE => {
-            let (_key, offset, _value, bytes_max): (Slice<'_>, u64, Slice<'_>, u64) =
-                take_from_bytes(fields).ok()?.0;
-            Growth::Extend(offset.min(bytes_max))
-        }
-        SET_BIT => {
-            let (_key, offset, _bit, bytes_max): (Slice<'_>, u64, bool, u64) =
-                take_from_bytes(fields).ok()?.0;
-            Growth::Extend((offset / 8).min(bytes_max))
-        }
-        COMPARE_AND_SET => {
-            let (_key, _expect, value): (Slice<'_>, Expect<'_>, Option<Slice<'_>>) =
-                take_from_bytes(fields).ok()?.0;
-            value.map_or(Growth::None, |_| Growth::Payload)
-        }
-        BATCH => {
-            let (operations, mut rest) = take_from_bytes::<usize>(fields).ok()?;
-            for _ in 0..operations {
-                match take_from_bytes(rest).ok()? {
-                    (Operation::Put(..), _) => return Some(Growth::Payload),
-                    (_, later) => rest = later,
-                }
-            }
-            Growth::None
-        }
         INSTALL if fields.starts_with(&[1]) => Growth::Payload, // The first field is `grows`.
         INSTALL => Growth::None,
         TYPED => return peek_typed(fields),
@@ -72,8 +48,6 @@ pub(crate) fn peek(payload: &[u8]) -> Option<Growth> {
 
 /// Returns the growth of an encoded `Typed`, given by the positions of its data type and its operation in their enums.
 fn peek_typed(fields: &[u8]) -> Option<Growth> {
-    use crate::types::hyperloglog::STRING_BYTES_MAX;
-    use crate::types::stream::GroupChange;
     const HASH: u32 = 0;
     const LIST: u32 = 1;
     const SORTED_SET: u32 = 2;
@@ -84,7 +58,7 @@ fn peek_typed(fields: &[u8]) -> Option<Growth> {
     for _ in 0..keys {
         rest = take_from_bytes::<Slice<'_>>(rest).ok()?.1;
     }
-    let ((_seed, data_type, operation), arguments) = take_from_bytes::<(u16, u32, u32)>(rest).ok()?;
+    let ((_seed, data_type, operation), _) = take_from_bytes::<(u16, u32, u32)>(rest).ok()?;
     Some(match (data_type, operation) {
         (HASH, 0 | 3 | 4 | 6 | 7) => Growth::Payload, // Set, SetMany, SetIfAbsent and the increments
         (HASH, 5) => Growth::None,                    // Delete
@@ -97,10 +71,6 @@ fn peek_typed(fields: &[u8]) -> Option<Growth> {
         (STREAM, 0 | 5 | 10 | 11) => Growth::Payload, // Add, SetId, Claim and AutoClaim
         (STREAM, 3 | 4 | 8) => Growth::None,          // Delete, Trim and Acknowledge
         (HYPERLOGLOG, 0 | 2) => Growth::Extend(STRING_BYTES_MAX), // Add and Merge
-        (STREAM, 7) => match take_from_bytes::<(Slice<'_>, GroupChange<'_>)>(arguments).ok()?.0 {
-            (_, GroupChange::Destroy | GroupChange::DeleteConsumer(_)) => Growth::None,
-            _ => Growth::Payload,
-        },
         _ => return None,
     })
 }
@@ -119,9 +89,10 @@ impl Cost {
         if let Some(growth) = peek(payload) {
             return Cost::of_simple(growth, size);
         }
-        let Some(command) = decode() else {
-            return Cost::default();
-        };
+        decode().map_or_else(Cost::default, |command| Cost::of_decoded(&command, size))
+    }
+
+    fn of_decoded(command: &Command<'_>, size: u64) -> Cost {
         let info = command.info();
         match info.growth {
             Growth::Nested => Cost::of_nested(info.keys),
@@ -142,8 +113,9 @@ impl Cost {
 
     fn of_nested(keys: Keys<'_, '_>) -> Cost {
         match keys {
-            // Count only the wrapped command. The answer that `Once` stores is small and expires soon.
-            Keys::Once(_, command) => Cost::of(command.0, || Command::decode_once(command).ok()),
+            // Count only the wrapped command. A stored answer expires soon, and must not keep a full disk from
+            // accepting the commands that pop or delete.
+            Keys::Once(command) => Cost::of(command.0, || Command::decode_once(command).ok()),
             Keys::Steps(_, steps) => steps.iter().map(Cost::of_step).fold(Cost::default(), Cost::plus),
             _ => unreachable!("only `Once` and transactions contain commands"),
         }

@@ -14,7 +14,7 @@
 
 use crate::encoding::Slice;
 use crate::keyspace::span::Span;
-use crate::operands::{Mark, Operation, Step, Watched};
+use crate::operands::{Operation, Step, Watched};
 
 /// The description of one command or query. It borrows from the command (`'c`) and from its payload (`'a`).
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ pub enum Keys<'c, 'a> {
     /// The watched keys of a transaction, and the keys of its steps.
     Steps(&'c [Watched<'a>], &'c [Step<'a>]),
     /// The keys of an encoded command that takes effect only once.
-    Once(&'c Mark, Slice<'a>),
+    Once(Slice<'a>),
 }
 
 impl<'c, 'a> Keys<'c, 'a> {

@@ -21,3 +21,4 @@ pub mod span;
 pub mod split;
 pub mod state;
 pub mod tag;
+pub mod window_rows;

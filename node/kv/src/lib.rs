@@ -45,7 +45,7 @@
 //!
 //! | first byte | contents | belongs to |
 //! |---|---|---|
-//! | `0x00` | internal rows, such as the clock, the counters and the locks | the group |
+//! | `0x00` | internal rows, such as the clock, the counters, the locks and the windows of gateways | the group |
 //! | `0x01` | the index of keys by deadline | the group |
 //! | `0x02` | the index of changes by version | the group |
 //! | `0x10` | user keys, each with a [`record::Record`] | the key span |
@@ -58,12 +58,13 @@
 
 pub mod answer;
 mod apply;
+mod buffer;
 pub mod clock_repair;
 mod collection;
 mod command;
 pub mod cost;
-#[cfg(test)]
-mod counts;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod counts;
 mod decoded;
 mod encoding;
 pub mod feature_level;
@@ -80,6 +81,7 @@ pub mod point_read;
 pub mod prefetch;
 pub mod program;
 pub mod query;
+pub mod read_batch;
 pub mod record;
 pub mod spans;
 pub mod touched;
@@ -102,8 +104,8 @@ pub use keyspace::span::Span;
 pub use keyspace::split::InheritedState;
 pub use keyspace::state::{FeedUsage, RangeStats, State, clock, next_expiry};
 pub use keyspace::tag::tag;
-pub use keyspace::{database, glob, head, members, span, split, state, tag};
-pub use operands::{Expect, Lifetime, Mark, Operation, Step, Watched};
+pub use keyspace::{database, glob, head, members, span, split, state, tag, window_rows};
+pub use operands::{Expect, Lifetime, Mark, Operation, Step, Watched, WindowMark};
 pub use query::expiring::Expiring;
 pub use query::multi_get::MultiGet;
 pub use query::{Query, Scan, evaluate, evaluate_within};

@@ -20,12 +20,24 @@ pub const SWEEP_EVERY: u64 = 32;
 pub const SWEPT_MAX: usize = 128;
 /// The longest time for which the answer to a `Command::Once` is stored, in milliseconds.
 pub const ANSWER_KEPT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+/// The size of the longest answer that every slot of a gateway's window can hold, and may keep while it is unused.
+pub const SLOT_ANSWER_BYTES: usize = 1024;
+/// The size of the longest answer that the first 16 slots of a window can hold. The limit falls for later slots, so that a
+/// whole window takes at most 9 MiB.
+pub const SLOT_ANSWER_BYTES_MAX: usize = 64 << 10;
+/// The least time for which a slot is kept, in milliseconds. It applies if the range's clock is ahead of the gateway's.
+pub const SLOT_KEPT_MS_MIN: u64 = 1000;
+/// The maximum number of slots that one split copies to all its children together. A slot counts once more for each
+/// `SLOT_ANSWER_BYTES` of its size.
+pub const INHERITED_SLOTS_MAX: usize = 16 << 10;
 /// The maximum number of keys that one `KeyCommand::Flush` deletes. Its answer reports how many remain.
 pub const FLUSH_KEYS_MAX: usize = 4096;
 /// The maximum number of keys that one `Query::Scan` examines, whether they match or not.
 pub const SCAN_EXAMINED_MAX: u32 = 4096;
 /// The size of keys and values, in bytes, at which a page of a scan is full.
 pub const SCAN_BYTES_MAX: usize = 1 << 20;
+/// The size of the answers, in bytes, after which a batch of reads leaves its remaining reads unanswered.
+pub const READ_BATCH_BYTES_SOFT: usize = 1 << 20;
 /// The maximum number of row bytes that one multi-key read examines, not counting the last row.
 ///
 /// This limits the delay for the range's other requests to milliseconds. The caller continues with another
@@ -52,6 +64,10 @@ pub const JOINED_ANSWER_BYTES_MAX: usize = 4 << 20;
 pub const EXEC_ROWS_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of distinct keys of a transaction across ranges.
 pub const TRANSACTION_KEYS_MAX: usize = 64 << 10;
+
+/// The maximum number of keys in one entry of a transaction. A worker applies an entry without interruption, and
+/// reads from the disk if its rows do not fit into the cache. Larger entries could then cause elections.
+pub const BRANCH_KEYS_MAX: usize = 1024;
 
 /// The maximum number of ranges that one transaction may lock.
 pub const TRANSACTION_RANGES_MAX: usize = 256;

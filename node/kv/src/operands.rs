@@ -66,9 +66,48 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// Returns the mark of a client's write with this sequence number. A range sweeps its old answers at certain numbers.
+    /// Scrambling them, which keeps them distinct, lets every range get such numbers even if the writes alternate
+    /// between ranges.
+    pub fn scrambled(client: u128, number: u64, expires: u64) -> Mark {
+        let number = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
+        Mark {
+            client,
+            number,
+            expires,
+        }
+    }
+
     /// Returns `true` if the command with this mark also deletes some expired answers (`txn/once.rs`).
     pub(crate) fn starts_sweep(&self) -> bool {
         self.number.is_multiple_of(crate::limits::SWEEP_EVERY)
+    }
+}
+
+/// The identity of a `Command::Windowed`, and its place in its gateway's window. It is the same in every retry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WindowMark {
+    /// The ID of the gateway's node.
+    pub node: u64,
+    /// The number of the node's start.
+    pub incarnation: u64,
+    /// The write's number, which is higher than that of all earlier writes of this start.
+    pub number: u64,
+    /// The name of the window, which is the ID of the group for which the write was first meant.
+    pub group: u64,
+    /// The position within the window.
+    pub slot: u16,
+    /// The time after which the answer may be deleted, in milliseconds since 1970.
+    pub expires: u64,
+    /// Whether the range also deletes the expired slots of all gateways.
+    pub sweeps: bool,
+}
+
+impl WindowMark {
+    /// Returns the mark under which an answer is stored that is too long for the slot.
+    pub(crate) fn of_long_answer(&self) -> Mark {
+        let client = u128::from(self.node) << 64 | u128::from(self.incarnation);
+        Mark::scrambled(client, self.number, self.expires)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::keyspace::state::{State, user_row};
 use crate::limits::LOOKED_KEYS_MAX;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
+use crate::read_batch;
 use crate::record::Record;
 use multiraft::{Entry, Index, Payload, Unapplied};
 use std::collections::{HashMap, VecDeque};
@@ -108,7 +109,7 @@ fn hash(key: Slice<'_>) -> u64 {
 fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool) -> bool {
     match command.info().keys {
         Keys::Named(keys) => keys.iter().all(|(key, access)| !access.writes() || accept(key)),
-        Keys::Once(_, command) => {
+        Keys::Once(command) => {
             Command::decode_once(command).is_ok_and(|command| all_written(&command, accept))
         }
         Keys::Steps(_, steps) => steps.iter().all(|step| match step.decode() {
@@ -123,6 +124,14 @@ fn all_written(command: &Command<'_>, accept: &mut dyn FnMut(Slice<'_>) -> bool)
 /// Returns the keys of an encoded read whose answer depends only on their rows, provided that none has a deadline. Returns
 /// `None` for any other read, and for one with so many keys that checking them would delay other requests.
 pub fn point_keys(query: &[u8]) -> Option<Vec<Slice<'_>>> {
+    let Some(queries) = read_batch::decode(query) else {
+        return keys_of_one(query);
+    };
+    let keys: Option<Vec<_>> = queries.iter().map(|query| keys_of_one(query.0)).collect();
+    Some(keys?.concat())
+}
+
+fn keys_of_one(query: &[u8]) -> Option<Vec<Slice<'_>>> {
     let keys = match Query::decode(query) {
         Ok(query) => match query.info().keys {
             // A read of a key's time to live must not overtake entries, because its answer includes the

@@ -19,14 +19,16 @@ use crate::keyspace::rows::{count_down, heads};
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, deadline_row, deadline_rows, read_deadline_row, user_row_key};
+use crate::keyspace::window_rows::WindowRows;
 use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
-use crate::operands::{Mark, Watched};
+use crate::operands::{Mark, Watched, WindowMark};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
 use crate::spans::protocol::{Action, Write};
 use crate::txn::locks::{floor_row, record_row};
 use crate::txn::once::SWEPT;
 use crate::txn::protocol::{Commit, Message};
+use crate::txn::window::earlier_answer;
 use crate::types::keys::KeyCommand;
 use crate::types::typed::{Typed, TypedOperation};
 use multiraft::Stamp;
@@ -100,6 +102,16 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             }
             self.sweep_for(mark);
         }
+        if let Some(mark) = &write.window {
+            if write
+                .routing_key()
+                .map(|key| earlier_answer(self.state, key, mark))
+                != Some(Ok(None))
+            {
+                return;
+            }
+            self.sweep_for_slot(mark);
+        }
         self.budget = Budget::of_request(payload_bytes);
         match (write.command.info().keys, &write.steps) {
             (_, Err(_)) => {}
@@ -111,6 +123,16 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
     /// Records that an entry stores an answer under `mark`, and may therefore delete expired ones.
     pub(crate) fn sweep_for(&mut self, mark: &Mark) {
         self.sweeps += usize::from(mark.starts_sweep());
+    }
+
+    /// Reads the slots that an entry with this `mark` sweeps, and records that it may store a long answer.
+    pub(crate) fn sweep_for_slot(&mut self, mark: &WindowMark) {
+        if mark.sweeps {
+            WindowRows::load(self.state);
+        }
+        if self.counters.answers_until > 0 {
+            self.sweep_for(&mark.of_long_answer());
+        }
     }
 
     /// Reads the range's feeds and fences, and the expired keys and answers that the batch will remove.
@@ -127,6 +149,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         }
         if answers_until > 0 && answers_until <= clock {
             self.answers(&[ANSWER], self.purges);
+            WindowRows::load(self.state);
         }
         if self.sweeps > 0 {
             let from = self.state.get(SWEPT);

@@ -19,5 +19,8 @@ mod routing;
 mod workspace;
 
 pub use cache::{FetchedHead, Source};
-pub use routing::{Involvement, ReservationEffect, awaited, involvement, is_install, is_marked, reserving};
+pub use routing::{
+    Involvement, ReservationEffect, awaited, involvement, is_install, is_marked, only_reads,
+    pipelined_commands, reserving,
+};
 pub use workspace::Workspace;

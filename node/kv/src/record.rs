@@ -3,7 +3,9 @@
 //!
 //! The same bytes serve as the answer to `Query::Get`, so a read does not copy or convert the row.
 
-use bytes::{Buf, BufMut, Bytes};
+use crate::buffer;
+use bytes::{Buf, Bytes};
+use smallvec::SmallVec;
 
 /// The format byte of a row. It also identifies an answer as `Answer::Record`.
 pub(crate) const RECORD_FORMAT: u8 = 0x01;
@@ -84,28 +86,15 @@ impl Record {
         deadline: Option<u64>,
         parts: &[&[u8]],
     ) -> Bytes {
-        let length: usize = parts.iter().map(|part| part.len()).sum();
-        let mut row = Record::begin_row(is_collection, version, deadline, length);
-        parts.iter().for_each(|part| row.extend_from_slice(part));
-        row.into()
+        buffer::concat(&Record::header(is_collection, version, deadline), parts)
     }
 
-    /// Returns the header of a row, to which the caller appends a value of `length` bytes.
-    pub(crate) fn begin_row(
-        is_collection: bool,
-        version: u64,
-        deadline: Option<u64>,
-        length: usize,
-    ) -> Vec<u8> {
-        // Allocate the exact size. With spare capacity, `Bytes` needs a second allocation for as long as the
-        // row lives.
-        let mut row = Vec::with_capacity(Record::header_bytes(deadline) + length);
-        row.put_u8(RECORD_FORMAT);
-        row.put_u8((u8::from(deadline.is_some()) * HAS_DEADLINE) | (u8::from(is_collection) * IS_COLLECTION));
-        row.put_u64_le(version);
-        if let Some(deadline) = deadline {
-            row.put_u64_le(deadline);
-        }
-        row
+    /// Returns the bytes of a row that precede its value.
+    pub(crate) fn header(is_collection: bool, version: u64, deadline: Option<u64>) -> SmallVec<[u8; 18]> {
+        let mut header = [RECORD_FORMAT; 18];
+        header[1] = (u8::from(deadline.is_some()) * HAS_DEADLINE) | (u8::from(is_collection) * IS_COLLECTION);
+        header[2..10].copy_from_slice(&version.to_le_bytes());
+        header[10..].copy_from_slice(&deadline.unwrap_or_default().to_le_bytes());
+        SmallVec::from_buf_and_len(header, Record::header_bytes(deadline))
     }
 }

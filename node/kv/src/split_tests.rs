@@ -61,7 +61,7 @@ impl Range {
             start: &self.start,
             end: Some(&start),
         };
-        InheritedState::of(&mut self.rows, stays).leave(
+        InheritedState::of(&mut self.rows, stays, 1).leave(
             &mut rows,
             Span {
                 start: &start,

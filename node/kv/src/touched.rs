@@ -10,10 +10,10 @@ use crate::encoding::Slice;
 use crate::info::{Access, Keys, NamedKeys};
 use crate::install::Install;
 use crate::keyspace::span::Span;
-use crate::limits::JOINED_ANSWER_BYTES_MAX;
 use crate::operands::Step;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
+use crate::read_batch;
 use crate::txn::protocol::Message;
 use crate::types::keys::KeyCommand;
 use bytes::Bytes;
@@ -57,6 +57,10 @@ impl<'a> TouchedKeys<'a> {
 
     /// Returns the keys of an encoded query. The random number `draw` selects one key if there are several.
     pub fn by_query(payload: &'a [u8], draw: u64) -> Option<TouchedKeys<'a>> {
+        let payload = match read_batch::decode(payload) {
+            Some(queries) => queries.get(index(draw, queries.len())?)?.0,
+            None => payload,
+        };
         if let Ok(multi_get) = MultiGet::decode(payload) {
             return TouchedKeys::by_keys(Keys::list(&multi_get.keys, Access::Read), draw);
         }
@@ -79,14 +83,16 @@ impl<'a> TouchedKeys<'a> {
             });
         }
         let command = match Command::decode(payload).ok()? {
-            Command::Once { command, .. } => Command::decode_once(command).ok()?,
+            Command::Once { command, .. } | Command::Windowed { command, .. } => {
+                Command::decode_once(command).ok()?
+            }
             command => command,
         };
         let keys = command.info().keys;
         let touched = TouchedKeys::by_keys(keys, draw)?;
         let extent = match &command {
             // The commands of a joined pipeline are independent, so only the drawn one counts.
-            Command::Exec { bytes_max, .. } if *bytes_max == JOINED_ANSWER_BYTES_MAX as u64 => {
+            _ if command.pipelined().is_some() => {
                 return Some(touched);
             }
             // The gateway divides a `DEL` among the ranges of its keys, without a transaction.
@@ -148,7 +154,7 @@ fn extent<'a>(keys: Keys<'_, 'a>) -> Option<(&'a [u8], &'a [u8])> {
             let watched = watched.iter().map(|watched| (watched.key.0, watched.key.0));
             watched.chain(steps).reduce(join)
         }
-        Keys::Once(_, command) => extent(Command::decode_once(command).ok()?.info().keys),
+        Keys::Once(command) => extent(Command::decode_once(command).ok()?.info().keys),
         Keys::Within(_) | Keys::Exactly(_) | Keys::From(_) | Keys::All => None,
     }
 }
@@ -160,6 +166,7 @@ fn index(draw: u64, length: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::JOINED_ANSWER_BYTES_MAX;
     use crate::txn::protocol::{Attempt, Lock};
     use crate::{StringCommand, Watched};
 

@@ -159,6 +159,12 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
             if let Some(mark) = write.mark.filter(|mark| mark.starts_sweep()) {
                 self.look_up(stamp, |prefetch| prefetch.sweep_for(&mark))?;
             }
+            if let Some(mark) = write
+                .window
+                .filter(|mark| mark.sweeps || mark.of_long_answer().starts_sweep())
+            {
+                self.look_up(stamp, |prefetch| prefetch.sweep_for_slot(&mark))?;
+            }
             self.trial(run)?
         };
         self.store_history();

@@ -37,5 +37,6 @@ pub mod run;
 #[cfg(test)]
 mod tests;
 mod transaction;
+pub(crate) mod window;
 
 pub use participant::Place;

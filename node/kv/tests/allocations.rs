@@ -22,8 +22,7 @@ const PACKED: u32 = 10;
 const LARGE: u32 = 200;
 const VALUE: Slice<'_> = Slice(&[7; 100]);
 
-/// Rows that allocate as the store's memtable does. Keys cost nothing, a shared value is copied, and the
-/// first read of a value allocates its reference count.
+/// Rows that allocate as the store's memtable does. Keys cost nothing, and values are not copied.
 #[derive(Default)]
 struct Memtable(BTreeMap<Bytes, Bytes>);
 
@@ -36,10 +35,7 @@ impl State for Memtable {
         self.put_borrowed(&key, value);
     }
 
-    fn put_borrowed(&mut self, key: &[u8], mut value: Bytes) {
-        if !value.is_unique() {
-            value = Bytes::copy_from_slice(&value);
-        }
+    fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         allocation_counter::opt_out(|| self.0.put_borrowed(key, value));
     }
 
@@ -133,8 +129,7 @@ fn check(write: Write, members: u32, member: u32, most: u64) {
 fn a_put_allocates_only_its_record() {
     let put: Write = |key, _| StringCommand::Put { key, value: VALUE }.encode();
     check(put, 0, 0, 1);
-    // The memtable also allocates the reference count of the old row.
-    check(put, 1, 0, 2);
+    check(put, 1, 0, 1);
 }
 
 #[test]

@@ -254,7 +254,7 @@ impl Machine {
         }
         Machine {
             node,
-            state: store.state(worker),
+            state: store.state(worker).without_copies(),
             reader: store.reader(worker),
             groups: FxHashMap::default(),
             born: Vec::new(),
@@ -651,7 +651,9 @@ impl LocalGroup {
             _ if group == GroupId::META => meta::evaluate(rows, query),
             Some(capture) => self.capture(rows, &capture, time).encode(),
             None if is_for_span(query) => kv::spans::evaluate(rows, query, time, span),
-            None => return self.locks.evaluate(rows, query, time, span),
+            None => {
+                return kv::read_batch::evaluate(query, |query| self.locks.evaluate(rows, query, time, span));
+            }
         })
     }
 

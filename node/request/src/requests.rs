@@ -6,6 +6,9 @@
 //! destination. Each forwarded request is a separate call, and the transport batches the calls that are
 //! waiting. If they were combined into one request, all would wait for the slowest group.
 //!
+//! **Batches.** The Redis gateway sends the commands of one connection to one group as one request (`Target::Batch`). The
+//! router returns such a request instead of retrying it if only some of its commands may be at fault.
+//!
 //! **Leased reads.** `leased_reads.rs` answers most reads of one key at the leader, without its worker.
 //!
 //! **Retries.** A write is retried only after a definite refusal. If its link or leader is lost after it was
@@ -58,7 +61,7 @@ use bytes::Bytes;
 use chunked::{ChunkedResponses, IncomingResponse};
 use deadline_timer::DeadlineTimer;
 use fence::{Checker, Fence, Issuer, Tenure};
-use flotilla_kv::answer::{failed, is_locked, is_wrong_range};
+use flotilla_kv::answer::{failed, failure_in, is_locked, is_wrong_range};
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::txn::protocol::{is_lock, is_message};
 use flotilla_kv::{Command, Failure};
@@ -68,8 +71,8 @@ use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
 use flotilla_telemetry::stages::WriteTrace;
 use forward::ForwardedRequest;
 use limits::{
-    BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, LOCK_WAIT_NEEDED, MOVES_AT_ONCE_MAX,
-    SWEEP_INTERVAL,
+    BACKOFF_MAX, BACKOFF_MIN, DEPOSED_TIMEOUT, FORWARDED_BYTES_MAX, LOCK_WAIT_MAX, LOCK_WAIT_NEEDED,
+    MOVES_AT_ONCE_MAX, SWEEP_INTERVAL,
 };
 use multiraft::{AnswerSink, Event, GroupId, NodeId, Outcome, ReadPolicy, Refusal, Term, Ticket};
 use open::{Attempt, LockWait, OpenRequest, Place, Table};
@@ -384,6 +387,10 @@ impl Service for ServiceHandle {
         self.shared.node
     }
 
+    fn incarnation(&self) -> u64 {
+        self.shared.incarnation
+    }
+
     fn peers(&self) -> Vec<NodeId> {
         self.shared
             .peers
@@ -432,6 +439,11 @@ impl Shared {
         let Some(open) = self.table.take(number) else {
             return self.metrics.requests.late.inc();
         };
+        if let Some(reason) = self.reason_to_separate(&open, &outcome) {
+            // The commands are counted when they have been sent individually.
+            self.metrics.requests.inflight.dec();
+            return open.ticket.answer(Outcome::Answered(failed(reason)));
+        }
         match outcome {
             Outcome::Answered(answer) if open.group != GroupId::META && is_wrong_range(&answer) => {
                 self.learn_leader(&open);
@@ -457,6 +469,27 @@ impl Shared {
                 Refusal::NotVoter | Refusal::TooLarge | Refusal::NoSpace | Refusal::Change(_),
             ) => self.deliver(open, outcome),
             Outcome::Refused(refusal) => self.refused(open, refusal),
+        }
+    }
+
+    /// Returns the failure with which a batch is returned after an attempt with this `outcome`, so that its caller sends
+    /// the commands individually. A batch waits once for a lock or a reservation, because most are held only briefly.
+    fn reason_to_separate(&self, open: &OpenRequest, outcome: &Outcome) -> Option<Failure> {
+        let Target::Batch { .. } = open.request.target else {
+            return None;
+        };
+        match outcome {
+            Outcome::Answered(answer) if is_locked(answer) => {
+                (open.place != Place::Here || open.attempt.is_queued).then_some(Failure::Locked)
+            }
+            Outcome::Answered(answer) => failure_in(answer),
+            // A leader gives this refusal to a write that has waited for a reservation in vain. If the delay
+            // had another cause, the separated commands only lose the saving of the batch.
+            Outcome::Refused(Refusal::Overloaded) => {
+                (open.dispatched + LOCK_WAIT_MAX <= (self.now)()).then_some(Failure::Locked)
+            }
+            Outcome::Refused(Refusal::NoSuchGroup) => Some(Failure::WrongRange),
+            Outcome::Refused(_) | Outcome::Unknown => None,
         }
     }
 
@@ -507,7 +540,7 @@ impl Shared {
         }
         let routes = self.view.routes();
         (open.group, open.generation) = match &open.request.target {
-            Target::Group(group) => (*group, 0),
+            Target::Group(group) | Target::Batch { group, .. } => (*group, 0),
             Target::Key(key) | Target::Keys(key) => match routes.of_key(key) {
                 Some(found) => found,
                 None => return self.wait_and_retry(open, Refusal::NoSuchGroup),
@@ -606,11 +639,16 @@ impl Shared {
             true => Bytes::new(),
             false => open.request.payload.clone(),
         };
+        let commands = if is_inquiry {
+            0
+        } else {
+            open.request.target.commands()
+        };
         let number = match self.table.insert(open) {
             Ok(number) => number,
             Err(open) => return self.refuse(*open, Refusal::Overloaded),
         };
-        self.metrics.requests.forwarded.inc_by(u64::from(!is_inquiry));
+        self.metrics.requests.forwarded.inc_by(commands);
         let (shared, ticket) = (self.arc(), self.ticket(number));
         let done = Box::new(move |answered| match forward::result_of(answered) {
             CallResult::Ended(outcome) => ticket.answer(outcome),
@@ -709,7 +747,9 @@ impl Shared {
             // A `Lock` names the range's keys and generation, so its coordinator must plan again.
             Target::Key(key) if !is_lock(&open.request.payload) => (key, false),
             Target::Keys(key) => (key, true),
-            Target::Key(_) | Target::Group(_) => return self.deliver(open, Outcome::Answered(answer)),
+            Target::Key(_) | Target::Group(_) | Target::Batch { .. } => {
+                return self.deliver(open, Outcome::Answered(answer));
+            }
         };
         let routes = self.view.routes();
         let is_news = routes.of_key(key) != Some((open.group, open.generation));
@@ -862,6 +902,7 @@ impl Shared {
         self.metrics.requests.inflight.dec();
         let way = RequestPath {
             api: open.api,
+            commands: open.request.target.commands(),
             source: &open.source,
             kind: open.request.kind,
             payload: &open.request.payload,

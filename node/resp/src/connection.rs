@@ -3,6 +3,7 @@
 //! One task reads from the socket, advances the `Session`, and writes all replies that are ready in one
 //! batch. Answers from ranges arrive on other threads. They are queued, and wake the task once per batch.
 
+mod batch;
 mod blocked;
 mod group_order;
 mod lane;

@@ -4,29 +4,23 @@
 //! it has time left.
 
 use crate::dispatch::{self, Origin, step_of};
-use crate::limits::JOINED_BYTES_MAX;
 use crate::long_work;
 use crate::node::Node;
 use crate::program::{Environment, Limit, Program};
-use flotilla_kv::cost::{COST_MAX, cost, is_cheaper_as_program, is_too_costly};
+use flotilla_kv::cost::{is_cheaper_as_program, is_too_costly};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use flotilla_kv::program::{Involvement, involvement};
-use flotilla_service::{Kind, Request, Target};
+use flotilla_service::{Kind, Request};
 use multiraft::{Outcome, Refusal, Ticket};
 use std::sync::Arc;
 use std::time::Instant;
-
-/// Returns the share of `JOINED_BYTES_MAX` that a request takes in a joined request because of its cost.
-pub(crate) fn weight(kind: Kind, payload: &[u8]) -> usize {
-    (cost(step_of(kind, payload)) * JOINED_BYTES_MAX as u64 / COST_MAX) as usize
-}
 
 /// Submits a request as `dispatch::submit` does, unless it is too costly for its range.
 pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, ticket: Ticket) {
     let step = step_of(request.kind, &request.payload);
     // A program would not make a read of strings cheaper, because it must read the same keys.
-    let needs_program = is_too_costly(step)
-        && !matches!(request.target, Target::Group(_))
+    let needs_program = request.target.group().is_none()
+        && is_too_costly(step)
         && (request.kind == Kind::Write || involvement(step) == Involvement::Reads);
     if !needs_program {
         return dispatch::submit(node, origin, request, ticket);

@@ -1,8 +1,8 @@
 //! Chooses the way in which a request reaches its keys.
 //!
-//! A request on strings goes straight to the service. A write to a collection gets a mark, so that it can be repeated
-//! (`once.rs`). A request on collections runs as a program if its keys lie in several ranges, or if its range answers
-//! that it is too large for one log entry (`program.rs`).
+//! A write gets a mark, so that it can be repeated (`flotilla_service::once`). With `resp.exactly_once = false`, only
+//! writes to collections do. A request on collections runs as a program if its keys lie in several ranges, or if its
+//! range answers that it is too large for one log entry (`program.rs`).
 
 use crate::node::Node;
 use crate::program::{Environment, Job, Limit, Program};
@@ -53,8 +53,8 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut tic
     }
     let involvement = involvement(step_of(request.kind, &request.payload));
     // A transaction is a write even if it only reads collections.
-    let is_typed_write = request.kind == Kind::Write && involvement >= Involvement::Reads;
-    let is_marked = is_typed_write || is_marked_by_option(node, &request);
+    let is_marked =
+        request.kind == Kind::Write && (node.options.exactly_once || involvement >= Involvement::Reads);
     if involvement == Involvement::None && !is_marked {
         return node.service.submit_for(origin.source, request, ticket);
     }
@@ -62,7 +62,7 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut tic
     if involvement >= Involvement::Reads && spans_ranges(node, &request) {
         return node.runner.submit(job(&origin, request, ticket));
     }
-    if involvement > Involvement::None && !matches!(request.target, Target::Group(_)) {
+    if involvement > Involvement::None && request.target.group().is_none() {
         let fallback = Fallback {
             node: node.clone(),
             origin,
@@ -84,15 +84,6 @@ fn spans_ranges(node: &Node, request: &Request) -> bool {
         keys.first().map(|key| node.service.group_of(key))
             != keys.last().map(|key| node.service.group_of(key))
     }
-}
-
-/// Returns `true` if `resp.exactly_once` applies to the request. A marked request cannot be divided after a split, so
-/// it does not apply to those that may need this.
-fn is_marked_by_option(node: &Node, request: &Request) -> bool {
-    let is_whole = |keys: usize| keys == 1 || (keys > 1 && !matches!(request.target, Target::Key(_)));
-    node.options.exactly_once
-        && request.kind == Kind::Write
-        && is_whole(keys_of(request.kind, &request.payload).len())
 }
 
 /// Returns the job that runs `request` as a program, and answers `ticket`.

@@ -17,6 +17,7 @@ fn replied(rig: &mut Rig, command: &str, outcomes: [Option<Outcome>; 2]) -> Stri
     let mut reply = String::new();
     for outcome in outcomes {
         match outcome {
+            Some(Outcome::Unknown) => rig.service.lose_for_good(0),
             Some(outcome) => rig.service.refuse(0, outcome),
             None => rig.service.release(0),
         }

@@ -41,7 +41,6 @@ mod lobby;
 mod login;
 mod long_work;
 mod node;
-mod once;
 mod port;
 mod program;
 mod protocol;

@@ -29,6 +29,14 @@ pub(crate) const JOINED_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the answers to pipelined requests that are joined into one, in bytes. If the
 /// answers would be larger, the requests are joined in halves.
 pub(crate) const JOINED_ANSWER_BYTES_MAX: usize = flotilla_kv::limits::JOINED_ANSWER_BYTES_MAX;
+/// The maximum number of independent commands that are sent to a range as one batch.
+pub(crate) const BATCH_COMMANDS_MAX: usize = 128;
+/// The maximum number of reads of collections in one batch. Each can take about a millisecond.
+pub(crate) const BATCH_TYPED_READS_MAX: usize = 16;
+/// The maximum total weight of a batch, and the total size that its answers are expected to stay within, in bytes.
+pub(crate) const BATCH_BYTES_MAX: usize = 128 << 10;
+/// The number of bytes of a value that count as another read before a connection yields its thread.
+pub(crate) const BYTES_PER_READ: usize = 1024;
 /// The maximum total size of the requests that one connection has in flight, in bytes. Further commands wait
 /// until some are answered.
 pub(crate) const PIPELINE_BYTES_MAX: usize = 32 << 20;

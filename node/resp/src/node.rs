@@ -76,7 +76,7 @@ impl Default for RespOptions {
             allow_flush: false,
             databases: 16,
             strict: false,
-            exactly_once: false,
+            exactly_once: true,
             key_bytes_max: 4 << 10,
             value_bytes_max: 1 << 20,
             clients_max: 10_000,

@@ -21,9 +21,9 @@ pub(crate) use job::{Environment, Job, Limit, Program};
 pub(crate) use memory::Charge;
 
 use crate::limits::{PROGRAM_STACK_BYTES, PROGRAM_THREADS_MAX, PROGRAMS_WAITING_MAX};
-use crate::once::Marker;
 use bytes::Bytes;
 use flotilla_service::Service;
+use flotilla_service::once::{Marker, MarkerOptions};
 use memory::Memory;
 use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Ticket};
 use queue::Queue;
@@ -53,7 +53,7 @@ pub struct ProgramCounters {
 /// The programs of one node, and the threads that run them.
 pub(crate) struct Runner {
     service: Arc<dyn Service>,
-    pub(crate) marker: Marker,
+    pub(crate) marker: Arc<Marker>,
     counters: Arc<ProgramCounters>,
     memory: Memory,
     holders: Holders,
@@ -89,7 +89,7 @@ impl AnswerSink for ProbeSink {
 impl Runner {
     pub(crate) fn new(service: Arc<dyn Service>, counters: Arc<ProgramCounters>) -> Arc<Runner> {
         Arc::new(Runner {
-            marker: Marker::new(service.clone()),
+            marker: Marker::new(service.clone(), MarkerOptions::default()),
             service,
             counters,
             memory: Memory::default(),

@@ -5,12 +5,12 @@
 //! the same test as for the command's first reads (`fanout/reading.rs`), so a lost pause only costs time. If no pass
 //! succeeds, the read runs as a transaction.
 
-use crate::once::random;
 use bytes::Bytes;
 use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, MultiGet, Query, Slice};
+use flotilla_service::once::random;
 use flotilla_service::{Kind, Request, Service, Source, Target, discarding_ticket};
 use multiraft::{AnswerSink, Outcome, Ticket};
 use std::collections::BTreeSet;

@@ -10,6 +10,7 @@ pub use replies::read_reply;
 
 use crate::{RespOptions, serve};
 use bytes::Bytes;
+use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::query::multi_get::{is_dated, with_age};
 use flotilla_kv::record::Record;
 use flotilla_kv::spans::inheritance::moved_rows;
@@ -18,11 +19,11 @@ use flotilla_kv::txn::protocol::{Change, Row};
 use flotilla_kv::txn::run::{Input, Transaction};
 use flotilla_kv::{
     Answer, Applier, Command, Failure, InheritedState, Install, Query, Slice, Span, State, StringCommand,
-    Watched, evaluate_within, next_expiry,
+    Watched, evaluate_within, next_expiry, read_batch,
 };
 use flotilla_service::interests::Interests;
 use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Target};
-use multiraft::{GroupId, NodeId, Outcome, Queried, Stamp, Ticket};
+use multiraft::{GroupId, NodeId, Outcome, Queried, Refusal, Stamp, Ticket};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -50,6 +51,8 @@ pub struct MemoryService {
     interests: Interests,
     /// The answer to `Service::has_unsettled_write` for every key.
     pub is_unsettled: AtomicBool,
+    /// Whether the cluster has a node of release 0.1.2, and therefore only the base feature level.
+    pub has_old_node: AtomicBool,
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -74,6 +77,7 @@ impl MemoryService {
             listeners: Arc::default(),
             interests: Interests::default(),
             is_unsettled: AtomicBool::new(false),
+            has_old_node: AtomicBool::new(false),
         };
         let listeners = service.listeners.clone();
         service.interests.connect(Box::new(move |to, message| {
@@ -123,7 +127,7 @@ impl MemoryService {
     pub fn forget_counts(&self) {
         locked(&self.groups)
             .values_mut()
-            .for_each(|rows| drop(InheritedState::of(rows, Span::ALL)));
+            .for_each(|rows| drop(InheritedState::of(rows, Span::ALL, 1)));
     }
 
     /// Writes a key immediately, bypassing any requests that are held back.
@@ -194,6 +198,22 @@ impl MemoryService {
         ticket.answer(outcome);
     }
 
+    /// Executes the request at index `at` among those that are held back, but reports its outcome as unknown.
+    pub fn lose_answer(&self, at: usize) {
+        let (request, ticket) = self.take_held(at);
+        self.run(&request);
+        ticket.answer(Outcome::Unknown);
+    }
+
+    /// Loses the request at index `at` among those that are held back, and finds no leader for its retry, if any.
+    pub fn lose_for_good(&self, at: usize) {
+        let held = self.held().len();
+        self.refuse(at, Outcome::Unknown);
+        if self.held().len() == held {
+            self.refuse(held - 1, Outcome::Refused(Refusal::NotLeader(None)));
+        }
+    }
+
     /// Completes the request at index `at` among those that are held back with `outcome`, without executing
     /// it.
     pub fn refuse(&self, at: usize, outcome: Outcome) {
@@ -215,7 +235,7 @@ impl MemoryService {
     fn group(&self, target: &Target) -> GroupId {
         match target {
             Target::Key(key) | Target::Keys(key) => self.group_of(key),
-            Target::Group(group) => *group,
+            Target::Group(group) | Target::Batch { group, .. } => *group,
         }
     }
 
@@ -345,7 +365,7 @@ fn take_from(rows: &mut Rows, span: Span<'_>) -> Rows {
         rows.append(&mut moved.split_off(&end));
         taken.append(&mut moved);
     }
-    InheritedState::of(rows, Span::ALL).leave(&mut taken, span);
+    InheritedState::of(rows, Span::ALL, 1).leave(&mut taken, span);
     [rows, &mut taken].into_iter().for_each(keep_up);
     taken
 }
@@ -385,7 +405,7 @@ fn answer(
     }
     interests.on_read(payload);
     loop {
-        match evaluate_within(state, payload, now, span) {
+        match read_batch::evaluate(payload, |query| evaluate_within(state, query, now, span)) {
             Queried::Answer(answer) => return answer,
             Queried::AdvanceClock => {
                 let mut applier = Applier::begin_within(state, span);
@@ -423,6 +443,10 @@ impl Service for MemoryService {
 
     fn has_unsettled_write(&self, _key: &[u8]) -> bool {
         self.is_unsettled.load(Ordering::Relaxed)
+    }
+
+    fn allows(&self, level: u16) -> bool {
+        level <= BASE_LEVEL || !self.has_old_node.load(Ordering::Relaxed)
     }
 
     fn node(&self) -> NodeId {

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 mod access;
+mod batches;
 mod bitfield;
 mod blocking;
 mod bounds;
@@ -104,6 +105,11 @@ impl Rig {
         self.turn()
     }
 
+    /// Sends each line as if it arrived in a packet of its own, so that the commands form no batch.
+    fn send_apart(&mut self, input: &str) -> String {
+        input.split_inclusive('\n').map(|line| self.send(line)).collect()
+    }
+
     pub(crate) fn turn(&mut self) -> String {
         String::from_utf8_lossy(&self.turn_bytes()).into_owned()
     }
@@ -170,7 +176,7 @@ const RIGHT: GroupId = GroupId(3);
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
-    assert_eq!(rig.send("SET a 1\nGET a\nGET z\n"), "");
+    assert_eq!(rig.send_apart("SET a 1\nGET a\nGET z\n"), "");
     assert_eq!(
         rig.service.held(),
         [(LEFT, Kind::Write), (RIGHT, Kind::Read)],
@@ -178,14 +184,14 @@ fn a_read_after_a_write_waits_for_it_and_sees_it() {
     );
     assert_eq!(rig.release(0), "+OK\r\n");
     // The commands arrive one at a time, because the gateway would join several that wait into one request.
-    assert_eq!(rig.send("SET a 2\n"), "");
+    assert_eq!(rig.send_apart("SET a 2\n"), "");
     assert_eq!(
         rig.service.held(),
         [(RIGHT, Kind::Read), (LEFT, Kind::Read)],
         "the second write waits for the read"
     );
     assert_eq!(rig.release(1), "$1\r\n1\r\n");
-    assert_eq!(rig.send("GET a\n"), "");
+    assert_eq!(rig.send_apart("GET a\n"), "");
     assert_eq!(
         rig.release(1),
         "",
@@ -214,9 +220,9 @@ fn commands_sent_before_a_half_close_are_executed() {
 fn after_a_split_a_key_s_commands_do_not_pass_each_other() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
-    rig.send("SET x 1\nSET z 1\n");
+    rig.send_apart("SET x 1\nSET z 1\n");
     rig.service.split(b"v");
-    rig.send("GET x\nSET a 1\nGET a\n");
+    rig.send_apart("GET x\nSET a 1\nGET a\n");
     let (write, read) = (Kind::Write, Kind::Read);
     let born = GroupId(4);
     assert_eq!(
@@ -229,13 +235,13 @@ fn after_a_split_a_key_s_commands_do_not_pass_each_other() {
     assert_eq!(rig.release(0), "+OK\r\n+OK\r\n");
     assert_eq!(
         rig.service.held(),
-        [(born, read), (LEFT, write)],
+        [(LEFT, write), (born, read)],
         "then they flow again"
     );
     rig.service.split(b"c");
-    rig.send("SET b 2\n");
+    rig.send_apart("SET b 2\n");
     assert_eq!(rig.service.held().len(), 2, "the second split, too");
-    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(rig.release(1), "$1\r\n1\r\n");
     assert_eq!(rig.release(0), "+OK\r\n");
     assert_eq!(rig.service.held(), [(LEFT, read)], "of the first layout");
     assert_eq!(rig.release(0), "$1\r\n1\r\n");
@@ -246,7 +252,7 @@ fn after_a_split_a_key_s_commands_do_not_pass_each_other() {
 fn requests_of_one_kind_flow_freely_and_replies_keep_their_order() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
-    rig.send("INCR a\nINCR b\nINCR z\nPING\nINCR c\n");
+    rig.send_apart("INCR a\nINCR b\nINCR z\nPING\nINCR c\n");
     assert_eq!(rig.service.held().len(), 4);
     assert_eq!(rig.release(2), "", "an answer out of turn waits");
     assert_eq!(rig.release(0), ":1\r\n");
@@ -258,7 +264,7 @@ fn requests_of_one_kind_flow_freely_and_replies_keep_their_order() {
 fn a_read_that_overtook_an_earlier_one_of_its_key_is_asked_again() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
-    rig.send("GET a\nGET a\nSTRLEN a\nGET b\nSET a 22\n");
+    rig.send_apart("GET a\nGET a\nSTRLEN a\nGET b\nSET a 22\n");
     assert_eq!(rig.release(2), "");
     assert_eq!(rig.release(1), "");
     assert_eq!(rig.release(1), "", "the read of another key may pass");
@@ -315,7 +321,7 @@ fn exec_is_aborted_after_a_failed_watch() {
     let replies = rig.send("MULTI\nSET a 1\nEXEC\nMULTI\nSET a 1\nEXEC\n");
     assert!(replies.contains("-EXECABORT a WATCH failed"), "{replies}");
     assert_eq!(rig.service.held(), [(LEFT, Kind::Write)], "only the second one");
-    rig.service.refuse(0, Outcome::Unknown);
+    rig.service.lose_for_good(0);
     assert!(rig.turn().starts_with("-UNKNOWN "));
 }
 
@@ -348,7 +354,7 @@ fn the_size_of_a_transaction_is_limited() {
 fn writes_to_the_same_key_do_not_overtake_each_other() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
-    rig.send("SET a 1\nSET b 1\nSET a 2\nDEL a b\nSET c 1\nMSET {t}a 1 {t}b 1\n");
+    rig.send_apart("SET a 1\nSET b 1\nSET a 2\nDEL a b\nSET c 1\nMSET {t}a 1 {t}b 1\n");
     assert_eq!(
         rig.service.held().len(),
         3,
@@ -716,7 +722,7 @@ fn a_pipeline_longer_than_the_limit_is_taken_in_parts() {
     let mut rig = Rig::new(RespOptions::default());
     rig.service.hold();
     let count = crate::limits::PIPELINE_COMMANDS_MAX + 10;
-    rig.send(
+    rig.send_apart(
         &(0..count)
             .map(|number| format!("INCR a{number}\n"))
             .collect::<String>(),

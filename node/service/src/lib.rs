@@ -7,9 +7,11 @@
 //! In the server, `requests::Requests` implements the trait, and does the routing, forwarding and retries.
 //! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
 //! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]).
-//! [`interests`] wakes the gateways whose clients wait for a key.
+//! [`interests`] wakes the gateways whose clients wait for a key, and [`once`] makes their writes safe to repeat.
 
 pub mod interests;
+pub mod once;
+mod slots;
 pub mod slow;
 pub mod top;
 
@@ -31,6 +33,32 @@ pub enum Target {
     Keys(Bytes),
     /// A specific Raft group, whichever keys it holds.
     Group(GroupId),
+    /// A specific group, for a request that combines pipelined commands. It is answered with `Locked` or `WrongRange`
+    /// long before its timeout if a key stays locked or has moved, so that one command does not make the others fail.
+    Batch {
+        /// The group that serves the keys.
+        group: GroupId,
+        /// The number of commands, for the metrics.
+        commands: u64,
+    },
+}
+
+impl Target {
+    /// Returns the group, unless the request is routed by a key.
+    pub fn group(&self) -> Option<GroupId> {
+        match self {
+            Target::Key(_) | Target::Keys(_) => None,
+            Target::Group(group) | Target::Batch { group, .. } => Some(*group),
+        }
+    }
+
+    /// Returns the number of commands for which the request counts in the metrics.
+    pub fn commands(&self) -> u64 {
+        match self {
+            Target::Batch { commands, .. } => *commands,
+            _ => 1,
+        }
+    }
 }
 
 /// Whether a request may change state.
@@ -131,11 +159,7 @@ pub trait Service: Send + Sync {
         0
     }
     /// Returns `true` if all nodes of the cluster have the feature level `level`, so commands of that level
-    /// may be sent.
-    ///
-    /// Call this only for a command that will then be sent, because once it has returned `true`, nodes with a
-    /// lower level are rejected from the cluster. The first call that returns `true` for a level waits for a
-    /// disk write.
+    /// may be sent. A node needs a few seconds after its start to find that out.
     fn allows(&self, level: u16) -> bool {
         let _ = level;
         true
@@ -154,6 +178,10 @@ pub trait Service: Send + Sync {
     /// Returns the ID of this node.
     fn node(&self) -> NodeId {
         NodeId(1)
+    }
+    /// Returns the number of this node's start. A later start has a higher number.
+    fn incarnation(&self) -> u64 {
+        1
     }
     /// Returns the other nodes of the cluster. The list includes nodes without a direct link, because a relay may
     /// reach them.

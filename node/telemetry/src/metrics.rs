@@ -141,11 +141,16 @@ pub struct Requests {
 impl Requests {
     /// Counts one finished request.
     pub fn finished(&self, api: Api, op: Op, code: Code, took: Duration) {
-        self.total[api as usize][op as usize][code as usize].inc();
+        self.finished_many(1, api, op, code, took);
+    }
+
+    /// Records `count` requests that have ended together, as `finished` does for one.
+    pub fn finished_many(&self, count: u64, api: Api, op: Op, code: Code, took: Duration) {
+        self.total[api as usize][op as usize][code as usize].inc_by(count);
         // Internal requests are not timed, because they wait for the first elections and would make the node
         // look slow after every start.
         if api != Api::Internal {
-            self.duration[op as usize].observe(took.as_secs_f64());
+            (0..count).for_each(|_| self.duration[op as usize].observe(took.as_secs_f64()));
         }
     }
 }

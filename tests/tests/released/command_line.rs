@@ -118,6 +118,13 @@ fn every_command_accepts_its_released_arguments() {
                 &line.replace("default: 1", "default: auto"),
                 &help,
             ));
+        } else if line.starts_with("* ") && line.contains("--resp-exactly-once") {
+            // This default was changed on purpose. It only replaces UNKNOWN errors with the true replies.
+            missing.extend(complaint(
+                command,
+                &line.replace("default: false", "default: true"),
+                &help,
+            ));
         } else if line.starts_with("* ") {
             missing.extend(complaint(command, line, &help));
         }

@@ -557,10 +557,9 @@ pub const TABLE: &[OptionSpec] = &[
     OptionSpec {
         key: "resp.exactly_once",
         form: SWITCH,
-        default: "false",
+        default: "true",
         doc: "Repeat a Redis write of a string safely if its response is lost. A change of leader then does not \
-              cause an UNKNOWN error. Scripts and writes of other data types always work this way. Each write then \
-              also stores its answer for some seconds.",
+              cause an UNKNOWN error. Scripts and writes of other data types always work this way.",
         scope: Scope::Any,
         set: |o, v| values::switch(v).map(|on| o.resp.exactly_once = on),
     },

@@ -3,10 +3,10 @@
 //! A head begins with a [`Summary`] of fixed size, so that deleting or counting a key reads only the start of its
 //! row. A [`Body`] in postcard follows.
 
-use crate::encoding::{Slice, decode, encode_after};
+use crate::buffer;
+use crate::encoding::{Slice, decode};
 use crate::record::Record;
 use bytes::{Buf, BufMut, Bytes};
-use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
 /// The data type of a collection. The numbers are stored, so they must never change.
@@ -126,7 +126,7 @@ impl<'a> BodyReader<'a> {
 
 /// Encodes a head. `body` must serialize as a [`Body`] does.
 pub(crate) fn encode(summary: &Summary, body: &impl Serialize) -> Bytes {
-    encode_after(&summary.encode(), body)
+    buffer::serialize(&[&summary.encode()], body)
 }
 
 /// Encodes the row of a key whose value is the head that [`encode`] returns, with one allocation.
@@ -136,12 +136,10 @@ pub(crate) fn encode_row(
     summary: &Summary,
     body: &impl Serialize,
 ) -> Bytes {
-    let size = postcard::serialize_with_flavor(body, Size::default()).expect("a body always encodes");
-    let mut row = Record::begin_row(true, version, deadline, Summary::BYTES + size);
-    row.extend_from_slice(&summary.encode());
-    postcard::to_extend(body, row)
-        .expect("a body always encodes")
-        .into()
+    buffer::serialize(
+        &[&Record::header(true, version, deadline), &summary.encode()],
+        body,
+    )
 }
 
 /// Decodes a whole head. Returns `None` if it is malformed.

@@ -18,6 +18,7 @@ pub use crate::keyspace::rows::rows_of;
 use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, deadline_row, user_key, user_row, user_rows};
+use crate::keyspace::window_rows::WindowRows;
 use crate::limits::COUNTED_KEYS_MAX;
 use crate::record::Record;
 use bytes::Bytes;
@@ -29,14 +30,14 @@ use std::ops::{Bound, ControlFlow};
 /// time to live by this much.
 const CLOCKS_APART_MS_MAX: u64 = 5000;
 
-/// The initial clock, counters, feeds and fences of a range that is created by a split.
+/// The initial clock, counters, feeds, fences and windows of a range that is created by a split.
 #[derive(Clone, Debug)]
-pub struct InheritedState(Counters, Option<Spans>);
+pub struct InheritedState(Counters, Option<Spans>, WindowRows);
 
 impl InheritedState {
-    /// Returns the inheritance of the children of a split. Resets the key and byte counts of `parent` so that it
+    /// Returns the inheritance of the `children` of a split. Resets the key and byte counts of `parent` so that it
     /// recounts them, and restricts its feeds and fences to its new `bounds`.
-    pub fn of<S: State + ?Sized>(parent: &mut S, bounds: Span<'_>) -> InheritedState {
+    pub fn of<S: State + ?Sized>(parent: &mut S, bounds: Span<'_>, children: usize) -> InheritedState {
         let mut uncounted = Counters {
             keys: 0,
             bytes: 0,
@@ -52,7 +53,8 @@ impl InheritedState {
             next_expiry: u64::MAX,
             ..uncounted
         };
-        InheritedState(counters, spans)
+        let windows = WindowRows::inherited(parent, counters.clock, children);
+        InheritedState(counters, spans, windows)
     }
 
     /// Writes the inheritance into the rows of `child`, which has these `bounds`.
@@ -62,6 +64,7 @@ impl InheritedState {
             inheritance::divide(spans, (child, &mut counters), bounds, true);
         }
         counters.save(child);
+        self.2.save(child, &WindowRows::default());
     }
 }
 

@@ -59,7 +59,7 @@ pub trait State {
     /// Returns the head of the row at `key`, which is a prefix of the row, and the row's full length.
     ///
     /// This avoids loading a large value that the caller does not need. For a user key, the head contains
-    /// every field of the record except the value. For a stored answer, it contains the expiry time.
+    /// every field of the record except the value. For a stored answer, it contains everything before the answer.
     fn head(&self, key: &[u8]) -> Option<(Bytes, usize)> {
         self.get(key).map(|row| (row.clone(), row.len()))
     }

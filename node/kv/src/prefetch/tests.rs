@@ -260,6 +260,6 @@ fn purges_and_recounts_are_prefetched() {
     assert_eq!(rows.compare(1000, &count).len(), 1);
     assert_eq!(rows.compare(2000, &count).len(), 3);
     assert_eq!(rows.compare(3000, &count).len(), 4);
-    InheritedState::of(&mut rows, Span::ALL);
+    InheritedState::of(&mut rows, Span::ALL, 1);
     assert_eq!(rows.compare(1000, &count).len(), 5);
 }

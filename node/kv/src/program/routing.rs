@@ -1,7 +1,7 @@
 //! Recognizes the requests that concern collections or reservations. Every request passes these functions, so they
 //! decode only those whose first bytes match.
 
-use crate::command::{Command, EXEC, ONCE, TYPED};
+use crate::command::{Command, EXEC, ONCE, TYPED, WINDOWED};
 use crate::encoding::{FORMAT, Slice};
 use crate::install::INSTALL;
 use crate::operands::Step;
@@ -60,17 +60,37 @@ pub fn involvement(request: Step<'_>) -> Involvement {
     of_step(request)
 }
 
+/// Returns `true` if an encoded command is an `Exec` without a step that writes.
+pub fn only_reads(payload: &[u8]) -> bool {
+    let reads = |step: &Step<'_>| matches!(step, Step::Read(_));
+    number(payload) == Some(EXEC)
+        && matches!(Command::decode(payload), Ok(Command::Exec { steps, .. }) if steps.iter().all(reads))
+}
+
+/// Returns the number of pipelined commands that a log entry combines, or 1 for any other entry.
+pub fn pipelined_commands(payload: &[u8]) -> usize {
+    let payload = match is_marked(payload).then(|| Command::decode(payload)) {
+        Some(Ok(Command::Once { command, .. } | Command::Windowed { command, .. })) => command.0,
+        _ => payload,
+    };
+    let count = || Command::decode(payload).ok()?.pipelined();
+    (number(payload) == Some(EXEC)).then(count).flatten().unwrap_or(1)
+}
+
 /// Returns `true` if an encoded command has a mark, so that its sender can repeat it.
 pub fn is_marked(payload: &[u8]) -> bool {
-    number(payload) == Some(ONCE)
+    matches!(number(payload), Some(ONCE | WINDOWED))
 }
 
 /// Returns `true` if an encoded command is an `Install`, with or without a mark.
 pub fn is_install(payload: &[u8]) -> bool {
     match number(payload) {
-        Some(ONCE) => {
-            matches!(Command::decode(payload), Ok(Command::Once { command, .. }) if number(command.0) == Some(INSTALL))
-        }
+        Some(ONCE | WINDOWED) => match Command::decode(payload) {
+            Ok(Command::Once { command, .. } | Command::Windowed { command, .. }) => {
+                number(command.0) == Some(INSTALL)
+            }
+            _ => false,
+        },
         number => number == Some(INSTALL),
     }
 }

@@ -284,7 +284,7 @@ impl Range {
             start: key.into(),
             end: self.bounds.end.replace(key.into()),
         };
-        let inherited = InheritedState::of(&mut self.rows, self.bounds.as_span());
+        let inherited = InheritedState::of(&mut self.rows, self.bounds.as_span(), 1);
         let mut rows = self.take_rows(&bounds);
         inherited.leave(&mut rows, bounds.as_span());
         Range {

@@ -102,8 +102,22 @@ fn marked(number: u64, command: &[u8]) -> Bytes {
     Command::Once { mark, command }.encode()
 }
 
+fn windowed(sweeps: bool, command: &[u8]) -> Bytes {
+    let mark = crate::WindowMark {
+        number: 1,
+        expires: 9_000,
+        sweeps,
+        ..Default::default()
+    };
+    Command::Windowed {
+        mark,
+        command: Slice(command),
+    }
+    .encode()
+}
+
 /// Returns `command` in the forms in which gateways send it, each with the number of times that it contains the command.
-fn forms(command: &[u8]) -> [(Bytes, usize); 5] {
+fn forms(command: &[u8]) -> [(Bytes, usize); 8] {
     let steps = vec![Step::Write(Slice(command)); 2];
     let joined = Command::Exec {
         watched: Vec::new(),
@@ -116,6 +130,9 @@ fn forms(command: &[u8]) -> [(Bytes, usize); 5] {
         (marked(1, command), 1),
         (marked(SWEEP_EVERY, command), 1),
         (marked(1, &joined), 2),
+        (windowed(false, command), 1),
+        (windowed(true, command), 1),
+        (windowed(false, &joined), 2),
         (joined, 2),
     ]
 }

@@ -5,10 +5,12 @@ use crate::command::Command;
 use crate::encoding::Slice;
 use crate::info::Keys;
 use crate::keyspace::span::Span;
+use crate::limits::BRANCH_KEYS_MAX;
 use crate::query::Query;
 use crate::query::multi_get::MultiGet;
 use crate::txn::protocol::Message;
 use bytes::Bytes;
+use multiraft::GroupId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -78,7 +80,7 @@ impl Footprint {
                 let steps = steps.iter().filter_map(|step| step.decode().ok());
                 steps.for_each(|step| self.add(step.keys()));
             }
-            Keys::Once(_, command) => {
+            Keys::Once(command) => {
                 if let Ok(command) = Command::decode_once(command) {
                     self.add(command.info().keys);
                 }
@@ -100,6 +102,16 @@ impl Footprint {
     /// Returns the named keys in ascending order.
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> + ExactSizeIterator {
         self.keys.keys()
+    }
+
+    /// Returns `true` if the named keys lie in several ranges, or are too many for one log entry.
+    pub fn needs_branches(&self, group_of: impl Fn(&[u8]) -> GroupId) -> bool {
+        let mut groups = self.keys().map(|key| group_of(key));
+        groups.len() > BRANCH_KEYS_MAX
+            || groups
+                .next()
+                .zip(groups.next_back())
+                .is_some_and(|(first, last)| first != last)
     }
 
     /// Returns `true` if the footprint has keys that it does not name.

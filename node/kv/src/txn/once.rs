@@ -1,7 +1,8 @@
 //! Commands that take effect only once, however often they are retried.
 //!
 //! The answer to the first attempt is stored, and every retry returns it. A client that lost a response can
-//! therefore learn the outcome of its write.
+//! therefore learn the outcome of its write. Native clients and transactions across ranges use this, while Redis
+//! gateways otherwise use the cheaper windows of `window.rs`.
 //!
 //! An answer has its own row, which is named after the command's routing key. A split therefore moves the
 //! answer with the key, and a retry is routed to it. The answer is stored until the group clock reaches the
@@ -19,6 +20,7 @@ use crate::keyspace::answer_rows::{ANSWER, BEHIND, answer_row};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::row_key::RowKey;
 use crate::keyspace::state::State;
+use crate::keyspace::window_rows;
 use crate::limits::{ANSWER_KEPT_MS_MAX, SWEPT_MAX};
 use crate::operands::Mark;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -40,6 +42,11 @@ fn keep(expires: u64, answer: &[u8]) -> Bytes {
 fn expires(kept: &[u8]) -> u64 {
     let bytes = kept.first_chunk().expect("rows are checked when they are read");
     u64::from_be_bytes(*bytes)
+}
+
+/// Returns the answer that is stored for the command with this routing key and mark.
+pub(crate) fn stored_answer<S: State + ?Sized>(state: &S, key: &[u8], mark: &Mark) -> Option<Bytes> {
+    Some(state.get(&answer_row(key, mark))?.slice(EXPIRES_BYTES..))
 }
 
 impl<S: State + ?Sized> Applier<'_, S> {
@@ -67,8 +74,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if left_ms > ANSWER_KEPT_MS_MAX {
             return Err(Failure::InvalidLifetime);
         }
-        let kept = self.state.get(&answer_row(key, mark));
-        Ok(kept.map(|kept| kept.slice(EXPIRES_BYTES..)))
+        Ok(stored_answer(self.state, key, mark))
     }
 
     /// Stores the answer to the command with this routing key and mark.
@@ -114,13 +120,14 @@ impl<S: State + ?Sized> Applier<'_, S> {
         next
     }
 
-    /// Deletes the next few stored answers once every stored answer has expired. It is called for every
-    /// applied timestamp.
+    /// Deletes the next few stored answers once every stored answer has expired, and finally the expired slots
+    /// of all windows. It is called for every applied timestamp.
     pub(crate) fn forget_answers(&mut self) {
         let until = self.counters.answers_until;
         if until > 0 && until <= self.counters.clock && self.sweep_from(&[ANSWER]).is_none() {
             self.counters.answers_until = 0;
             self.state.delete(SWEPT);
+            window_rows::sweep(self.state, self.counters.clock, &[]);
         }
     }
 }

@@ -210,7 +210,7 @@ fn a_replica_makes_few_allocations_for_a_set_and_for_an_hset() {
         }
         .encode()
     });
-    assert!(set < 2.0 && hset < 17.0, "SET makes {set} and HSET makes {hset}");
+    assert!(set < 1.5 && hset < 10.0, "SET makes {set} and HSET makes {hset}");
 }
 
 #[test]

@@ -5,7 +5,8 @@
 
 use super::samples::Samples;
 use bytes::Bytes;
-use flotilla_kv::{Touch, TouchedKeys};
+use flotilla_kv::program::pipelined_commands;
+use flotilla_kv::{Slice, Touch, TouchedKeys, read_batch};
 use multiraft::{Entry, GroupId, Payload};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,12 +28,14 @@ pub(super) struct RangeCounters {
 }
 
 impl RangeCounters {
-    pub(super) fn read(&self, query: &Bytes) {
-        self.reads.fetch_add(1, Ordering::Relaxed);
+    /// Records an encoded read, or each query of a batch.
+    pub(super) fn read(&self, read: &Bytes) {
+        let (batch, single) = (read_batch::decode(read), [Slice(read)]);
+        let queries = batch.as_deref().unwrap_or(&single);
+        self.reads.fetch_add(queries.len() as u64, Ordering::Relaxed);
         if self.samples.is_wanted() {
-            let queries = std::iter::once(query);
             self.samples
-                .offer(queries, |query, draw| TouchedKeys::by_query(query, draw));
+                .offer(queries.iter(), |query, draw| TouchedKeys::by_query(query.0, draw));
         }
     }
 
@@ -57,11 +60,14 @@ impl RangeCounters {
         raise(&self.writes, commands);
         raise(&self.written, bytes);
         if self.samples.is_wanted() {
+            let payloads = entries.iter().filter_map(|entry| match &entry.payload {
+                Payload::Command(_, payload) => Some(payload),
+                _ => None,
+            });
+            let commands =
+                payloads.flat_map(|payload| std::iter::repeat_n(payload, pipelined_commands(payload)));
             self.samples
-                .offer(entries.iter(), |entry, draw| match &entry.payload {
-                    Payload::Command(_, payload) => TouchedKeys::by_command(payload, draw),
-                    _ => None,
-                });
+                .offer(commands, |payload, draw| TouchedKeys::by_command(payload, draw));
         }
     }
 

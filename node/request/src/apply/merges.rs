@@ -9,6 +9,7 @@ use crate::range_ops::merge::steps::{BEHIND, DECIDED, Frozen, MergeContext, Neig
 use crate::range_ops::merge::{Answer, Export, Refused, is_merge};
 use bytes::Bytes;
 use flotilla_kv::spans::inheritance::{self, INCOMING, moved_rows};
+use flotilla_kv::window_rows::{WINDOWS, WINDOWS_END};
 use flotilla_kv::{self as kv, State};
 use flotilla_meta::encoding::Described;
 use multiraft::{Entry, GroupId, Instant, Payload, Stamp};
@@ -129,11 +130,15 @@ impl LocalGroup {
             Err(why) => return refused(why),
         };
         let decided = (Bytes::from_static(DECIDED), Bytes::from_static(BEHIND));
+        let windows = (Bytes::from_static(WINDOWS), Bytes::from_static(WINDOWS_END));
         let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
         // The first page begins with the feeds and fences, so that the receiver is marked before any history row.
         let spans = from.is_empty().then(|| inheritance::export(rows)).flatten();
         found.extend(spans.map(|spans| (INCOMING.to_vec(), spans.to_vec())));
-        for (start, end) in std::iter::once(decided).chain(moved_rows(rows, self.range.span())) {
+        for (start, end) in [decided, windows]
+            .into_iter()
+            .chain(moved_rows(rows, self.range.span()))
+        {
             let start = start.max(Bytes::copy_from_slice(&from));
             if start >= end || next.is_some() {
                 continue;

@@ -24,7 +24,6 @@ impl kv::State for Rows<'_> {
 
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
         seams::before_write();
-        seams::before_write();
         self.state.put(self.group, key, value);
     }
 

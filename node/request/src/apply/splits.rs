@@ -93,7 +93,7 @@ impl LocalGroup {
                 return (Answer::Refused { why, range }.encode(), Vec::new());
             }
         };
-        let inherited = InheritedState::of(&mut rows, stays.span());
+        let inherited = InheritedState::of(&mut rows, stays.span(), others.len());
         let parts = others.iter().map(|new| Described(new.range.clone()));
         let answer = Answer::Done([Described(stays.clone())].into_iter().chain(parts).collect());
         let born = others.into_iter().filter_map(|new| {

@@ -132,6 +132,7 @@ impl AnswerSink for ForwardedRequest {
         };
         let way = RequestPath {
             api: Api::Peer,
+            commands: 1,
             source: &source,
             kind: self.kind,
             payload: &self.payload,

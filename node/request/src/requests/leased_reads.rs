@@ -17,11 +17,12 @@ use super::{Requests, Shared};
 use crate::apply::{LeasedRead, Leases};
 use crate::seams::{self, Check};
 use bytes::Bytes;
-use flotilla_kv::{Query, Slice, point_read};
+use flotilla_kv::{Query, Slice, point_read, read_batch};
 use flotilla_service::{Kind, Request, Source, Target, discarding_ticket};
 use flotilla_telemetry::metrics::{Api, Code, Op};
 use multiraft::{Event, GroupId, Instant, Outcome, ReadPolicy};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The leases of this node's workers, and the clock by which they expire.
 pub(super) struct LeaseSource {
@@ -41,36 +42,60 @@ impl Requests {
 impl Shared {
     /// Returns the answer to a request of this node, if a leased read can give it.
     pub(super) fn try_submitted(&self, api: Api, source: &Source, request: &Request) -> Option<Bytes> {
-        let key = point_key(request.kind, &request.payload)?;
+        if request.kind == Kind::Write {
+            return None;
+        }
         let group = match &request.target {
             Target::Key(key) | Target::Keys(key) => self.view.routes().group_of(key),
-            Target::Group(group) => *group,
+            Target::Group(group) | Target::Batch { group, .. } => *group,
         };
-        self.read_leased(api, source, group, key)
+        self.try_encoded(api, source, group, &request.payload)
     }
 
     /// Returns the answer to a request of another node, if a leased read can give it.
     pub(super) fn try_forwarded(&self, item: &Item) -> Option<Bytes> {
-        let key = point_key(item.kind, &item.payload)?;
         let (command, client) = ("read", None);
-        self.read_leased(Api::Peer, &Source { command, client }, item.group, key)
+        match item.kind {
+            Kind::Read => self.try_encoded(Api::Peer, &Source { command, client }, item.group, &item.payload),
+            Kind::Write => None,
+        }
+    }
+
+    /// Returns the answer to a `Query::Get`, or to a batch of them. If the worker must answer one query of a batch, it
+    /// gets all of them, so that no answer is older than one that was delivered before it.
+    fn try_encoded(&self, api: Api, source: &Source, group: GroupId, read: &[u8]) -> Option<Bytes> {
+        let Some(queries) = read_batch::decode(read) else {
+            return self.read_leased(api, source, group, point_read::key_of(read)?);
+        };
+        let (mut took, mut count) = (Duration::ZERO, 0);
+        let answer = read_batch::answer(&queries, |query| {
+            let read = self.read_key(group, point_read::key_of(query)?)?;
+            (took, count) = (took + read.took, count + 1);
+            Some(read.answer)
+        })?;
+        let commands = if api == Api::Peer { 1 } else { count };
+        self.note_reads((api, source), group, (commands, took), || {
+            Bytes::copy_from_slice(read)
+        });
+        Some(answer)
     }
 
     /// Returns the answer to a `Query::Get` of `key` in `group`, or `None` if the request must go to a worker.
     pub(super) fn read_leased(&self, api: Api, source: &Source, group: GroupId, key: &[u8]) -> Option<Bytes> {
+        let read = self.read_key(group, key)?;
+        self.note_reads((api, source), group, (1, read.took), || {
+            Query::Get { key: Slice(key) }.encode()
+        });
+        Some(read.answer)
+    }
+
+    fn read_key(&self, group: GroupId, key: &[u8]) -> Option<LeasedRead> {
         let LeaseSource { leases, clock } = self.leases.get()?;
         let read = leases.read(group, key, clock)?;
         if read.must_renew {
             self.renew_lease(group, key);
         }
-        if self.hold.is_active() && !seams::skips(Check::Hold) {
-            return None;
-        }
-        match self.slow.is_slow(read.took) {
-            true => self.note_slow_read(api, source, group, key, &read),
-            false => self.metrics.requests.finished(api, Op::Read, Code::Ok, read.took),
-        }
-        Some(read.answer)
+        (!self.hold.is_active() || seams::skips(Check::Hold)).then_some(read)
     }
 
     fn renew_lease(&self, group: GroupId, key: &[u8]) {
@@ -83,29 +108,34 @@ impl Shared {
         (self.push)(group, read);
     }
 
-    /// Records a read in the metrics and in the slow log.
-    fn note_slow_read(&self, api: Api, source: &Source, group: GroupId, key: &[u8], read: &LeasedRead) {
+    /// Records the reads of one request in the metrics and in the slow log. `payload` returns the encoded request.
+    fn note_reads(
+        &self,
+        (api, source): (Api, &Source),
+        group: GroupId,
+        (commands, took): (u64, Duration),
+        payload: impl FnOnce() -> Bytes,
+    ) {
+        if !self.slow.is_slow(took) {
+            return self
+                .metrics
+                .requests
+                .finished_many(commands, api, Op::Read, Code::Ok, took);
+        }
         let now = (self.now)();
-        let began = now.checked_sub(read.took).unwrap_or(now);
+        let began = now.checked_sub(took).unwrap_or(now);
         let way = RequestPath {
             api,
+            commands,
             source,
             kind: Kind::Read,
-            payload: &Query::Get { key: Slice(key) }.encode(),
+            payload: &payload(),
             group,
             submitted: began,
             dispatched: began,
             place: Place::Here,
             lock_wait: None,
         };
-        self.note_end(&way, &Outcome::Answered(read.answer.clone()));
-    }
-}
-
-/// Returns the key of a request if it is a `Query::Get`.
-fn point_key(kind: Kind, payload: &[u8]) -> Option<&[u8]> {
-    match kind {
-        Kind::Read => point_read::key_of(payload),
-        Kind::Write => None,
+        self.note_end(&way, &Outcome::Answered(Bytes::new()));
     }
 }

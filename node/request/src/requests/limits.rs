@@ -69,9 +69,6 @@ pub const OTHER_RELAYS_MAX: usize = 4;
 pub const RELAY_PING_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for which a relay is used after it has passed on the response to a ping.
 pub const RELAY_VALID: Duration = Duration::from_millis(400);
-/// The maximum number of keys in one entry of a transaction. A worker applies an entry without interruption, and
-/// reads from the disk if its rows do not fit into the cache. Larger entries could then cause elections.
-pub const BRANCH_KEYS_MAX: usize = 1024;
 
 /// The time after which a leader returns a request that waits for a lock to its sender.
 pub const LOCK_WAIT_MAX: Duration = Duration::from_millis(200);

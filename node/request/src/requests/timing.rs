@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 /// The origin, route and timestamps of a completed request.
 pub(super) struct RequestPath<'a> {
     pub(super) api: Api,
+    /// The number of client commands for which the request counts.
+    pub(super) commands: u64,
     pub(super) source: &'a Source,
     pub(super) kind: Kind,
     pub(super) payload: &'a Bytes,
@@ -42,7 +44,7 @@ impl Shared {
         let (took, metrics) = ((self.now)() - way.submitted, &self.metrics);
         metrics
             .requests
-            .finished(way.api, op_of(way.kind), way.code(outcome), took);
+            .finished_many(way.commands, way.api, op_of(way.kind), way.code(outcome), took);
         let is_answered = matches!(outcome, Outcome::Answered(_));
         if is_answered
             && way.lock_wait.is_none()

@@ -7,9 +7,9 @@ use super::help::HELP;
 use crate::database::Database;
 use crate::fanout::exec::Exec;
 use crate::fanout::gather::Gather;
-use crate::fanout::part::{Keys, Part, answer_bytes};
+use crate::fanout::part::{Estimate, Keys, Part, answer_bytes};
 use crate::fanout::watch::Watch;
-use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::limits::{BYTES_PER_READ, PAYLOAD_BYTES_MAX};
 use crate::login::Login;
 use crate::node::{Client, Node};
 use crate::protocol::codec::Arguments;
@@ -22,7 +22,9 @@ use crate::task::Task;
 use crate::visibility::Visibility;
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
+use flotilla_kv::cost::{self, COST_MAX};
 use flotilla_kv::feature_level::BASE_LEVEL;
+use flotilla_kv::growth::growth_of;
 use flotilla_kv::info::{self, AnswerSize, CommandInfo, NamedKeys};
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_service::{Kind, Source, Target};
@@ -162,7 +164,7 @@ impl<'a> Call<'a> {
         if let Some(reads_left) = self.reads_left.as_deref_mut()
             && let Some(answer) = self.node.service.try_get(&source, key.0)
         {
-            *reads_left = reads_left.saturating_sub(answer.len() / 1024);
+            *reads_left = reads_left.saturating_sub(answer.len() / BYTES_PER_READ);
             write_outcome(
                 &mut self.reply(),
                 spec,
@@ -177,12 +179,23 @@ impl<'a> Call<'a> {
     /// Returns the request for a write that names at least one key.
     pub(crate) fn write_part<'c>(&self, command: impl Into<Command<'c>>) -> Result<Part, Refused> {
         let command = command.into();
-        self.described_part(command.info(), Kind::Write, command.encode())
+        let payload = command.encode();
+        let estimate = Estimate {
+            growth: growth_of(&command, payload.len()),
+            cost: cost::of_command(&command, COST_MAX),
+        };
+        self.described_part(command.info(), Kind::Write, payload, estimate)
     }
 
     /// Returns the request for a read that names at least one key.
     pub(crate) fn read_part(&self, query: &Query<'_>) -> Result<Part, Refused> {
-        self.described_part(query.info(), Kind::Read, query.encode())
+        let (growth, cost) = (0, cost::of_query(query));
+        self.described_part(
+            query.info(),
+            Kind::Read,
+            query.encode(),
+            Estimate { growth, cost },
+        )
     }
 
     /// Returns an error if some node does not support the feature level `level`.
@@ -196,7 +209,13 @@ impl<'a> Call<'a> {
 
     /// Builds a request, and derives its routing, its ordering and the memory for its answer from `info`.
     /// Returns an error if some node does not support the request's feature level.
-    fn described_part(&self, info: CommandInfo<'_, '_>, kind: Kind, payload: Bytes) -> Result<Part, Refused> {
+    fn described_part(
+        &self,
+        info: CommandInfo<'_, '_>,
+        kind: Kind,
+        payload: Bytes,
+        estimate: Estimate,
+    ) -> Result<Part, Refused> {
         self.check_level(info.level)?;
         let key = info.keys.routing_key().expect("the command names a key");
         let keys = match info.keys {
@@ -209,6 +228,7 @@ impl<'a> Call<'a> {
         Ok(Part {
             answer_bytes: answer_bytes(info.answer, self.node.options.value_bytes_max),
             keys,
+            estimate: Some(estimate),
             ..self.encoded_part(key, kind, payload)?
         })
     }
@@ -228,6 +248,7 @@ impl<'a> Call<'a> {
             payload,
             answer_bytes: 0,
             keys: Keys::Several,
+            estimate: None,
         })
     }
 

@@ -3,8 +3,8 @@
 //! A request that must not overtake an earlier one waits for that request's answer. On its own, this rule
 //! would make a pipeline of writes to one key take one round trip per write. The waiting requests are
 //! therefore joined. Once all requests in flight are answered, the waiting ones are sent as the steps of one
-//! `flotilla_kv::Command::Exec`. The steps are executed in order, and each gets its own answer. If some node
-//! of the cluster does not support that command, the requests are sent individually.
+//! `flotilla_kv::Command::Exec`. The steps are executed in order, and each gets its own answer. Writes that are not sent
+//! yet are recalled and joined with them, so a short pipeline takes one round trip.
 //!
 //! A joined request that is too much work for one log entry has no effect. Its members are then joined in halves
 //! (see `JoinLimit`).
@@ -13,10 +13,13 @@
 //! part therefore stays outstanding until its whole command is complete. Later writes wait for it. Later
 //! reads are sent, but their answers are *parked*, and are discarded if the command is repeated.
 
-use crate::fanout::part::{Keys, Part};
-use crate::limits::{JOINED_ANSWER_BYTES_MAX, JOINED_BYTES_MAX, JOINED_MAX};
+use crate::fanout::part::{Estimate, Keys, Part};
+use crate::limits::{
+    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, JOINED_ANSWER_BYTES_MAX, JOINED_BYTES_MAX, JOINED_MAX,
+};
 use bytes::Bytes;
-use flotilla_kv::answer::{is_failed, is_locked, parts};
+use flotilla_kv::answer::{is_failed, is_locked, is_wrong_range, parts};
+use flotilla_kv::cost::COST_MAX;
 use flotilla_kv::{Answer, Command, Failure, Slice, Step};
 use flotilla_service::{Kind, Request, Target};
 use multiraft::{GroupId, Outcome, Refusal};
@@ -32,6 +35,9 @@ pub(crate) struct Claim {
     pub(crate) bytes: usize,
     /// The maximum size of the answer, in bytes.
     pub(crate) answer_bytes: usize,
+    /// The share of `JOINED_BYTES_MAX` that the request takes because of its size, its growth or its cost, whichever is
+    /// largest. It is `usize::MAX` if that is not known.
+    pub(crate) weight: usize,
 }
 
 impl Claim {
@@ -46,6 +52,12 @@ impl Claim {
             keys: part.keys,
             bytes: part.payload.len(),
             answer_bytes: part.answer_bytes,
+            weight: part.estimate.map_or(usize::MAX, |Estimate { growth, cost }| {
+                let work = growth.max(cost * JOINED_BYTES_MAX as u64 / COST_MAX);
+                part.payload
+                    .len()
+                    .max(usize::try_from(work).unwrap_or(usize::MAX))
+            }),
         }
     }
 }
@@ -55,22 +67,29 @@ pub(crate) struct QueuedRequest {
     pub(crate) number: u64,
     pub(crate) claim: Claim,
     pub(crate) request: Request,
-    /// The size of the payload, the number of bytes that the request can add to the state, or `costly::weight`,
-    /// whichever is largest.
-    pub(crate) weight: usize,
     /// Whether the request may be combined with others into one `Command::Exec`. For that, it must be the
     /// only request of its Redis command.
     pub(crate) joins: bool,
 }
 
 impl QueuedRequest {
-    fn step(&self) -> Step<'_> {
+    pub(crate) fn step(&self) -> Step<'_> {
         let payload = Slice(&self.request.payload);
         match self.request.kind {
             Kind::Read => Step::Read(payload),
             Kind::Write => Step::Write(payload),
         }
     }
+}
+
+/// Returns the encoded command that runs the requests of `members` in order.
+pub(crate) fn joined_command(members: &[QueuedRequest]) -> Bytes {
+    let command = Command::Exec {
+        watched: Vec::new(),
+        steps: members.iter().map(QueuedRequest::step).collect(),
+        bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
+    };
+    command.encode()
 }
 
 /// The waiting requests that have become ready to send, and the way to send them.
@@ -279,9 +298,8 @@ impl GroupOrder {
     }
 
     /// Returns the reads that must be repeated because they were answered before an earlier read of the same
-    /// key, and that can be resent now. Each entry holds the request number, the request, and the maximum
-    /// size of its answer.
-    pub(crate) fn again(&mut self) -> Vec<(u64, Request, usize)> {
+    /// key, and that can be resent now. Each comes with its number.
+    pub(crate) fn again(&mut self) -> Vec<(u64, Request)> {
         if self.early == 0 {
             return Vec::new();
         }
@@ -292,7 +310,7 @@ impl GroupOrder {
         let ask = |at| {
             let read: &mut Read = &mut self.reads[at];
             read.progress = Progress::InFlight;
-            (read.number, read.request.clone(), read.answer_bytes)
+            (read.number, read.request.clone())
         };
         due.into_iter().map(ask).collect()
     }
@@ -314,6 +332,24 @@ impl GroupOrder {
         }
         self.waiting.push_back(next);
         None
+    }
+
+    /// Returns `true` if the `unsent` requests are the only outstanding ones, and are writes that can be joined with all
+    /// waiting requests. Reads alone are not worth that, because they need no log entry.
+    pub(crate) fn may_recall(&self, unsent: &[QueuedRequest]) -> bool {
+        let all = || unsent.iter().chain(&self.waiting);
+        self.waiting
+            .iter()
+            .take(BATCH_COMMANDS_MAX)
+            .any(|next| next.claim.kind == Kind::Write)
+            && self.reads.is_empty()
+            && self.writes.len() + usize::from(self.several) == unsent.len()
+            && unsent.len() + self.waiting.len() <= BATCH_COMMANDS_MAX
+            && all().all(|request| request.joins)
+            && all()
+                .map(|request| request.claim.weight)
+                .fold(0, usize::saturating_add)
+                <= BATCH_BYTES_MAX
     }
 
     /// Puts the requests of a combined command that was not executed back at the front of the queue.
@@ -354,7 +390,7 @@ impl GroupOrder {
     fn joinable(&self, count_max: usize) -> usize {
         let (mut count, mut bytes, mut writes) = (0, 0, false);
         for next in self.waiting.iter().take(count_max) {
-            bytes = usize::saturating_add(bytes, next.weight);
+            bytes = usize::saturating_add(bytes, next.claim.weight);
             if !next.joins || bytes > JOINED_BYTES_MAX {
                 break;
             }
@@ -427,13 +463,15 @@ fn is_excess(answer: &Bytes) -> bool {
 /// Several requests that are sent as one command.
 pub(crate) struct JoinedRequests {
     members: Vec<QueuedRequest>,
+    /// The number of members at the front that did not have to wait for any other request.
+    recalled: usize,
     /// The ordering properties of the combined request. It counts as a write to several keys, so all other
     /// requests to the group wait for it.
     pub(crate) claim: Claim,
 }
 
 impl JoinedRequests {
-    pub(crate) fn new(members: Vec<QueuedRequest>) -> JoinedRequests {
+    pub(crate) fn new(members: Vec<QueuedRequest>, recalled: usize) -> JoinedRequests {
         let answers = members.iter().map(|member| member.claim.answer_bytes).sum();
         let claim = Claim {
             group: members[0].claim.group,
@@ -441,23 +479,27 @@ impl JoinedRequests {
             keys: Keys::Several,
             bytes: 0, // Each member's payload is already counted in its own claim.
             answer_bytes: JOINED_ANSWER_BYTES_MAX.min(answers),
+            weight: usize::MAX,
         };
-        JoinedRequests { members, claim }
+        JoinedRequests {
+            members,
+            recalled,
+            claim,
+        }
     }
 
     /// Returns the one request that combines all members. It is addressed to the group instead of a key. If
     /// one of the keys has moved to another group, the whole request has no effect, and its members are then
     /// routed individually. The service therefore never divides it, even if a member must be atomic.
     pub(crate) fn request(&self) -> Request {
-        let command = Command::Exec {
-            watched: Vec::new(),
-            steps: self.members.iter().map(QueuedRequest::step).collect(),
-            bytes_max: JOINED_ANSWER_BYTES_MAX as u64,
-        };
+        let (group, commands) = (self.claim.group, self.members.len() as u64);
         Request {
-            target: Target::Group(self.claim.group),
+            target: match self.recalled {
+                0 => Target::Group(group),
+                _ => Target::Batch { group, commands },
+            },
             kind: Kind::Write,
-            payload: command.encode(),
+            payload: joined_command(&self.members),
             timeout: self.members[0].request.timeout,
         }
     }
@@ -471,6 +513,18 @@ impl JoinedRequests {
     ) -> (Vec<(QueuedRequest, Outcome)>, Vec<QueuedRequest>) {
         let count = self.members.len();
         let outcomes = match outcome {
+            // The service has returned the request early. The recalled members go first, so that a lock on a later
+            // key does not make them fail, and so that they correct the route for the others.
+            Outcome::Answered(answer)
+                if (is_locked(&answer) || is_wrong_range(&answer)) && self.recalled > 0 =>
+            {
+                let mut members = self.members;
+                members
+                    .iter_mut()
+                    .take(self.recalled)
+                    .for_each(|member| member.joins = false);
+                return (Vec::new(), members);
+            }
             // The members have used up their timeout. If they were resent individually, each one on the locked
             // key would wait for another timeout.
             Outcome::Answered(answer) if is_locked(&answer) => {

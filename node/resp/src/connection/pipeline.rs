@@ -13,7 +13,8 @@
 //! * A read that is answered before an earlier read of the same key is repeated, so that the client never
 //!   sees an older value after a newer one.
 //!
-//! All other requests are sent immediately, such as a pipeline of reads or of writes to different keys.
+//! All other requests, such as a pipeline of reads or of writes to different keys, are sent as soon as the connection has
+//! parsed its input, in one batch for each group (see `batch`).
 //! Requests to different groups do not wait for each other. Requests that had to wait are joined into one log
 //! entry (see `group_order`), so the throughput of a pipeline is limited by the log, whichever keys it uses.
 //!
@@ -41,6 +42,8 @@
 //! sent anyway, because the connection would otherwise deadlock. At the node's limit, a large reply continues in that
 //! way only during a turn (see `room`). A read whose answer was discarded for lack of memory waits again (see `backlog`).
 
+mod outgoing;
+
 use super::group_order::{
     Arrival, Claim, GroupOrder, JoinLimit, JoinedRequests, QueuedRequest, ReadyRequests,
 };
@@ -49,7 +52,6 @@ use super::slot::{FollowUp, ReplyFormat, Slot, Start, payload_bytes};
 use super::window::{Cost, REQUEST_WEIGHT, Windows};
 use crate::backlog::{ReplyMemory, is_discarded};
 use crate::commands::call::Work;
-use crate::costly;
 use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
 use crate::limits::{
@@ -62,7 +64,6 @@ use crate::room::{Share, Turn};
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
 use bytes::{Bytes, BytesMut};
-use flotilla_kv::growth::growth;
 use flotilla_service::{Kind, Request, Service, Source};
 use multiraft::{AnswerSink, GroupId, Outcome, Ticket};
 use std::collections::{BTreeMap, VecDeque};
@@ -108,12 +109,16 @@ pub(crate) struct Pipeline {
     /// The total payload size of the unanswered requests and tasks, in bytes.
     bytes: usize,
     /// The requests that are not sent yet because there is no memory for their answers, keyed by request
-    /// number. Each is paired with the maximum size of its answer.
-    waiting: BTreeMap<u64, (Request, usize)>,
+    /// number.
+    waiting: BTreeMap<u64, QueuedRequest>,
+    /// The requests that the next `flush` submits. They already count as in flight.
+    outgoing: Vec<QueuedRequest>,
+    /// The members of each batch in flight, keyed by the number of the first one.
+    batches: BTreeMap<u64, Vec<QueuedRequest>>,
     /// Whether `waiting` has had a read whose answer was discarded. Its requests are then sent one at a time until it is
     /// empty, because further answers would be discarded too.
     has_discarded: bool,
-    /// The number of requests that were submitted to the service and are not answered yet.
+    /// The number of requests that are outgoing or in flight. Each member of a batch counts.
     under_way: usize,
     /// The maximum total size of the answers to the requests in flight, in bytes.
     expected: usize,
@@ -174,6 +179,8 @@ impl Pipeline {
             unblocked: Vec::new(),
             bytes: 0,
             waiting: BTreeMap::new(),
+            outgoing: Vec::new(),
+            batches: BTreeMap::new(),
             has_discarded: false,
             under_way: 0,
             expected: 0,
@@ -401,6 +408,7 @@ impl Pipeline {
     fn start(&mut self, held: HeldCommand, lane: Lane) {
         (self.layout, self.lane) = (held.layout, lane);
         match held.start {
+            Start::Request(part) => self.send(held.number, part),
             Start::Requests(parts) => self.send_all(held.number, parts),
             Start::Task(task) => {
                 self.tasks += 1;
@@ -427,11 +435,13 @@ impl Pipeline {
 
     /// Handles the outcome of request `number`, and sends the requests that were waiting for it.
     pub(crate) fn on_answer(&mut self, number: u64, outcome: Outcome) {
-        self.under_way -= 1;
         self.memory.receive(&outcome);
-        match self.joined.remove(&number) {
-            Some(joined) => self.on_joined(number, joined, outcome),
-            None => self.on_single(number, outcome),
+        if let Some(members) = self.batches.remove(&number) {
+            self.on_batch(members, outcome);
+        } else if let Some(joined) = self.joined.remove(&number) {
+            self.on_joined(number, joined, outcome);
+        } else {
+            self.on_single(number, outcome);
         }
         while let Some(group) = self.unblocked.pop() {
             while let Some((number, outcome)) = self.orders.get_mut(&group).and_then(GroupOrder::unpark) {
@@ -450,6 +460,7 @@ impl Pipeline {
     /// Handles the outcome of a task, or of a request that was not joined. The answer to a read may be unusable, or not yet
     /// usable. See `GroupOrder::arrive`.
     fn on_single(&mut self, number: u64, outcome: Outcome) {
+        self.under_way -= 1;
         let slot = &self.slots[self.position(number)];
         if let Some(bytes) = slot.task_bytes() {
             self.tasks -= 1;
@@ -464,7 +475,7 @@ impl Pipeline {
         if is_discarded(&outcome) {
             self.expected -= claim.answer_bytes;
             let request = self.order(claim.group).request_of(number);
-            self.waiting.insert(number, (request, claim.answer_bytes));
+            self.waiting.insert(number, self.repeated(number, request));
             self.has_discarded = true;
             return;
         }
@@ -514,6 +525,7 @@ impl Pipeline {
     /// its own outcome or is queued again.
     fn on_joined(&mut self, number: u64, joined: JoinedRequests, outcome: Outcome) {
         let claim = joined.claim;
+        self.under_way -= 1;
         self.expected -= claim.answer_bytes;
         self.has_usual |= claim.answer_bytes > 0;
         let (answered, again) = joined.part(outcome, &mut self.join_limit);
@@ -565,7 +577,7 @@ impl Pipeline {
             order.replace(number, &request, following.answer_bytes);
             let discarded = order.discard_parked(number);
             self.expected -= discarded;
-            self.submit(number, request, following.answer_bytes);
+            self.submit(self.repeated(number, request));
         } else {
             self.leave(number, claim);
             self.send(number, next);
@@ -605,15 +617,7 @@ impl Pipeline {
     /// Sends a request, or queues it until the earlier requests that it must not overtake are answered.
     fn send(&mut self, number: u64, part: Part) {
         let claim = Claim::of(&part);
-        let grows = match part.kind {
-            Kind::Read => 0,
-            Kind::Write => usize::try_from(growth(&part.payload)).unwrap_or(usize::MAX),
-        };
         let waiting = QueuedRequest {
-            weight: claim
-                .bytes
-                .max(grows)
-                .max(costly::weight(part.kind, &part.payload)),
             number,
             claim,
             request: self.request(part),
@@ -623,56 +627,47 @@ impl Pipeline {
         };
         let order = self.orders.entry(claim.group).or_default();
         if let Some(ready) = order.take(waiting) {
-            self.submit(number, ready.request, claim.answer_bytes);
+            self.submit(ready);
         }
     }
 
-    /// Submits a request to the service, or queues it until there is memory for its answer.
-    fn submit(&mut self, number: u64, request: Request, answer_bytes: usize) {
-        let goes_now = self.waiting.is_empty() && self.has_room(answer_bytes);
-        if answer_bytes > 0 && !goes_now {
-            self.waiting.insert(number, (request, answer_bytes));
+    /// Lets the next `flush` submit a request, or queues it until there is memory for its answer.
+    fn submit(&mut self, next: QueuedRequest) {
+        let answer_bytes = next.claim.answer_bytes;
+        if answer_bytes > 0 && !(self.waiting.is_empty() && self.has_room(answer_bytes)) {
+            self.waiting.insert(next.number, next);
             return;
         }
-        self.hand_over(number, request, answer_bytes);
+        self.hand_over(next);
     }
 
-    fn hand_over(&mut self, number: u64, request: Request, answer_bytes: usize) {
-        let slot = &self.slots[self.position(number)];
-        // The answer to a request that is sent on its own is kept, so that the connection makes progress.
-        let is_repeatable = self.under_way > 0
-            && answer_bytes > 0
-            && request.kind == Kind::Read
-            && slot.claim(number).kind == Kind::Read;
-        let sink = if is_repeatable {
-            &self.discarding_sink
-        } else {
-            &self.sink
-        };
-        let ticket = Ticket {
-            sink: sink.clone(),
-            number,
-        };
+    fn hand_over(&mut self, next: QueuedRequest) {
         self.under_way += 1;
-        self.expected += answer_bytes;
-        costly::submit(
-            &self.node,
-            self.origin(slot.format, slot.is_whole()),
+        self.expected += next.claim.answer_bytes;
+        self.outgoing.push(next);
+    }
+
+    /// Returns the outstanding request `number` in the form in which it is sent again on its own.
+    fn repeated(&self, number: u64, request: Request) -> QueuedRequest {
+        let claim = self.slots[self.position(number)].claim(number);
+        QueuedRequest {
+            number,
+            claim,
             request,
-            ticket,
-        );
+            joins: false,
+        }
     }
 
     /// Submits the waiting requests whose answers fit into memory. If nothing is in flight and the next reply
     /// is incomplete, submits a request regardless or waits for a turn to do so, to prevent a deadlock.
     fn submit_waiting(&mut self) {
-        while let Some((_, (_, answer_bytes))) = self.waiting.first_key_value() {
-            let fits = !self.has_discarded && self.has_room(*answer_bytes);
+        while let Some((_, next)) = self.waiting.first_key_value() {
+            let fits = !self.has_discarded && self.has_room(next.claim.answer_bytes);
             if !fits && !self.may_exceed_room() {
                 return;
             }
-            if let Some((number, (request, answer_bytes))) = self.waiting.pop_first() {
-                self.hand_over(number, request, answer_bytes);
+            if let Some((_, next)) = self.waiting.pop_first() {
+                self.hand_over(next);
             }
         }
         self.has_discarded = false;
@@ -695,21 +690,28 @@ impl Pipeline {
         if order.is_idle() {
             self.orders.remove(&claim.group);
         }
-        for (number, request, answer_bytes) in again {
-            self.submit(number, request, answer_bytes);
+        for (number, request) in again {
+            self.submit(self.repeated(number, request));
         }
+        self.submit_ready(ready, 0);
+    }
+
+    /// Submits requests that need not wait any longer. `recalled` counts the writes at their front that `flush` has
+    /// taken back.
+    fn submit_ready(&mut self, ready: ReadyRequests, recalled: usize) {
         match ready {
-            ReadyRequests::Single(ready) => {
-                for next in ready {
-                    self.submit(next.number, next.request, next.claim.answer_bytes);
-                }
-            }
+            ReadyRequests::Single(ready) => ready.into_iter().for_each(|next| self.submit(next)),
             ReadyRequests::Joined(members) => {
                 let number = members[0].number;
-                let joined = JoinedRequests::new(members);
-                let (request, answer_bytes) = (joined.request(), joined.claim.answer_bytes);
+                let joined = JoinedRequests::new(members, recalled);
+                let (request, claim) = (joined.request(), joined.claim);
                 self.joined.insert(number, joined);
-                self.submit(number, request, answer_bytes);
+                self.submit(QueuedRequest {
+                    number,
+                    claim,
+                    request,
+                    joins: false,
+                });
             }
         }
     }

@@ -358,6 +358,7 @@ impl Session {
             self.move_input(left);
         }
         self.drain();
+        self.pipeline.flush();
         if self.out.is_empty() && self.out.capacity() > KEPT_OUTPUT_BYTES {
             // A large reply was built and then discarded.
             self.out = BytesMut::new();

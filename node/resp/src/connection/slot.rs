@@ -63,6 +63,8 @@ enum Collector {
 
 /// The first action of a command.
 pub(crate) enum Start {
+    /// The command sends this request.
+    Request(Part),
     /// The command sends these requests.
     Requests(Vec<Part>),
     /// The command starts this task.
@@ -73,13 +75,19 @@ impl Start {
     /// Returns the weight of the requests or the task in a window.
     pub(crate) fn weight(&self) -> usize {
         let weight = |part: &Part| {
-            let grows = match part.kind {
-                Kind::Read => 0,
-                Kind::Write => growth(&part.payload).min(PIPELINE_BYTES_MAX as u64) as usize,
+            let grows = match (part.estimate, part.kind) {
+                (Some(estimate), _) => estimate.growth,
+                (None, Kind::Read) => 0,
+                (None, Kind::Write) => growth(&part.payload),
             };
-            REQUEST_WEIGHT + part.payload.len().max(grows)
+            REQUEST_WEIGHT
+                + part
+                    .payload
+                    .len()
+                    .max(grows.min(PIPELINE_BYTES_MAX as u64) as usize)
         };
         match self {
+            Start::Request(part) => weight(part),
             Start::Requests(parts) => parts.iter().map(weight).sum(),
             Start::Task(task) => REQUEST_WEIGHT + task.bytes,
         }
@@ -88,6 +96,7 @@ impl Start {
     /// Returns the memory that the requests or the task hold, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
+            Start::Request(part) => part.payload.len(),
             Start::Requests(parts) => payload_bytes(parts),
             Start::Task(task) => task.bytes,
         }
@@ -163,7 +172,7 @@ impl Slot {
         let (parts, collector) = match work {
             Work::One(part, shape) => {
                 let state = State::One(Claim::of(&part), shape);
-                return (Slot::of(format, state), Start::Requests(vec![part]));
+                return (Slot::of(format, state), Start::Request(part));
             }
             Work::Many(mut parts, mut gather) => {
                 gather.cut(&mut parts);

@@ -119,6 +119,7 @@ impl Progress {
             kind: Kind::Write,
             payload: command.encode(),
             answer_bytes: 0,
+            estimate: None,
             keys: Keys::Flushed,
         }
     }

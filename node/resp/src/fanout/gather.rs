@@ -443,6 +443,7 @@ fn cut_delete(part: Part) -> Vec<Part> {
     let of_some = |keys: &[Slice<'_>]| Part {
         target: Target::Key(Bytes::copy_from_slice(keys[0].0)),
         payload: KeyCommand::Delete { keys: keys.to_vec() }.encode(),
+        estimate: None,
         ..part.clone()
     };
     keys.chunks(LOOKED_KEYS_MAX).map(of_some).collect()

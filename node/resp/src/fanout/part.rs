@@ -32,6 +32,18 @@ pub(crate) struct Part {
     pub(crate) answer_bytes: usize,
     /// The keys that the request accesses, which determine its order relative to other requests.
     pub(crate) keys: Keys,
+    /// The estimate of the request's work, if it was made before the request was encoded. A request without one is never
+    /// combined with others.
+    pub(crate) estimate: Option<Estimate>,
+}
+
+/// The work that a request causes in its range.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Estimate {
+    /// The number of bytes that the request can add to the state.
+    pub(crate) growth: u64,
+    /// The time for which the request holds its worker (`flotilla_kv::cost`).
+    pub(crate) cost: u64,
 }
 
 impl Part {
@@ -44,7 +56,9 @@ impl Part {
     pub(crate) fn routing_key(&self) -> &Bytes {
         match &self.target {
             Target::Key(key) | Target::Keys(key) => key,
-            Target::Group(_) => unreachable!("only joined requests are addressed to a group"),
+            Target::Group(_) | Target::Batch { .. } => {
+                unreachable!("only joined requests are addressed to a group")
+            }
         }
     }
 }
@@ -170,6 +184,7 @@ pub(crate) fn read_part(group: GroupId, key: &[u8], query: &Query<'_>) -> Part {
         payload: query.encode(),
         answer_bytes: answer_bytes(query.info().answer, VALUE_BYTES_MAX as usize),
         keys: Keys::Several,
+        estimate: None,
     }
 }
 

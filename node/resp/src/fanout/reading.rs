@@ -273,6 +273,7 @@ impl MultiKeyRead {
             group: self.courses[course].group,
             target: Target::Keys(Bytes::copy_from_slice(self.courses[0].name(0))),
             kind: Kind::Read,
+            estimate: None,
             payload,
             answer_bytes: if self.values { GET_AT_ONCE_BYTES_MAX } else { 0 },
             keys: Keys::Several,
@@ -353,6 +354,7 @@ impl MultiKeyRead {
             group: course.group,
             target: Target::Key(Bytes::copy_from_slice(first)),
             kind: Kind::Read,
+            estimate: None,
             answer_bytes: match (values, course.pass) {
                 (false, _) => 0,
                 (true, Pass::Whole) => GET_AT_ONCE_BYTES_MAX,

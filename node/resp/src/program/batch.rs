@@ -14,13 +14,14 @@ use crate::limits::{
     BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, FETCH_PATIENCE, FETCHED_KEYS_MAX,
     LATER_PROGRAM_TIME_MAX,
 };
-use crate::once::Marker;
 use bytes::Bytes;
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
+use flotilla_service::once::Marker;
 use flotilla_service::{Kind, Request, Service, Source, Target};
 use multiraft::{Outcome, Refusal};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The least time that a batch gets to install its changes, even beyond its deadline. With less, its outcome would
@@ -45,7 +46,7 @@ pub(super) struct BatchResult {
 /// Runs `jobs`, and finishes at least the first unless a range does not answer.
 pub(super) fn run(
     service: &dyn Service,
-    marker: &Marker,
+    marker: &Arc<Marker>,
     memory: &Memory,
     holders: &Holders,
     jobs: Vec<Entry>,
@@ -111,7 +112,7 @@ pub(super) fn run(
 
 struct Batch<'b> {
     service: &'b dyn Service,
-    marker: &'b Marker,
+    marker: &'b Arc<Marker>,
     memory: &'b Memory,
     jobs: Vec<Entry>,
     deferred: Vec<Entry>,

@@ -10,7 +10,6 @@ use super::memory::{Charge, Memory};
 use super::pending::{Pending, probe};
 use super::reservations::Reservations;
 use crate::limits::{FETCHED_KEYS_MAX, PROGRAM_FETCHED_BYTES_MAX};
-use crate::once::now_ms;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
@@ -18,6 +17,7 @@ use flotilla_kv::program::{FetchedHead, Source, Workspace};
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::{Answer, Query, Slice};
+use flotilla_service::once::now_ms;
 use flotilla_service::{Kind, Request, Service, Target};
 use multiraft::{Outcome, Refusal};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -215,7 +215,7 @@ impl<'s> RemoteRows<'s> {
     fn key_of(&self, target: &Target) -> Bytes {
         match target {
             Target::Key(key) | Target::Keys(key) => key.clone(),
-            Target::Group(group) => {
+            Target::Group(group) | Target::Batch { group, .. } => {
                 let range = self
                     .service
                     .ranges()

@@ -1,9 +1,9 @@
 //! Renews and releases the reservations of the batches that run on this node.
 
-use crate::once::random;
 use bytes::Bytes;
 use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::{Direction, Query, Slice};
+use flotilla_service::once::random;
 use flotilla_service::{Kind, Request, Service, Target, discarding_ticket};
 use multiraft::GroupId;
 use std::collections::BTreeMap;

@@ -319,9 +319,13 @@ fn pipelined_reads_are_repeated_if_their_answers_find_no_memory() {
     let _other = holder(&rig, NODE_BYTES_MAX);
     rig.session.input.extend_from_slice(commands.as_bytes());
     rig.session.advance();
+    // The batch answers only its first read, after which the others are sent individually.
+    let (number, outcome) = rig.answers.0.lock().unwrap().remove(0);
+    rig.session.on_answer(number, outcome);
+    rig.session.advance();
     let answers = rig.answers.0.lock().unwrap();
     let kept = answers.iter().filter(|(_, outcome)| !is_discarded(outcome));
-    assert_eq!((answers.len(), kept.count()), (24, 3));
+    assert_eq!((1 + answers.len(), 1 + kept.count()), (24, 3));
     drop(answers);
     let mut received = String::new();
     for _ in 0..100 {

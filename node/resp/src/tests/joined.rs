@@ -44,15 +44,15 @@ fn reads_see_the_writes_before_them_and_none_after() {
 #[test]
 fn reads_alone_need_no_place_in_the_log() {
     let mut rig = held();
-    rig.send("SET a 1\nGET a\nGET b\nGET a\n");
+    rig.send_apart("SET a 1\nGET a\nGET b\nGET a\n");
     rig.release(0);
-    assert_eq!(rig.service.held(), [(LEFT, Kind::Read); 3]);
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Read)]);
 }
 
 #[test]
 fn reads_and_deletes_are_served_without_disk_space() {
     let mut rig = held();
-    rig.send("SET a 1\nSET a 2\nGET a\nDEL a\nGET a\n");
+    rig.send_apart("SET a 1\nSET a 2\nGET a\nDEL a\nGET a\n");
     assert_eq!(rig.release(0), "+OK\r\n");
     assert_eq!(rig.service.held().len(), 1);
     rig.service.refuse(0, Outcome::Refused(Refusal::NoSpace));
@@ -67,9 +67,9 @@ fn reads_and_deletes_are_served_without_disk_space() {
 #[test]
 fn reads_are_repeated_after_an_unknown_outcome() {
     let mut rig = held();
-    rig.send("SET a 1\nINCR a\nGET a\n");
+    rig.send_apart("SET a 1\nINCR a\nGET a\n");
     rig.release(0);
-    rig.service.refuse(0, Outcome::Unknown);
+    rig.service.lose_for_good(0);
     assert!(rig.turn().starts_with("-UNKNOWN "));
     assert_eq!(release_all(&mut rig), ("$1\r\n1\r\n".to_owned(), 1));
 }
@@ -77,7 +77,7 @@ fn reads_are_repeated_after_an_unknown_outcome() {
 #[test]
 fn joined_commands_are_rerouted_when_a_split_separates_their_keys() {
     let mut rig = held();
-    rig.send("SET a 1\nSET a 2\nSET c 3\nGET c\nINCR a\n");
+    rig.send_apart("SET a 1\nSET a 2\nSET c 3\nGET c\nINCR a\n");
     rig.release(0);
     rig.service.split(b"b");
     let (replies, _) = release_all(&mut rig);

@@ -164,7 +164,7 @@ fn a_script_releases_its_keys_while_it_waits_for_all_ranges() {
 /// Starts a script that sets the key `a` for 500 ms, with the clock frozen at the current time. Returns that time when the
 /// script has sent its first read.
 fn locking(keys: &str) -> (Rig, u64) {
-    let (mut rig, start) = (rig(), crate::once::now_ms());
+    let (mut rig, start) = (rig(), flotilla_service::once::now_ms());
     rig.service.set_clock(start);
     rig.service.hold();
     rig.send(&format!(

@@ -172,7 +172,7 @@ fn locks_and_limits_are_named() {
 fn joined_commands_wait_for_a_lock_only_once() {
     let mut rig = rig();
     rig.service.hold();
-    rig.send(&"INCR a\n".repeat(4));
+    rig.send_apart(&"INCR a\n".repeat(4));
     rig.release(0);
     rig.service.refuse(0, failed(Failure::Locked));
     assert_eq!(rig.turn().matches("-TRYAGAIN ").count(), 3);
@@ -234,7 +234,7 @@ fn a_repeated_read_takes_locks_only_if_transactions_keep_disturbing_it() {
 fn pipelined_reads_of_several_ranges_are_sent_once_and_together() {
     let mut rig = rig();
     rig.service.hold();
-    rig.send(&"EXISTS a z\n".repeat(3));
+    rig.send_apart(&"EXISTS a z\n".repeat(3));
     assert_eq!(rig.service.held().len(), 6);
     let replies: String = [0, 1, 2, 0, 0, 0].map(|at| rig.release(at)).concat();
     assert_eq!(words(&replies), ":0 :0 :0");
@@ -248,13 +248,13 @@ fn strict_mode_orders_all_writes_and_makes_every_command_atomic() {
         ..RespOptions::default()
     });
     rig.service.hold();
-    rig.send("SET a 1\nSET b 1\nGET b\nSET z 1\nMGET a z\nEXISTS a z\nDEL a z\n");
+    rig.send_apart("SET a 1\nSET b 1\nGET b\nSET z 1\nMGET a z\nEXISTS a z\nDEL a z\n");
     let mut replies = Vec::new();
     while !rig.service.held().is_empty() {
         assert_eq!(rig.service.held().len(), 1);
         replies.push(words(&rig.release(0)));
     }
     assert_eq!(replies, ["+OK", "+OK $1 1", "+OK", "*2 $1 1 $1 1", ":2", ":2"]);
-    rig.send("GET a\nGET z\n");
+    rig.send_apart("GET a\nGET z\n");
     assert_eq!(rig.service.held().len(), 2, "a read does not wait for a read");
 }

@@ -187,7 +187,7 @@ impl Replay {
         let cut = Split::decode(payload).and_then(|split| split.cut(&self.range, &self.members));
         let Ok((stays, others)) = cut else { return };
         if self.has_data {
-            let inherited = InheritedState::of(&mut self.rows, stays.span());
+            let inherited = InheritedState::of(&mut self.rows, stays.span(), others.len());
             for child in &others {
                 let mut rows = self.take_rows(child.range.span());
                 inherited.leave(&mut rows, child.range.span());

@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flotilla_kv::spans::can_be_merged;
 use flotilla_kv::spans::inheritance::{self, INCOMING};
 use flotilla_kv::split::{Totals, absorb};
+use flotilla_kv::window_rows::{self, WINDOWS};
 use flotilla_kv::{Slice, State};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::encoding::Described;
@@ -187,12 +188,20 @@ impl<S: State> MergeContext<'_, S> {
         {
             inheritance::mark_collections(self.rows);
         }
+        let mut windows = Vec::new();
         for (key, value) in rows {
+            if key.0.starts_with(WINDOWS) {
+                windows.push((key.0, value.0));
+                continue;
+            }
             if key.0 == INCOMING {
                 inheritance::mark(self.rows);
             }
             let (key, value) = (Bytes::copy_from_slice(key.0), Bytes::copy_from_slice(value.0));
             self.rows.put(key, value);
+        }
+        if !windows.is_empty() {
+            window_rows::sweep(self.rows, flotilla_kv::clock(self.rows).0, &windows);
         }
         taking.next += 1;
         save(self.rows, TAKING, &taking);

@@ -1,10 +1,10 @@
 //! Divides the keys of a transaction by range, and turns the rows that the ranges return into its input.
 
-use crate::requests::limits::{BRANCH_KEYS_MAX, SKEW_IGNORED};
+use crate::requests::limits::SKEW_IGNORED;
 use crate::view::Routes;
 use bytes::Bytes;
 use flotilla_kv::Failure;
-use flotilla_kv::limits::TRANSACTION_RANGES_MAX;
+use flotilla_kv::limits::{BRANCH_KEYS_MAX, TRANSACTION_RANGES_MAX};
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::txn::protocol::{Reply, Row};
 use flotilla_kv::txn::run::{Effects, Input, Transaction};
@@ -88,14 +88,7 @@ pub(super) fn needs_branches(request: &Request, routes: &Routes) -> bool {
         Kind::Read => Footprint::of_read(&request.payload),
         Kind::Write => Footprint::of_write(&request.payload).unwrap_or_default(),
     };
-    let mut groups = footprint.keys().map(|key| routes.group_of(key));
-    if groups.len() > BRANCH_KEYS_MAX {
-        return true;
-    }
-    groups
-        .next()
-        .zip(groups.next_back())
-        .is_some_and(|(first, last)| first != last)
+    footprint.needs_branches(|key| routes.group_of(key))
 }
 
 /// Returns the branches of `transaction` in key order, which is the order in which it may wait for them.

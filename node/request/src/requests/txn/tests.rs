@@ -4,9 +4,10 @@
 mod cluster;
 mod programs;
 
-use crate::requests::limits::{BRANCH_KEYS_MAX, FINISH_TIMEOUT, LOCK_WAIT_MAX};
+use crate::requests::limits::{FINISH_TIMEOUT, LOCK_WAIT_MAX};
 use bytes::Bytes;
 use cluster::{Cluster, GATEWAY, LEADER, STEP, TIMEOUT, answer};
+use flotilla_kv::limits::BRANCH_KEYS_MAX;
 use flotilla_kv::limits::{EXEC_ROWS_BYTES_MAX, TRANSACTION_RANGES_MAX};
 use flotilla_kv::txn::protocol::Message;
 use flotilla_kv::{

@@ -46,7 +46,7 @@ impl Service for TwoRanges {
             Target::Key(key) if self.group_of(key) == GroupId(2) => (b"", Some(b"m")),
             Target::Key(_) => (b"m", None),
             Target::Keys(_) => (b"", None),
-            Target::Group(group) => panic!("no test addresses {group:?}"),
+            Target::Group(group) | Target::Batch { group, .. } => panic!("no test addresses {group:?}"),
         };
         let (span, state) = (kv::Span { start, end }, &mut *self.rows.lock().expect("sound"));
         let answer = match request.kind {

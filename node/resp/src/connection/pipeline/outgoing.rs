@@ -1,0 +1,120 @@
+//! Passes the requests of a pipeline to the service, in as few requests as possible.
+
+use super::Pipeline;
+use crate::connection::batch;
+use crate::connection::group_order::QueuedRequest;
+use crate::limits::{BATCH_COMMANDS_MAX, JOINED_BYTES_MAX};
+use crate::long_work::{self, SHORT_BYTES_MAX};
+use crate::{costly, dispatch};
+use flotilla_kv::feature_level::WINDOW_LEVEL;
+use flotilla_service::Kind;
+use multiraft::{Outcome, Ticket};
+
+impl Pipeline {
+    /// Submits the requests that have become ready. Call it after all answers and commands that have arrived.
+    pub(crate) fn flush(&mut self) {
+        let bytes: usize = self.outgoing.iter().map(|next| next.request.payload.len()).sum();
+        let is_costly = |next: &QueuedRequest| (JOINED_BYTES_MAX..usize::MAX).contains(&next.claim.weight);
+        long_work::run(
+            bytes > SHORT_BYTES_MAX || self.outgoing.iter().any(is_costly),
+            || self.submit_outgoing(),
+        );
+    }
+
+    fn submit_outgoing(&mut self) {
+        // The sort is stable, so the requests to each group keep their order.
+        self.outgoing.sort_by_key(|next| next.claim.group);
+        self.recall_writes();
+        let mut outgoing = std::mem::take(&mut self.outgoing);
+        // If nothing is in flight, the answer to the first single request is never discarded, so that the connection
+        // makes progress. The members of a discarded batch are repeated as single requests.
+        let mut is_alone = self.under_way == outgoing.len();
+        let mut left = outgoing.drain(..);
+        while let Some(first) = left.as_slice().first() {
+            let length = batch::length(left.as_slice(), self.usual);
+            if length > 1 && (first.claim.kind == Kind::Write || self.service.allows(WINDOW_LEVEL)) {
+                self.submit_batch(left.by_ref().take(length).collect());
+            } else {
+                for next in left.by_ref().take(length.max(1)) {
+                    self.submit_single(next, std::mem::take(&mut is_alone));
+                }
+            }
+        }
+        drop(left);
+        outgoing.shrink_to(BATCH_COMMANDS_MAX);
+        self.outgoing = outgoing;
+    }
+
+    /// Joins the outgoing writes to each group with the requests that wait for them, which saves those a round trip.
+    fn recall_writes(&mut self) {
+        let mut end = self.outgoing.len();
+        while let Some(last) = self.outgoing[..end].last() {
+            let group = last.claim.group;
+            let start = self.outgoing[..end].partition_point(|next| next.claim.group < group);
+            if let Some(order) = self.orders.get_mut(&group)
+                && order.may_recall(&self.outgoing[start..end])
+            {
+                let recalled: Vec<_> = self.outgoing.drain(start..end).collect();
+                for write in &recalled {
+                    order.leave(write.number, &write.claim);
+                    self.under_way -= 1;
+                    self.expected -= write.claim.answer_bytes;
+                }
+                order.put_back(recalled);
+                let ready = order.next(self.usual, &self.join_limit);
+                self.submit_ready(ready, end - start);
+                self.submit_waiting();
+            }
+            end = start;
+        }
+    }
+
+    fn submit_single(&self, next: QueuedRequest, is_alone: bool) {
+        let QueuedRequest {
+            number,
+            claim,
+            request,
+            ..
+        } = next;
+        let may_discard = !is_alone && claim.answer_bytes > 0 && claim.kind == Kind::Read;
+        let slot = &self.slots[self.position(number)];
+        let (origin, ticket) = (
+            self.origin(slot.format, slot.is_whole()),
+            self.ticket(number, may_discard),
+        );
+        match claim.weight < JOINED_BYTES_MAX {
+            true => dispatch::submit(&self.node, origin, request, ticket),
+            false => costly::submit(&self.node, origin, request, ticket),
+        }
+    }
+
+    fn submit_batch(&mut self, members: Vec<QueuedRequest>) {
+        let (number, request) = (members[0].number, batch::request(&members));
+        let origin = self.origin(self.slots[self.position(number)].format, false);
+        let ticket = self.ticket(number, request.kind == Kind::Read);
+        self.batches.insert(number, members);
+        dispatch::submit(&self.node, origin, request, ticket);
+    }
+
+    fn ticket(&self, number: u64, may_discard: bool) -> Ticket {
+        let sink = match may_discard {
+            true => self.discarding_sink.clone(),
+            false => self.sink.clone(),
+        };
+        Ticket { sink, number }
+    }
+
+    /// Handles the outcome of a batch. Each member either gets its own outcome or is sent again individually.
+    pub(super) fn on_batch(&mut self, members: Vec<QueuedRequest>, outcome: Outcome) {
+        let outcomes = batch::outcomes(members[0].claim.kind, outcome);
+        for (member, outcome) in members.into_iter().zip(outcomes) {
+            match outcome {
+                Some(outcome) => self.on_single(member.number, outcome),
+                None => self.outgoing.push(QueuedRequest {
+                    joins: false,
+                    ..member
+                }),
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Tests that a pipeline takes one request for each range, and that its writes take effect once.
+
+use super::*;
+use flotilla_kv::answer::failed;
+use flotilla_kv::counts::DECODED;
+use flotilla_kv::{Command, Failure};
+use std::sync::atomic::Ordering;
+
+/// Returns a session that has sent `input`, whose requests are held back.
+fn sent(input: &str) -> Rig {
+    let mut rig = Rig::new(RespOptions::default());
+    rig.service.hold();
+    assert_eq!(rig.send(input), "");
+    rig
+}
+
+#[test]
+fn a_pipeline_takes_one_request_for_each_range() {
+    let mut rig = sent("SET a x\nINCR x\nINCRBY b 2\nINCRBY y 3\n");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Write), (RIGHT, Kind::Write)]);
+    assert_eq!(rig.finish(), "+OK\r\n:1\r\n:2\r\n:3\r\n");
+    rig.send("GET a\nSTRLEN x\nHLEN c\nGET y\n");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Read), (RIGHT, Kind::Read)]);
+    assert_eq!(rig.finish(), "$1\r\nx\r\n:1\r\n:0\r\n$1\r\n3\r\n");
+    rig.send("RPUSH c 1\nRPUSH c 2\nLLEN c\n");
+    assert_eq!(rig.release(0), ":1\r\n:2\r\n:2\r\n");
+}
+
+#[test]
+fn a_long_pipeline_has_several_batches_in_flight() {
+    let input: String = (0..2 * crate::limits::BATCH_COMMANDS_MAX)
+        .map(|at| format!("INCR a{at}\n"))
+        .collect();
+    assert_eq!(sent(&input).service.held(), [(LEFT, Kind::Write); 2]);
+}
+
+#[test]
+fn the_gateway_decodes_a_command_at_most_once() {
+    let long = format!("SET a {}", "v".repeat(1000));
+    for command in [
+        "SET a 1",
+        &long,
+        "HSET a f v",
+        "SETRANGE a 5 v",
+        "MSET a 1 b 2",
+        "DEL a",
+    ] {
+        for count in [1, 16] {
+            let mut rig = sent("");
+            let before = DECODED.get();
+            rig.send(&format!("{command}\n").repeat(count));
+            assert!(DECODED.get() - before <= count, "{command}");
+        }
+    }
+}
+
+#[test]
+fn a_locked_key_does_not_fail_the_other_commands() {
+    let locked = || Outcome::Answered(failed(Failure::Locked));
+    for input in ["INCR a\nINCR b\n", "RPUSH a 1\nRPUSH b 1\n"] {
+        let mut rig = sent(input);
+        rig.service.refuse(0, locked());
+        assert_eq!((rig.turn(), rig.release(0)), (String::new(), ":1\r\n".to_owned()));
+        rig.service.refuse(0, locked());
+        assert!(rig.turn().contains("held a lock"));
+    }
+}
+
+#[test]
+fn reads_that_a_batch_leaves_unanswered_are_sent_individually() {
+    let mut rig = sent("GET a\nGET k\nGET b\nGET c\n");
+    let long = "v".repeat(1 << 20);
+    for (key, value) in [("a", "1"), ("k", "2"), ("b", &long), ("c", "3")] {
+        rig.service.write(key, value);
+    }
+    rig.service.split(b"f");
+    assert_eq!(rig.release(0), "$1\r\n1\r\n");
+    assert_eq!(rig.service.held().len(), 2);
+    assert!(rig.finish() == format!("$1\r\n2\r\n${}\r\n{long}\r\n$1\r\n3\r\n", long.len()));
+}
+
+#[test]
+fn writes_whose_answer_is_lost_take_effect_once_even_across_a_split() {
+    let cases = [
+        ("INCR k\nINCR a\n", ":1\r\n:1\r\n"),
+        ("INCR a\nGET a\nINCR k\n", ":1\r\n$1\r\n1\r\n:1\r\n"),
+        ("MSETNX a 1 k 1\n", ":1\r\n"),
+    ];
+    for (input, replies) in cases {
+        for (has_run, splits) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut rig = sent(input);
+            match has_run {
+                true => rig.service.lose_answer(0),
+                false => rig.service.refuse(0, Outcome::Unknown),
+            }
+            if splits {
+                rig.service.split(b"f");
+            }
+            assert_eq!(rig.finish(), replies, "{input}");
+            rig.send("GET a\nGET k\n");
+            assert_eq!(rig.finish(), "$1\r\n1\r\n".repeat(2), "{input}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_has_no_mark_if_it_only_reads_or_is_too_large_with_one() {
+    let is_marked = |rig: &Rig| flotilla_kv::program::is_marked(&rig.service.peek(0).0.payload);
+    let mut rig = sent("");
+    rig.send("MULTI\nGET a\nGET z\nEXEC\n");
+    rig.service.lose_answer(0);
+    assert!(!is_marked(&rig));
+    assert_eq!(rig.finish(), "*2\r\n$-1\r\n$-1\r\n");
+    rig.send("MULTI\nINCR a\nGET z\nEXEC\n");
+    assert!(is_marked(&rig));
+    rig.service.refuse(0, Outcome::Refused(Refusal::TooLarge));
+    assert!(!is_marked(&rig));
+    rig.service.lose_answer(0);
+    assert!(rig.turn().starts_with("-UNKNOWN "));
+}
+
+#[test]
+fn a_cluster_with_an_old_node_gets_only_requests_that_it_knows() {
+    let mut rig = sent("");
+    rig.service.has_old_node.store(true, Ordering::Relaxed);
+    rig.send("INCR a\nINCR b\n");
+    assert!(matches!(
+        Command::decode(&rig.service.peek(0).0.payload),
+        Ok(Command::Once { .. })
+    ));
+    rig.service.lose_answer(0);
+    assert_eq!(rig.finish(), ":1\r\n:1\r\n");
+    rig.send("GET a\nGET b\n");
+    assert_eq!(rig.service.held(), [(LEFT, Kind::Read); 2]);
+}
