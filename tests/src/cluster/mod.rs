@@ -12,6 +12,7 @@ pub mod threads;
 pub use http::get;
 pub use links::Links;
 pub use node::Node;
+pub use ports::free_block;
 pub use preload::{InjectedFault, Preload};
 
 use std::net::SocketAddr;

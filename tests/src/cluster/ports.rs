@@ -26,7 +26,7 @@ pub(super) fn free() -> u16 {
 }
 
 /// Returns 99 consecutive loopback ports that are free, and that no other test will get.
-pub(super) fn free_block() -> Range<u16> {
+pub fn free_block() -> Range<u16> {
     // Processes begin at different blocks, so that the ports of a finished test are not reused at once.
     let blocks = PORTS.step_by(BLOCK.into());
     let (count, begin) = (blocks.len(), std::process::id() as usize);
