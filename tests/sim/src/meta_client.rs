@@ -351,8 +351,13 @@ impl World {
         let (now, merges) = (self.now, self.merges);
         let is_busy = !self.clients.is_quiet || self.options.placement.is_some();
         // The product periodically rereads the range map if it has changed. The simulator delays that until
-        // the end of the run, so that routes are as stale as possible.
-        let is_waited_for = || merges && self.unmerged().is_some() || self.removed_replica().is_some();
+        // the end of the run, so that routes are as stale as possible. The recovery of a transaction needs the
+        // map if the range of a branch has left all nodes that the recovering node knows.
+        let is_waited_for = || {
+            merges && self.unmerged().is_some()
+                || self.removed_replica().is_some()
+                || self.checkers.locks_left().is_some()
+        };
         let follows = !is_busy && self.options.has_meta() && is_waited_for();
         if self.is_placed || self.members.absence.has_begun() && self.node(node).router.is_some() {
             self.gossip(node);
