@@ -192,6 +192,14 @@ pub enum Bug {
     WritesStayOnCutLinks,
     /// A router retries and commits the writes that their callers have withdrawn.
     WithdrawalsAreIgnored,
+    /// A range runs a write although its slot holds the same number or a higher one.
+    RangeIgnoresSlot,
+    /// The children of a split do not inherit the windows of their parent.
+    SplitDropsWindows,
+    /// A merge moves the keys of the right range without its windows.
+    MergeDropsWindows,
+    /// A sweep deletes expired slots without raising their floor.
+    SweepKeepsFloor,
     /// A page of changes ends between two changes that have the same version after a merge.
     PageEndsWithinVersion,
     /// A reader whose changes were trimmed continues at the current position instead of getting `Compacted`.
@@ -230,7 +238,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 106] = [
+    pub const ALL: [Bug; 110] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -320,6 +328,10 @@ impl Bug {
         Bug::ProgramSkipsSettling,
         Bug::WritesStayOnCutLinks,
         Bug::WithdrawalsAreIgnored,
+        Bug::RangeIgnoresSlot,
+        Bug::SplitDropsWindows,
+        Bug::MergeDropsWindows,
+        Bug::SweepKeepsFloor,
         Bug::PageEndsWithinVersion,
         Bug::FloorIsIgnored,
         Bug::MergeLosesHistory,
@@ -457,6 +469,10 @@ impl Bug {
                 | Bug::ProgramSkipsSettling
                 | Bug::WritesStayOnCutLinks
                 | Bug::WithdrawalsAreIgnored
+                | Bug::RangeIgnoresSlot
+                | Bug::SplitDropsWindows
+                | Bug::MergeDropsWindows
+                | Bug::SweepKeepsFloor
         )
     }
 

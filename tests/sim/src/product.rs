@@ -12,7 +12,7 @@ use super::machine::{
 };
 use super::spans::bugs::drop_history;
 use super::spans::observer::{Frontier, ObservedRange};
-use super::transactions::bugs::FaultyRange;
+use super::transactions::bugs::{FaultyRange, delete_windows};
 use super::transactions::operation::is_list_or_account;
 use super::transactions::queues::is_queue;
 use bytes::Bytes;
@@ -159,6 +159,7 @@ impl Product {
         match self.bug {
             Some(Bug::ChildIsOlder | Bug::ChildIsOlderSomewhere) => self.wipe(child.group, &range.start),
             Some(Bug::SplitLosesKey) => range.start = behind(&range.start),
+            Some(Bug::SplitDropsWindows) => delete_windows(&mut self.rows, child.group),
             Some(Bug::ChildHasOtherIds) => {
                 let nodes = std::mem::take(&mut child.membership.nodes);
                 let next = |id: &ReplicaId| ReplicaId(id.0 + 1);

@@ -12,8 +12,10 @@ use super::meta_client::MetaProxy;
 use super::options::Options;
 use super::schedule::WorldEvent;
 use super::traffic::kind_of;
+use super::transactions::NodeMarker;
 use super::world::World;
 use bytes::Bytes;
+use flotilla_kv::feature_level::CURRENT_LEVEL;
 use flotilla_request::requests::{CallCallback, CallFailure, Requests, Wiring};
 use flotilla_request::view::View;
 use flotilla_service::{self as service, Service, Target};
@@ -61,6 +63,7 @@ pub(super) struct Router {
     pub(super) requests: Requests,
     /// The handle through which clients submit requests.
     pub(super) service: Arc<dyn Service>,
+    pub(super) marker: NodeMarker,
     pub(super) meta_client: MetaProxy,
     pub(super) view: View,
     outbox: Outbox,
@@ -110,6 +113,7 @@ impl Router {
             worker_of: Arc::new(|_| 0),
             now: Arc::new(move || clock.instant()),
         });
+        requests.set_level_check(Arc::new(|level| level <= CURRENT_LEVEL));
         if bug == Some(Bug::ForwardsAreUnfenced) {
             requests.disable_fences();
         }
@@ -117,6 +121,7 @@ impl Router {
             requests.keep_writes_on_silent_paths();
         }
         Router {
+            marker: NodeMarker::new(requests.service(Api::Native), time.clone()),
             meta_client: MetaProxy::new(node, (&requests, &view), time, options, bug),
             service: requests.service(Api::Native),
             requests,

@@ -118,7 +118,7 @@ fn every_fault_happens(disk: DiskKind) {
 }
 
 /// Returns the counts of the events that need the product's store and state machine.
-fn of_product(sum: &Totals) -> [u64; 10] {
+fn of_product(sum: &Totals) -> [u64; 13] {
     [
         sum.probed_reads,
         sum.loads,
@@ -127,6 +127,9 @@ fn of_product(sum: &Totals) -> [u64; 10] {
         sum.conversions,
         sum.commits_across_ranges,
         sum.kept_answers,
+        sum.slot_answers,
+        sum.write_batches,
+        sum.batched_reads,
         sum.lock_waits,
         sum.recovered_commits,
         sum.recovered_aborts,
@@ -317,6 +320,27 @@ fn leased_reads_in_the_middle_of_turns_are_linearizable() {
     for bug in Bug::ALL.into_iter().filter(|bug| bug.needs_leases()) {
         passes_with_faults_of(bug, |sum| [sum.probed_reads]);
     }
+}
+
+#[test]
+fn writes_with_slots_take_effect_once_through_splits_and_merges() {
+    passes_with_faults_of(Bug::MergeDropsWindows, |sum| {
+        [
+            sum.slot_answers,
+            sum.long_slot_answers,
+            sum.divided_copies,
+            sum.write_batches,
+            sum.batched_reads,
+            sum.batches_returned,
+            sum.splits,
+            sum.merges,
+        ]
+    });
+}
+
+#[test]
+fn writes_with_slots_take_effect_once_through_sweeps() {
+    passes_with_faults_of(Bug::SweepKeepsFloor, |sum| [sum.slot_answers, sum.expired_copies]);
 }
 
 #[test]
@@ -532,6 +556,10 @@ finds! {
     a_program_that_settles_no_write_breaks_cleanup_is_final: ProgramSkipsSettling, "cleanup_is_final", 10;
     a_write_that_stays_on_a_cut_link_breaks_writes_leave_cut_link: WritesStayOnCutLinks, "writes_leave_cut_link", 5;
     an_ignored_withdrawal_breaks_withdrawn_not_committed: WithdrawalsAreIgnored, "withdrawn_not_committed", 5;
+    an_ignored_slot_breaks_once_per_mark: RangeIgnoresSlot, "once_per_mark", 5;
+    a_split_that_drops_windows_breaks_once_per_mark: SplitDropsWindows, "once_per_mark", 5;
+    a_merge_that_drops_windows_breaks_once_per_mark: MergeDropsWindows, "once_per_mark", 5;
+    a_sweep_that_keeps_the_floor_breaks_once_per_mark: SweepKeepsFloor, "once_per_mark", 5;
     a_page_that_ends_within_a_version_breaks_feed_whole: PageEndsWithinVersion, "feed_whole", 10;
     an_ignored_floor_breaks_feed_whole: FloorIsIgnored, "feed_whole", 5;
     a_merge_that_loses_history_breaks_feed_whole: MergeLosesHistory, "feed_whole", 10;
@@ -571,6 +599,10 @@ history_finds! {
     the_history_alone_shows_a_record_without_its_branches: RecordOmitsBranches, 20;
     the_history_alone_shows_a_write_of_a_locked_key: WritesIgnoreLocks, 10;
     the_history_alone_shows_a_split_that_drops_intents: SplitDropsIntents, 20;
+    the_history_alone_shows_an_ignored_slot: RangeIgnoresSlot, 5;
+    the_history_alone_shows_a_split_that_drops_windows: SplitDropsWindows, 5;
+    the_history_alone_shows_a_merge_that_drops_windows: MergeDropsWindows, 5;
+    the_history_alone_shows_a_sweep_that_keeps_the_floor: SweepKeepsFloor, 5;
 }
 
 #[test]

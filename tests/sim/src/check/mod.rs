@@ -445,6 +445,11 @@ impl Checkers {
         self.history.on_transaction(transaction);
     }
 
+    /// Records that a node's marker has chosen `mark` for the operation `id`.
+    pub(super) fn on_marked(&mut self, id: u64, mark: &flotilla_kv::Mark) {
+        self.transactions.marks.insert((mark.client, mark.number), id);
+    }
+
     /// Records that a client begins the operation `id` on queues.
     pub(super) fn on_queue_operation(&mut self, id: u64, operation: QueueOperation) {
         self.transactions.queues.on_begun(id, operation);

@@ -12,8 +12,10 @@ use flotilla_kv::query::fetch::{Members, Reservation};
 use flotilla_kv::record::Record;
 use flotilla_kv::txn::locks::Locks;
 use flotilla_kv::txn::protocol::{Message, Reply, Resolve};
+use flotilla_kv::window_rows::{WINDOWS, WINDOWS_END};
 use flotilla_kv::{self as kv, Applier, Command, Failure, Query, Slice};
 use flotilla_request::apply::Machine;
+use flotilla_request::range_ops::merge::Merge;
 use flotilla_request::range_ops::split::is_split;
 use multiraft::{Entry, GroupId, Payload, Queried, Stamp, StateMachine};
 use std::collections::BTreeMap;
@@ -22,6 +24,8 @@ use store_redb::WorkerState;
 
 /// A bug that could affect most transactions affects only one in this many, so that the others still commit.
 const ONE_IN: u64 = 8;
+/// The size of the key of a window's floor. The keys of slots are longer.
+const FLOOR_KEY_BYTES: usize = WINDOWS.len() + size_of::<u64>();
 
 /// One range of a state machine with a seeded bug.
 pub(crate) struct FaultyRange<'m> {
@@ -37,6 +41,9 @@ impl FaultyRange<'_> {
         let Payload::Command(stamp, payload) = &entry.payload else {
             return self.apply_all(std::slice::from_ref(entry));
         };
+        if let Ok(Command::Windowed { .. }) = Command::decode(payload) {
+            return self.apply_windowed(entry);
+        }
         let mut payloads = Vec::new();
         if self.bug == Bug::SplitDropsIntents && is_split(payload) {
             payloads = self.releases();
@@ -75,6 +82,22 @@ impl FaultyRange<'_> {
             true => kv::evaluate(&self.copy(), query, stamp),
             false => queried,
         }
+    }
+
+    /// Applies a write that has a slot, and returns its answer.
+    fn apply_windowed(&mut self, entry: &Entry) -> Bytes {
+        if self.bug == Bug::RangeIgnoresSlot {
+            delete_windows(self.rows, self.group);
+        }
+        let answer = self.apply_all(std::slice::from_ref(entry));
+        if self.bug == Bug::SweepKeepsFloor {
+            // Runs with this bug have no splits or merges, so every floor comes from a sweep.
+            let floors = window_keys(self.rows, self.group)
+                .into_iter()
+                .filter(|key| key.len() == FLOOR_KEY_BYTES);
+            floors.for_each(|key| self.rows.delete(self.group, &key));
+        }
+        answer
     }
 
     /// Applies `entries`, and returns the last answer.
@@ -149,6 +172,23 @@ impl FaultyRange<'_> {
     }
 }
 
+/// Returns the keys of all slots and floors of a range.
+fn window_keys(rows: &WorkerState, group: GroupId) -> Vec<Vec<u8>> {
+    let mut keys = Vec::new();
+    rows.scan(group, WINDOWS, Some(WINDOWS_END), &mut |key, _| {
+        keys.push(key.to_vec());
+        ControlFlow::Continue(())
+    });
+    keys
+}
+
+/// Deletes all slots and floors of a range.
+pub(crate) fn delete_windows(rows: &mut WorkerState, group: GroupId) {
+    for key in window_keys(rows, group) {
+        rows.delete(group, &key);
+    }
+}
+
 /// Returns the read that a router with `bug` handles instead of `query`, if it differs.
 pub(super) fn rewrite_read(bug: Bug, query: &[u8]) -> Option<Bytes> {
     let mut query = Query::decode(query).ok()?;
@@ -173,6 +213,23 @@ pub(super) fn rewrite_read(bug: Bug, query: &[u8]) -> Option<Bytes> {
 
 /// Returns the payload that a machine with `bug` applies instead of `payload`, if it differs.
 fn rewrite_entry(bug: Bug, payload: &[u8]) -> Option<Bytes> {
+    if bug == Bug::MergeDropsWindows
+        && let Ok(Merge::Rows {
+            attempt,
+            number,
+            mut rows,
+        }) = Merge::decode(payload)
+    {
+        rows.retain(|(key, _)| !key.0.starts_with(WINDOWS));
+        return Some(
+            Merge::Rows {
+                attempt,
+                number,
+                rows,
+            }
+            .encode(),
+        );
+    }
     let mut message = Message::decode(payload)?;
     match (bug, &mut message) {
         (Bug::ResolveDropsChanges, Message::Resolve(resolve)) if resolve.attempt.number % ONE_IN == 0 => {

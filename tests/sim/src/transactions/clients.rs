@@ -2,11 +2,14 @@
 //!
 //! An operation without a mark is sent once. A marked one is retried through other nodes until a copy is
 //! answered. Its client is often impatient, and retries while an earlier copy is still in flight. A program
-//! retries each of its requests in this way.
+//! retries each of its requests in this way. A write that goes through a node's marker has no mark here, and is
+//! sent once, because the marker retries it.
 
+use super::batches::GatewayForm;
 use super::bugs::rewrite_read;
 use super::cleanups::Cleanup;
 use super::dated::Gateway;
+use super::marker::CopyOrigin;
 use super::operation::{Operation, Results};
 use super::program::ProgramStep;
 use super::renewals::{RENEW_AFTER, Renewal};
@@ -16,7 +19,7 @@ use crate::clock::{MS, Nanos, NodeClock, US};
 use crate::schedule::WorldEvent;
 use crate::world::World;
 use flotilla_history::rng::Rng;
-use flotilla_history::serializable::{Fate, Transaction};
+use flotilla_history::serializable::{Access, Fate, Transaction};
 use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::{Answer, Mark};
 use flotilla_service::{Kind, Request};
@@ -51,6 +54,10 @@ pub(crate) enum ClientEvent {
     Renew(u64),
     /// A client begins to clean up after a write of unknown outcome.
     CleanUp(Cleanup),
+    /// A marker's delayed copy with this request number reaches its router.
+    LateCopy(u64, Request),
+    /// A marker learns that the response to the request with this number is lost.
+    LostResponse(u64),
 }
 
 /// The state of all transaction clients.
@@ -64,6 +71,8 @@ pub(crate) struct TransactionClients {
     pub(super) open: BTreeMap<u64, OpenOperation>,
     /// The ID of the operation of each request, by request number.
     requests: BTreeMap<u64, u64>,
+    /// The origins of the copies that the markers have sent, by request number.
+    pub(super) copies: BTreeMap<u64, CopyOrigin>,
     /// The unanswered renewals, by request number.
     pub(super) renewals: BTreeMap<u64, Renewal>,
     /// The cleanups that wait for an answer, by request number.
@@ -79,6 +88,8 @@ pub(crate) struct TransactionClients {
 pub(super) struct OpenOperation {
     pub(super) operation: Operation,
     mark: Option<Mark>,
+    /// The form in which a gateway sends the operation, if one does.
+    form: Option<GatewayForm>,
     began: Nanos,
     /// The time at which the first copy of the latest request was sent.
     pub(super) sent: Nanos,
@@ -115,6 +126,7 @@ impl TransactionClients {
             active: 0,
             open: BTreeMap::new(),
             requests: BTreeMap::new(),
+            copies: BTreeMap::new(),
             renewals: BTreeMap::new(),
             cleanups: BTreeMap::new(),
             deadlines: BTreeMap::new(),
@@ -125,6 +137,7 @@ impl TransactionClients {
     /// Returns `true` if one of these clients sent the request with this number.
     pub(crate) fn has_sent(&self, number: u64) -> bool {
         self.requests.contains_key(&number)
+            || self.copies.contains_key(&number)
             || self.renewals.contains_key(&number)
             || self.cleanups.contains_key(&number)
     }
@@ -171,6 +184,8 @@ impl World {
             ClientEvent::Computed(id) => self.send_copy(id),
             ClientEvent::Renew(id) => self.renew(id),
             ClientEvent::CleanUp(cleanup) => self.begin_cleanup(cleanup),
+            ClientEvent::LateCopy(number, ref request) => self.route_late_copy(number, request.clone()),
+            ClientEvent::LostResponse(number) => self.answer_marker(number, Outcome::Unknown),
         }
     }
 
@@ -183,10 +198,11 @@ impl World {
     fn begin_operation(&mut self) {
         let (id, began) = (self.clients.number(), self.now);
         let clients = self.transacting();
-        let operation = clients.workload.operation(&mut clients.rng, id);
+        let mut operation = clients.workload.operation(&mut clients.rng, id);
+        let form = clients.workload.draw_form(&mut clients.rng, &mut operation);
         let is_marked = match &operation {
             Operation::Queue(queue, _) => !queue.is_upkeep(),
-            _ => operation.writes() && clients.rng.chance(clients.workload.marked),
+            _ => form.is_none() && operation.writes() && clients.rng.chance(clients.workload.marked),
         };
         if let Operation::Queue(queue, _) = &operation
             && is_marked
@@ -199,7 +215,7 @@ impl World {
             expires: NodeClock::new(0, 0, 0).stamp(began).0 + ANSWER_KEPT_MS,
         });
         self.transcript.note(began, "begin", &[id], || {
-            format!("operation {id} begins: {operation:?}, {mark:?}")
+            format!("operation {id} begins: {operation:?}, {mark:?}, {form:?}")
         });
         if operation
             .program()
@@ -210,6 +226,7 @@ impl World {
         let open = OpenOperation {
             operation,
             mark,
+            form,
             began,
             sent: began,
             fetched: 0,
@@ -251,7 +268,7 @@ impl World {
         };
         let request = open.operation.request(open.mark, timeout);
         let is_dated = matches!(open.operation, Operation::Balances { is_dated: true, .. });
-        let (is_marked, is_plain) = (open.mark.is_some(), open.operation.is_plain());
+        let (form, is_marked, is_plain) = (open.form, open.mark.is_some(), open.operation.is_plain());
         let may_withdraw = !is_marked && !open.operation.appends().is_empty();
         self.transcript.note(self.now, "submit", &[number, node.0], || {
             format!("{node} gets request {number} of operation {id}")
@@ -261,6 +278,9 @@ impl World {
         }
         self.checkers.on_arrived(node, number, self.now);
         let mut ticket = self.ticket(number);
+        if let Some(form) = form {
+            return self.submit_as_gateway((id, node), form, ticket);
+        }
         if is_dated {
             return self.submit_dated(node, &request, ticket);
         }
@@ -316,6 +336,9 @@ impl World {
         if let Some(cleanup) = self.transacting().cleanups.remove(&number) {
             return self.continue_cleanup(cleanup, outcome);
         }
+        if self.transacting().copies.contains_key(&number) {
+            return self.carry_outcome(number, outcome);
+        }
         self.check_time_left(number, outcome);
         let Some((id, open)) = self.transacting().open_of(number) else {
             return;
@@ -324,7 +347,10 @@ impl World {
             Outcome::Unknown => {}
             Outcome::Refused(_) => open.rejected += 1,
             Outcome::Answered(answer) => match Answer::decode(answer.clone()) {
-                Some(Answer::Failed(_)) => open.rejected += 1,
+                Some(Answer::Failed(_)) => {
+                    open.rejected += 1;
+                    self.totals.batches_returned += u64::from(open.form == Some(GatewayForm::Batch));
+                }
                 Some(answer) if open.advance(&answer) => return self.continue_program(id),
                 answer => {
                     let results = answer.as_ref().and_then(|answer| open.operation.results(answer));
@@ -371,7 +397,9 @@ impl World {
     fn end_operation(&mut self, id: u64, results: Option<Results>) {
         let clients = self.transacting();
         let open = clients.open.remove(&id).expect("the operation is open");
-        if results.is_some() && open.operation.writes() && !open.operation.is_plain() {
+        let may_span_ranges =
+            !open.operation.is_plain() && matches!(open.form, None | Some(GatewayForm::AnyRanges));
+        if results.is_some() && open.operation.writes() && may_span_ranges {
             clients.served = clients.served.max(open.began);
         }
         self.release(id, &open);
@@ -388,6 +416,20 @@ impl World {
         }
     }
 
+    /// Records each read of a batch as a transaction of its own, so that it must be linearizable.
+    fn record_reads(&mut self, id: u64, began: Nanos, reads: Vec<Access>) {
+        for read in reads {
+            let transaction = Transaction {
+                began,
+                ended: self.now,
+                fate: Fate::Committed,
+                accesses: vec![read],
+            };
+            self.totals.batched_reads += 1;
+            self.checkers.on_transaction(id, transaction);
+        }
+    }
+
     fn record(&mut self, id: u64, open: &OpenOperation, results: Option<Results>) {
         let (fate, count) = match results {
             Some(_) => (Fate::Committed, &mut self.totals.operations_answered),
@@ -401,7 +443,11 @@ impl World {
         let accesses = match results {
             Some(Results::Balances(balances)) => return self.checkers.on_balances(id, &balances),
             Some(Results::Queue(numbers)) => return self.checkers.on_queue_answer(id, &numbers),
-            Some(Results::Lists(accesses)) => accesses,
+            Some(Results::ReadBatch(reads)) => return self.record_reads(id, open.began, reads),
+            Some(Results::Lists(accesses)) => {
+                self.totals.write_batches += u64::from(open.form == Some(GatewayForm::Batch));
+                accesses
+            }
             Some(Results::Transfer) | None => open.operation.appends(),
         };
         let transaction = Transaction {

@@ -10,6 +10,8 @@
 //! | `workload` | Draws the options of a run, and its operations. |
 //! | `operation` | Encodes an operation as a request, and interprets its answer. |
 //! | `clients` | Sends and retries the requests, and records the history. |
+//! | `batches` | Sends operations as the Redis gateway does, some of them as batches for one range. |
+//! | `marker` | Sends those writes through the product's `Marker`, and disturbs their copies. |
 //! | `queues` | Draws and encodes the operations on collections. |
 //! | `program` | Runs such an operation as a program, which fetches rows and installs its changes. |
 //! | `renewals` | Renews and releases the reservations of a program. |
@@ -20,11 +22,13 @@
 //! | `suspicions` | Aborts running transactions, as a recovery does that wrongly suspects their coordinator. |
 //! | `bugs` | Seeds bugs by rewriting the entries that a state machine applies, or its answers. |
 
+mod batches;
 pub(super) mod bugs;
 mod cleanups;
 mod clients;
 mod cut_links;
 mod dated;
+mod marker;
 pub(super) mod operation;
 mod program;
 pub(super) mod queues;
@@ -34,6 +38,7 @@ mod withdrawals;
 mod workload;
 
 pub(super) use clients::{ClientEvent, TransactionClients};
+pub(super) use marker::NodeMarker;
 pub(super) use workload::{CopyRead, Workload};
 
 use super::bugs::Bug;
@@ -100,6 +105,16 @@ impl Options {
             Bug::WithdrawalsAreIgnored => {
                 (workload.withdrawn, workload.marked) = (800, 0);
                 (self.transfers, self.safety) = (every(60, 60), SECOND);
+            }
+            Bug::RangeIgnoresSlot => workload.stress_windows(),
+            Bug::SplitDropsWindows | Bug::MergeDropsWindows => {
+                workload.stress_windows();
+                (self.splits, self.merges, self.safety) = (every(100, 60), every(100, 100), 2 * SECOND);
+            }
+            Bug::SweepKeepsFloor => {
+                workload.stress_windows();
+                // A slot expires only while it is unused, so writes must be rare.
+                (workload.clients, workload.lagging, self.safety) = (4, 900, 4 * SECOND);
             }
             _ => {}
         }

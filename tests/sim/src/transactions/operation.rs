@@ -12,7 +12,7 @@ use super::queues::{QueueOperation, numbers_in};
 use crate::keys;
 use bytes::Bytes;
 use flotilla_history::serializable::Access;
-use flotilla_kv::{Answer, Command, Mark, Query, Slice, Step, StringCommand};
+use flotilla_kv::{Answer, Command, Failure, Mark, Query, Slice, Step, StringCommand, read_batch};
 use flotilla_service::{Kind, Request, Target};
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ const ACCOUNT: &[u8] = b" account";
 
 /// The numbers that one operation may append. They begin at the product of this and its ID.
 pub(super) const NUMBERS_EACH: u64 = 10;
+/// The size above which an answer counts as long. A range deletes such answers itself once they expire.
+pub(crate) const LONG_ANSWER_BYTES: usize = 1024;
 
 /// Returns the key of the list that follows key number `key`.
 pub(super) fn list_key(key: u8) -> Bytes {
@@ -57,11 +59,13 @@ pub(super) enum ListStep {
     Read { key: u8 },
 }
 
-/// An operation that must take effect atomically.
+/// An operation of a client. It must take effect atomically, unless it is a batch of reads.
 #[derive(Clone, Debug)]
 pub(super) enum Operation {
     /// Appends to lists and reads lists. A single step is sent as a plain request.
     Lists(Vec<ListStep>),
+    /// Reads lists with one request. Only each single read is atomic, and it may fail alone.
+    ReadBatch(Vec<ListStep>),
     /// Moves an amount from one account to another.
     Transfer { from: u8, to: u8, amount: i64 },
     /// Reads these accounts, which are all that exist.
@@ -78,6 +82,8 @@ pub(super) enum Operation {
 #[derive(Debug)]
 pub(super) enum Results {
     Lists(Vec<Access>),
+    /// The reads of a batch that succeeded.
+    ReadBatch(Vec<Access>),
     Transfer,
     Balances(Vec<i64>),
     /// The elements that were removed from a queue.
@@ -85,7 +91,7 @@ pub(super) enum Results {
 }
 
 impl ListStep {
-    fn key(self) -> Bytes {
+    pub(super) fn key(self) -> Bytes {
         let (ListStep::Append { key, .. } | ListStep::Read { key }) = self;
         list_key(key)
     }
@@ -148,7 +154,10 @@ impl Operation {
     pub(super) fn appends(&self) -> Vec<Access> {
         match self {
             Operation::Lists(steps) => steps.iter().filter_map(|step| step.append()).collect(),
-            Operation::Transfer { .. } | Operation::Balances { .. } | Operation::Queue(..) => Vec::new(),
+            Operation::Transfer { .. }
+            | Operation::Balances { .. }
+            | Operation::ReadBatch(_)
+            | Operation::Queue(..) => Vec::new(),
         }
     }
 
@@ -158,6 +167,7 @@ impl Operation {
             Operation::Lists(steps) if self.is_plain() => (steps[0].key(), steps[0].encode()),
             Operation::Lists(steps) if !self.writes() => get_many(steps.iter().map(|step| step.key())),
             Operation::Lists(steps) => exec(steps.iter().map(|step| step.encode())),
+            Operation::ReadBatch(steps) => (steps[0].key(), (Kind::Read, batch_of(steps))),
             Operation::Transfer { from, to, amount } => exec([add(*from, -amount), add(*to, *amount)]),
             Operation::Balances { accounts, .. } => get_many(accounts.iter().copied().map(account_key)),
             Operation::Queue(operation, None) => (operation.key.clone(), (Kind::Write, operation.encode())),
@@ -199,6 +209,13 @@ impl Operation {
                     ListStep::Append { .. } => None,
                 });
                 reads.collect::<Option<_>>().map(Results::Lists)
+            }
+            (Operation::ReadBatch(steps), Answer::Many(answers)) if answers.len() == steps.len() => {
+                let reads = steps.iter().zip(answers).filter(|(_, answer)| {
+                    !matches!(answer, Answer::Failed(Failure::Locked | Failure::WrongRange))
+                });
+                let reads = reads.map(|(step, answer)| step.access(answer));
+                reads.collect::<Option<_>>().map(Results::ReadBatch)
             }
             (Operation::Transfer { .. }, Answer::Many(answers)) => {
                 matches!(answers[..], [Answer::Integer(_), Answer::Integer(_)]).then_some(Results::Transfer)
@@ -264,6 +281,12 @@ pub(crate) fn balance(value: Option<&Bytes>) -> Option<i64> {
 fn add(account: u8, delta: i64) -> (Kind, Bytes) {
     let key = Slice(&account_key(account));
     (Kind::Write, StringCommand::Add { key, delta }.encode())
+}
+
+/// Encodes `reads` as a batch.
+fn batch_of(reads: &[ListStep]) -> Bytes {
+    let queries: Vec<Bytes> = reads.iter().map(|read| read.encode().1).collect();
+    read_batch::encode(&Vec::from_iter(queries.iter().map(|query| Slice(query))))
 }
 
 /// Returns the routing key and the encoding of a query that reads `keys`.

@@ -43,6 +43,12 @@ pub(crate) struct Workload {
     pub(super) withdrawn: u64,
     /// The way in which links fail.
     pub(super) links: LinkFaults,
+    /// The share of the transfers and the operations on lists, in permille, that are sent as the Redis gateway does.
+    pub(super) gateway: u64,
+    /// The share of a marker's copies, in permille, that are delayed, and of their responses that are lost.
+    pub(super) disturbed: u64,
+    /// The share of a marker's writes, in permille, for which its clock lags so far that their slots soon expire.
+    pub(super) lagging: u64,
 }
 
 /// The way in which links fail for the calls between routers.
@@ -84,6 +90,9 @@ impl Workload {
             slow_programs: rng.pick(&[0, 0, 50]),
             withdrawn: rng.pick(&[0, 100, 300]),
             links: rng.pick(&[LinkFaults::Reported, LinkFaults::Reported, LinkFaults::Silent]),
+            gateway: rng.pick(&[100, 300, 600]),
+            disturbed: rng.pick(&[0, 50, 200]),
+            lagging: rng.pick(&[0, 50, 300]),
         }
     }
 
@@ -105,7 +114,16 @@ impl Workload {
             slow_programs: 0,
             withdrawn: 0,
             links: LinkFaults::Reported,
+            gateway: 0,
+            disturbed: 0,
+            lagging: 0,
         }
+    }
+
+    /// Sends most writes through the markers, and makes many of them wait for a retry at any time.
+    pub(super) fn stress_windows(&mut self) {
+        (self.clients, self.think) = (8, 60 * MS);
+        (self.gateway, self.disturbed) = (900, 300);
     }
 
     /// Makes most operations plain requests, and spreads them over many clients. Some clients then go on while

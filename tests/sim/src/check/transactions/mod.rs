@@ -21,7 +21,7 @@ mod values;
 use super::{Verdict, require};
 use crate::machine::{ExecutedCommand, State};
 use crate::report::Totals;
-use crate::transactions::operation::is_list_or_account;
+use crate::transactions::operation::{LONG_ANSWER_BYTES, is_list_or_account};
 use bytes::Bytes;
 use flotilla_kv::clock_repair::Repair;
 use flotilla_kv::record::Record;
@@ -66,6 +66,9 @@ pub(super) struct Transactions {
     /// The attempts for which the home has answered `Aborted`.
     aborted: BTreeSet<Attempt>,
     values: Values,
+    /// The operations of the marks that markers have chosen, by client and number. The number of any other mark is
+    /// the ID of its operation.
+    pub(super) marks: BTreeMap<(u128, u64), u64>,
     pub(super) queues: queues::Queues,
     /// The groups that have applied new entries since their rows were last compared with the model.
     advanced: BTreeSet<GroupId>,
@@ -89,6 +92,8 @@ impl Transactions {
             ..
         } = executed;
         if let Some(Answer::Failed(failure)) = Answer::decode(answer.clone()) {
+            self.totals.divided_copies += u64::from(failure == Failure::Divided);
+            self.totals.expired_copies += u64::from(failure == Failure::Expired && is_windowed(payload));
             if failure == Failure::Locked {
                 self.totals.entries_locked_out += 1;
                 self.locked_out.insert(payload.clone());
@@ -169,7 +174,13 @@ impl Transactions {
     }
 
     fn on_kept(&mut self, lock: &Lock<'_>, answer: &[u8]) -> Verdict {
-        let id = lock.as_home.and_then(|home| Some(home.once?.mark.number));
+        let mark = lock.as_home.and_then(|home| Some(home.once?.mark));
+        let id = mark.map(|mark| {
+            *self
+                .marks
+                .get(&(mark.client, mark.number))
+                .unwrap_or(&mark.number)
+        });
         if let Some(id) = id.filter(|id| self.queues.has(*id)) {
             return self.queues.on_logged(id, answer).map(drop);
         }
@@ -273,9 +284,15 @@ impl Transactions {
             return Ok(());
         };
         if plain.is_marked && self.values.is_kept(id, answer) {
-            self.totals.kept_answers += 1;
+            if is_windowed(payload) {
+                self.totals.slot_answers += 1;
+                self.totals.long_slot_answers += u64::from(answer.len() > LONG_ANSWER_BYTES);
+            } else {
+                self.totals.kept_answers += 1;
+            }
             return Ok(());
         }
+        self.totals.windowed_writes += u64::from(is_windowed(payload));
         plain.keys.iter().try_for_each(|key| self.check_free(key))?;
         self.values.expected.extend(plain.changes);
         self.values.on_effect(id, plain.is_marked.then(|| answer.clone()))
@@ -375,6 +392,11 @@ impl Transactions {
             "{group} keeps the intents {intents:?} and the records {records:?}"
         ))
     }
+}
+
+/// Returns `true` if the entry is a write with a slot in a window.
+fn is_windowed(payload: &[u8]) -> bool {
+    matches!(Command::decode(payload), Ok(Command::Windowed { .. }))
 }
 
 /// Returns `true` if the entry split its range, froze it, or repaired its clock.

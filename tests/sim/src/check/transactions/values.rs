@@ -36,7 +36,7 @@ impl Values {
     /// Runs a command on the expected values, without changing them.
     pub(super) fn run(&self, payload: &[u8], plain: &mut ExpectedResult) {
         match Command::decode(payload) {
-            Ok(Command::Once { command, .. }) => {
+            Ok(Command::Once { command, .. } | Command::Windowed { command, .. }) => {
                 plain.is_marked = true;
                 self.run(command.0, plain);
             }
