@@ -9,8 +9,8 @@
 //!
 //! A command therefore either writes nothing or sees only true rows, so its effect does not depend on the cache.
 //!
-//! Most commands read all their rows before they write, and so never wait. The others, such as a write of several keys or an
-//! entry that deletes expired keys, first look their rows up with a [`Prefetch`].
+//! Most commands read all their rows before they write, and so never wait. If their entry first deletes expired keys, it runs
+//! on a draft. The others, such as a write of several keys, first look their rows up with a [`Prefetch`].
 
 use crate::answer::{self, Failure};
 use crate::command::{Command, DecodedStep};
@@ -152,9 +152,17 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
             applier.stamp(stamp);
             applier.check_and_run(locks, &write, payload.len())
         };
-        let outcome = if self.counters.is_cleanup_due(stamp) || !reads_before_writing(&write) {
+        let outcome = if !reads_before_writing(&write) {
             self.look_up(stamp, |prefetch| prefetch.decoded(&write, payload.len()))?;
             run(self)
+        } else if self.counters.is_cleanup_due(stamp) {
+            self.trial(|applier| {
+                applier.with_draft(|drafted| {
+                    drafted.stamp(stamp);
+                    let outcome = drafted.check_and_run(locks, &write, payload.len());
+                    (!drafted.state.has_missed(), outcome)
+                })
+            })?
         } else {
             if let Some(mark) = write.mark.filter(|mark| mark.starts_sweep()) {
                 self.look_up(stamp, |prefetch| prefetch.sweep_for(&mark))?;

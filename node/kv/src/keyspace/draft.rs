@@ -4,7 +4,7 @@
 //! called. `Command::Exec` runs on a draft, so its steps see each other's writes, and no row changes until
 //! all answers are known to fit within the transaction's size limits.
 
-use crate::keyspace::applier::whole;
+use crate::keyspace::applier::{Applier, whole};
 use crate::keyspace::overlay::{self, Direction};
 use crate::keyspace::row_key::RowKey;
 use crate::keyspace::small_map::SmallMap;
@@ -54,6 +54,39 @@ impl<'a> Draft<'a> {
                 None => self.below.delete(&row),
             }
         }
+    }
+}
+
+impl<S: State + ?Sized> Applier<'_, S> {
+    /// Calls `run` with an applier that writes to a draft. `run` returns whether to keep its changes, and the result.
+    pub(crate) fn with_draft<T>(&mut self, run: impl FnOnce(&mut Applier<'_, Draft<'_>>) -> (bool, T)) -> T {
+        let mut state = &mut *self.state;
+        let mut draft = Draft::over(&mut state);
+        let changed_before = self.changed_collections.len();
+        let mut drafted = Applier {
+            state: &mut draft,
+            loaded: self.counters.clone(),
+            counters: self.counters.clone(),
+            span: self.span,
+            steps: self.steps,
+            spans: self.spans.clone(),
+            loaded_spans: None,
+            recorded: Vec::new(),
+            largest_change: self.largest_change,
+            budget: self.budget.clone(),
+            changed_collections: std::mem::take(&mut self.changed_collections),
+        };
+        let (is_kept, result) = run(&mut drafted);
+        self.changed_collections = drafted.changed_collections;
+        if is_kept {
+            (self.counters, self.spans) = (drafted.counters, drafted.spans);
+            (self.steps, self.largest_change) = (drafted.steps, drafted.largest_change);
+            self.recorded.extend(drafted.recorded);
+            draft.keep();
+        } else {
+            self.changed_collections.truncate(changed_before);
+        }
+        result
     }
 }
 

@@ -217,9 +217,16 @@ fn a_command_has_its_whole_effect_or_none_wherever_it_misses_the_cache() {
 
 #[test]
 fn a_replica_with_cached_rows_decodes_and_runs_a_command_once() {
-    for (rows, command) in cases().into_iter().filter(|(_, command)| peek(command).is_some()) {
+    for (mut rows, command) in cases().into_iter().filter(|(_, command)| peek(command).is_some()) {
         let is_typed = matches!(Command::decode(&command), Ok(Command::Typed(_)));
-        for (payload, copies) in forms(&command) {
+        // At the later time, the entry also deletes an expired key.
+        let mut applier = Applier::begin(&mut rows);
+        applier.write(&applier.find(b"expiring"), Some(LATER.0), &[]);
+        applier.finish();
+        for ((payload, copies), stamp) in forms(&command)
+            .into_iter()
+            .flat_map(|form| [(form.clone(), NOW), (form, LATER)])
+        {
             let mut cache = LimitedCache::new(&rows, usize::MAX);
             let mut trial_rows = TrialRows::new(&mut cache);
             let mut applier = Applier::try_begin(&mut trial_rows, Span::ALL).unwrap();
@@ -227,7 +234,7 @@ fn a_replica_with_cached_rows_decodes_and_runs_a_command_once() {
             OPERATIONS.set(0);
             growth(&payload);
             rewrites(&payload);
-            applier.try_command(&Locks::default(), NOW, &payload).unwrap();
+            applier.try_command(&Locks::default(), stamp, &payload).unwrap();
             assert_eq!(DECODED.get(), copies, "{payload:?}");
             assert_eq!(OPERATIONS.get(), copies * usize::from(is_typed), "{payload:?}");
         }

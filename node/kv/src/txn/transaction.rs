@@ -78,33 +78,12 @@ impl<S: State + ?Sized> Applier<'_, S> {
         (0..steps.len() / PURGE_KEYS_MAX).for_each(|_| self.purge());
         let bytes_max =
             usize::try_from(bytes_max).map_or(GET_MANY_BYTES_MAX, |most| most.min(GET_MANY_BYTES_MAX));
-        let mut state = &mut *self.state;
-        let mut draft = Draft::over(&mut state);
-        // A write to a large collection changes its head and a member row.
-        draft.reserve(2 * steps.len());
-        let changed_before = self.changed_collections.len();
-        let mut drafted = Applier {
-            state: &mut draft,
-            loaded: self.counters.clone(),
-            counters: self.counters.clone(),
-            span: self.span,
-            steps: 0,
-            spans: self.spans.clone(),
-            loaded_spans: None,
-            recorded: Vec::new(),
-            largest_change: 0,
-            budget: self.budget.clone(),
-            changed_collections: std::mem::take(&mut self.changed_collections),
-        };
-        let outcome = drafted.run_steps(steps, bytes_max, aborts);
-        self.changed_collections = drafted.changed_collections;
-        if let Ok(DraftOutcome::Keep(_)) = outcome {
-            (self.counters, self.spans) = (drafted.counters, drafted.spans);
-            self.recorded.extend(drafted.recorded);
-            draft.keep();
-        } else {
-            self.changed_collections.truncate(changed_before);
-        }
+        let outcome = self.with_draft(|drafted| {
+            // A write to a large collection changes its head and a member row.
+            drafted.state.reserve(2 * steps.len());
+            let outcome = drafted.run_steps(steps, bytes_max, aborts);
+            (matches!(outcome, Ok(DraftOutcome::Keep(_))), outcome)
+        });
         outcome.map(|(DraftOutcome::Keep(answer) | DraftOutcome::Discard(answer))| answer)
     }
 
