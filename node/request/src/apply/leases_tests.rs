@@ -117,12 +117,21 @@ fn a_pipelined_get_allocates_at_most_once_and_wakes_no_worker() {
     const DEPTH: usize = 16;
     const ROUNDS: usize = 100;
     let mut leader = Leader::new();
+    let (key, value) = (Slice(&flotilla_kv::database::key(1, b"other")), Slice(&[7; 500]));
+    leader.apply(StringCommand::Put { key, value }.encode());
     leader.query(&name(0));
     // The gateway and its client both run on this thread, whose allocations are counted.
     let (runtime, mut client, _stop) = leader.connect();
     let expected = [&b"$500\r\n"[..], &[7; 500], b"\r\n"].concat().repeat(DEPTH);
     let mut replies = vec![0; expected.len()];
-    for key in ["fresh", &name(0)] {
+    for (database, key) in [(0, "fresh"), (0, &name(0)), (1, "other")] {
+        runtime.block_on(async {
+            client
+                .write_all(format!("SELECT {database}\r\n").as_bytes())
+                .await
+                .unwrap();
+            client.read_exact(&mut [0; b"+OK\r\n".len()]).await.unwrap();
+        });
         let commands = format!("*2\r\n$3\r\nGET\r\n${}\r\n{key}\r\n", key.len()).repeat(DEPTH);
         let mut exchange = async || {
             client.write_all(commands.as_bytes()).await.unwrap();

@@ -29,7 +29,7 @@ use flotilla_kv::info::{self, AnswerSize, CommandInfo, NamedKeys};
 use flotilla_kv::{Command, Query, Slice, key_in, number, tag};
 use flotilla_service::{Kind, Source, Target};
 use multiraft::GroupId;
-use std::borrow::Cow;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -337,16 +337,21 @@ impl<'a> Call<'a> {
             self.keys().try_for_each(|key| database.key(key).map(drop))?;
             return self.run_sampled(handler);
         }
-        let mut stored: Vec<Cow<'_, [u8]>> = self.arguments.iter().map(Cow::Borrowed).collect();
+        // The stored keys follow the original arguments. A short command allocates only its keys.
+        let (mut bytes, mut ranges) = (SmallVec::<[u8; 512]>::new(), SmallVec::<[Range<usize>; 8]>::new());
+        let mut append = |argument: &[u8]| {
+            bytes.extend_from_slice(argument);
+            bytes.len() - argument.len()..bytes.len()
+        };
+        ranges.extend(self.arguments.iter().map(&mut append));
         for at in self.spec.key_places(&self.arguments) {
-            stored[at] = database.key(self.argument(at))?;
+            ranges[at] = append(&database.key(self.argument(at))?);
         }
-        let stored = QueuedCommand::new(handler, stored.iter().map(|argument| &argument[..]));
         let mut call = Call {
             node: self.node,
             session: self.session,
             spec: self.spec,
-            arguments: stored.arguments(),
+            arguments: Arguments::new(&bytes, &ranges),
             out: self.out,
             is_queued: self.is_queued,
             reads_left: self.reads_left.as_deref_mut(),
