@@ -136,6 +136,25 @@ fn an_abandoned_write_does_not_replace_a_later_one() {
 }
 
 #[test]
+fn writes_of_strings_get_their_replies_although_their_leader_dies_before_it_responds() {
+    let mut rig = Rig::start(&["--limits-request-timeout", "30s"]);
+    let (leader, follower, gateway) = (rig.replicas[0], rig.replicas[1], rig.gateway);
+    wait_until("the gateway uses windows", || {
+        let log = std::fs::read_to_string(&rig.cluster.nodes[gateway].log).expect("a log");
+        log.contains("support the newest feature level")
+    });
+    rig.lead(rig.range, leader);
+    let (mut client, mut observer) = (rig.connect(gateway), rig.connect(follower));
+    write(&mut client, "b", "10");
+    rig.links.set(leader, gateway, &Faults::cut());
+    let writer = std::thread::spawn(move || redis::pipe().incr("a", 1).incr("b", 1).query(&mut client));
+    wait_until("the writes take effect", || read(&mut observer, "a").is_some());
+    rig.cluster.nodes[leader].kill();
+    assert_eq!(writer.join().expect("the writer does not panic"), Ok((1, 11)));
+    assert_eq!(read(&mut observer, "b").as_deref(), Some("11"));
+}
+
+#[test]
 fn a_node_without_a_replica_fails_over_almost_as_fast_as_a_replica() {
     // The most by which a node without a replica may fail over later than a replica. If it waited for its
     // link to time out, it would be more than four seconds later.

@@ -78,8 +78,7 @@ fn long_run_acknowledged_jobs_are_done_during_a_minute_of_faults() {
 /// or fail a job if the connection breaks while the server sends it. BullMQ delivers such a job again.
 fn run_jobs_under_faults(kills_min: usize, duration: Duration) {
     // The workers of Celery and RQ also write strings, and exit if such a write fails with UNKNOWN.
-    const EXACTLY_ONCE: &str = "--resp-exactly-once=true";
-    let mut cluster = start(|borders| start_with(borders, &[EXACTLY_ONCE]));
+    let mut cluster = start(|borders| start_with(borders, &[]));
     let mut queues = SCRIPTS.map(|script| Queue::new(script, &cluster, &["--faults"]));
     for (queue, (worker, producer)) in queues.iter_mut().zip([(0, 1), (0, 2), (1, 2)]) {
         queue.start_worker(&cluster.nodes[worker]);
