@@ -5,6 +5,7 @@ use crate::encoding::{Slice, Undecodable};
 use crate::info::Keys;
 use crate::keyspace::span::Span;
 use crate::operands::{Mark, WindowMark};
+use crate::query::Query;
 
 /// The steps of a transaction, or an error if one of them cannot be decoded.
 pub(crate) type DecodedSteps<'a> = Result<Vec<DecodedStep<'a>>, Undecodable>;
@@ -55,6 +56,19 @@ impl<'a> DecodedWrite<'a> {
             (Keys::Steps([], _), Ok(steps)) => steps.first()?.keys().routing_key(),
             (keys, _) => keys.routing_key(),
         }
+    }
+
+    /// Returns `true` if the command is an `Exec` that has a read, and no operation of a data type.
+    pub(crate) fn reads_strings(&self) -> bool {
+        let steps = || self.steps.iter().flatten();
+        matches!(self.command, Command::Exec { .. })
+            && steps().any(|step| matches!(step, DecodedStep::Read(_)))
+            && !steps().any(|step| {
+                matches!(
+                    step,
+                    DecodedStep::Read(Query::Typed(_)) | DecodedStep::Write(Command::Typed(_))
+                )
+            })
     }
 
     /// Returns `true` if a range with these `bounds` may apply the command, as `Keys::are_within` does.

@@ -79,6 +79,8 @@ fn peek_typed(fields: &[u8]) -> Option<Growth> {
 struct Cost {
     growth: u64,
     rewrites: u64,
+    /// Whether the command is an `Exec` with a step that reads.
+    has_reads: bool,
 }
 
 impl Cost {
@@ -95,7 +97,13 @@ impl Cost {
     fn of_decoded(command: &Command<'_>, size: u64) -> Cost {
         let info = command.info();
         match info.growth {
-            Growth::Nested => Cost::of_nested(info.keys),
+            Growth::Nested => {
+                let cost = Cost::of_nested(info.keys);
+                Cost {
+                    has_reads: cost.has_reads && matches!(command, Command::Exec { .. }),
+                    ..cost
+                }
+            }
             growth => Cost::of_simple(growth, size),
         }
     }
@@ -108,14 +116,24 @@ impl Cost {
             Growth::Rewrite => (0, 1),
             Growth::Extend(padding) => (size.saturating_add(padding), 1),
         };
-        Cost { growth, rewrites }
+        Cost {
+            growth,
+            rewrites,
+            has_reads: false,
+        }
     }
 
     fn of_nested(keys: Keys<'_, '_>) -> Cost {
         match keys {
-            // Count only the wrapped command. A stored answer expires soon, and must not keep a full disk from
-            // accepting the commands that pop or delete.
-            Keys::Once(command) => Cost::of(command.0, || Command::decode_once(command).ok()),
+            // A full disk must accept the commands that pop or delete, although their answers are stored. The answers to
+            // reads free nothing, so they count as values that are written again.
+            Keys::Once(command) => {
+                let cost = Cost::of(command.0, || Command::decode_once(command).ok());
+                Cost {
+                    rewrites: cost.rewrites + u64::from(cost.has_reads),
+                    ..cost
+                }
+            }
             Keys::Steps(_, steps) => steps.iter().map(Cost::of_step).fold(Cost::default(), Cost::plus),
             _ => unreachable!("only `Once` and transactions contain commands"),
         }
@@ -123,7 +141,10 @@ impl Cost {
 
     fn of_step(step: &Step<'_>) -> Cost {
         let Step::Write(Slice(payload)) = step else {
-            return Cost::default();
+            return Cost {
+                has_reads: true,
+                ..Cost::default()
+            };
         };
         Cost::of(payload, || match step.decode() {
             Ok(DecodedStep::Write(command)) => Some(command),
@@ -135,6 +156,7 @@ impl Cost {
         Cost {
             growth: self.growth.saturating_add(other.growth),
             rewrites: self.rewrites + other.rewrites,
+            has_reads: self.has_reads || other.has_reads,
         }
     }
 }

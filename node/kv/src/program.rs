@@ -20,7 +20,7 @@ mod workspace;
 
 pub use cache::{FetchedHead, Source};
 pub use routing::{
-    Involvement, ReservationEffect, awaited, involvement, is_install, is_marked, only_reads,
+    Involvement, ReservationEffect, awaited, count_reads, involvement, is_install, is_marked,
     pipelined_commands, reserving,
 };
 pub use workspace::Workspace;

@@ -18,9 +18,9 @@ use crate::{Request, Service, Source, Target, is_wanted};
 use bytes::Bytes;
 use flotilla_kv::answer::{failed, failure_in};
 use flotilla_kv::feature_level::WINDOW_LEVEL;
-use flotilla_kv::program::only_reads;
+use flotilla_kv::program::{Involvement, count_reads, involvement};
 use flotilla_kv::txn::footprint::Footprint;
-use flotilla_kv::{Command, Failure, KeyCommand, Mark, Slice, WindowMark};
+use flotilla_kv::{Command, Failure, KeyCommand, Mark, Slice, Step, WindowMark};
 use multiraft::{AnswerSink, Outcome, Refusal, Term, Ticket};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -109,7 +109,7 @@ impl Marker {
     ) {
         let ((now, now_ms), timeout) = ((self.options.clock)(), request.timeout);
         let expires = now_ms + (timeout + KEPT_LONGER).as_millis() as u64;
-        let marking = match only_reads(&request.payload) {
+        let marking = match count_reads(&request.payload).is_some_and(|(reads, steps)| reads == steps) {
             true => Marking::ReadOnly,
             false => self
                 .take_slot(&request, expires)
@@ -159,19 +159,28 @@ impl Marker {
 
     /// Returns the marking of a write that has no slot.
     fn own_row(&self, request: &Request, expires: u64) -> Marking {
-        let is_whole = Command::decode(&request.payload).is_ok_and(|command| match &command {
+        let is_marked = Command::decode(&request.payload).is_ok_and(|command| match &command {
             Command::Key(KeyCommand::Delete { keys }) if keys.len() > 1 => {
                 !matches!(request.target, Target::Key(_))
             }
             Command::Key(KeyCommand::FlushSpan { .. }) => false,
+            // Only a window can leave out the strings that a pipeline has read.
+            _ if request.target.group().is_some() && has_reads(request) => {
+                involvement(Step::Write(Slice(&request.payload))) >= Involvement::Reads
+            }
             command => command.routing_key().is_some(),
         });
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        match is_whole {
+        match is_marked {
             true => Marking::Row(Mark::scrambled(self.options.client, number, expires)),
             false => Marking::None,
         }
     }
+}
+
+/// Returns `true` if a write is a transaction or a pipeline that also reads.
+fn has_reads(request: &Request) -> bool {
+    count_reads(&request.payload).is_some_and(|(reads, _)| reads > 0)
 }
 
 /// The way in which a write is sent.
@@ -185,10 +194,6 @@ enum Marking {
 }
 
 impl Marking {
-    fn has_mark(self) -> bool {
-        matches!(self, Marking::Slot(_) | Marking::Row(_))
-    }
-
     fn wrap(self, payload: &Bytes) -> Bytes {
         let command = Slice(payload);
         match self {
@@ -288,10 +293,7 @@ impl MarkedWrite {
         let failure = match &outcome {
             Outcome::Answered(answer) => failure_in(answer),
             Outcome::Refused(_) if self.retries > 0 => return self.finish(Outcome::Unknown),
-            // The mark, or the answer that a transaction stores with its commit, may be what does not fit.
-            Outcome::Refused(Refusal::TooLarge)
-                if self.marking.has_mark() && self.request.target.group().is_none() =>
-            {
+            Outcome::Refused(refusal) if self.may_fit_without_mark(*refusal) => {
                 return self.start_over(Marking::None);
             }
             Outcome::Refused(_) => None,
@@ -314,6 +316,14 @@ impl MarkedWrite {
             (Marking::Row(_), Some(Expired | InvalidLifetime)) => self.start_over(Marking::None),
             _ => self.finish(outcome),
         }
+    }
+
+    /// Returns `true` if the mark or the stored answer may be the only cause of `refusal`. The caller separates the
+    /// commands of a request to a group instead.
+    fn may_fit_without_mark(&self, refusal: Refusal) -> bool {
+        matches!(self.marking, Marking::Slot(_) | Marking::Row(_))
+            && self.request.target.group().is_none()
+            && (refusal == Refusal::TooLarge || (refusal == Refusal::NoSpace && has_reads(&self.request)))
     }
 
     /// Sends another copy if possible. It is routed by its key, which may have moved since the first one.

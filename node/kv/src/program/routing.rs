@@ -60,11 +60,15 @@ pub fn involvement(request: Step<'_>) -> Involvement {
     of_step(request)
 }
 
-/// Returns `true` if an encoded command is an `Exec` without a step that writes.
-pub fn only_reads(payload: &[u8]) -> bool {
-    let reads = |step: &Step<'_>| matches!(step, Step::Read(_));
-    number(payload) == Some(EXEC)
-        && matches!(Command::decode(payload), Ok(Command::Exec { steps, .. }) if steps.iter().all(reads))
+/// Returns the number of reads and the number of all steps of an encoded `Exec`, or `None` for any other command.
+pub fn count_reads(payload: &[u8]) -> Option<(usize, usize)> {
+    match (number(payload) == Some(EXEC)).then(|| Command::decode(payload))? {
+        Ok(Command::Exec { steps, .. }) => Some((
+            steps.iter().filter(|step| matches!(step, Step::Read(_))).count(),
+            steps.len(),
+        )),
+        _ => None,
+    }
 }
 
 /// Returns the number of pipelined commands that a log entry combines, or 1 for any other entry.

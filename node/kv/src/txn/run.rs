@@ -12,6 +12,7 @@
 
 use crate::answer::{self, Failure};
 use crate::command::Command;
+use crate::decoded::DecodedWrite;
 use crate::encoding::Slice;
 use crate::growth::{growth, rewrites};
 use crate::install::Install;
@@ -19,12 +20,13 @@ use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, Visit, user_key};
-use crate::limits::{DEADLINE_MAX, TRANSACTION_KEYS_MAX};
+use crate::limits::{DEADLINE_MAX, SLOT_ANSWER_BYTES_MAX, TRANSACTION_KEYS_MAX};
 use crate::operands::Mark;
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
 use crate::txn::footprint::Footprint;
 use crate::txn::protocol::{Change, Content, Once, Row};
+use crate::txn::window::without_reads;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -157,6 +159,16 @@ impl Transaction {
     pub fn once(&self) -> Option<Once<'_>> {
         let key = Slice(&self.routing_key);
         self.mark.map(|mark| Once { key, mark })
+    }
+
+    /// Returns the form of `answer` that is stored for retries. As in a window, it leaves out long reads of strings.
+    pub fn kept_answer(&self, answer: &Bytes) -> Bytes {
+        let shortened = || without_reads(&DecodedWrite::decode(&self.payload).ok()?, answer);
+        let is_long = self.mark.is_some() && answer.len() > SLOT_ANSWER_BYTES_MAX;
+        is_long
+            .then(shortened)
+            .flatten()
+            .unwrap_or_else(|| answer.clone())
     }
 
     /// Returns `true` if the request may add data to one of its ranges.

@@ -25,8 +25,12 @@
 //! **Long answers** would make a large window slow to copy. Those that exceed their slot's limit are stored beside the key,
 //! as in `once.rs`, and the slot holds only the number. Unused slots are deleted by an occasional write, and by the
 //! range itself if one has more than a short answer.
+//!
+//! The strings that an `Exec` has only read are left out of such a long answer. A cache whose clients mix reads and writes
+//! would otherwise write every value that it returns to the disks of all replicas.
 
 use crate::answer::{self, Failure};
+use crate::command::DecodedStep;
 use crate::decoded::DecodedWrite;
 use crate::keyspace::applier::Applier;
 use crate::keyspace::state::State;
@@ -64,6 +68,25 @@ pub(crate) fn earlier_answer<S: State + ?Sized>(
     }
 }
 
+/// Returns the answer to store instead of a long `answer`, if `write` is an `Exec` on strings that also reads. A retry of a
+/// pipeline then gets `Expired` for each read, and a retry of a transaction gets it as its whole answer.
+pub(crate) fn without_reads(write: &DecodedWrite<'_>, answer: &Bytes) -> Option<Bytes> {
+    let (steps, expired) = (
+        write.steps.as_ref().ok().filter(|_| write.reads_strings())?,
+        answer::failed(Failure::Expired),
+    );
+    if write.command.pipelined().is_none() {
+        return Some(expired);
+    }
+    let mut answers = answer::parts(answer.clone())?;
+    for (answer, step) in answers.iter_mut().zip(steps) {
+        if let DecodedStep::Read(_) = step {
+            *answer = expired.clone();
+        }
+    }
+    Some(answer::many(&answers))
+}
+
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Runs `write` and stores its answer in the slot of `mark`, unless a copy of it has run or may have run.
     pub(crate) fn windowed(
@@ -90,19 +113,22 @@ impl<S: State + ?Sized> Applier<'_, S> {
             self.run_with(&write.command, &write.steps)
         };
         let answer = outcome.unwrap_or_else(answer::failed);
-        self.fill_slot(key, mark, &answer);
+        let bytes_max = (16 * SLOT_ANSWER_BYTES_MAX / (usize::from(mark.slot) + 1))
+            .clamp(SLOT_ANSWER_BYTES, SLOT_ANSWER_BYTES_MAX);
+        let shortened = (answer.len() > bytes_max)
+            .then(|| without_reads(write, &answer))
+            .flatten();
+        self.fill_slot(key, mark, shortened.as_ref().unwrap_or(&answer), bytes_max);
         Ok(answer)
     }
 
-    fn fill_slot(&mut self, key: &[u8], mark: &WindowMark, mut answer: &[u8]) {
+    fn fill_slot(&mut self, key: &[u8], mark: &WindowMark, mut answer: &[u8], bytes_max: usize) {
         let clock = self.counters.clock;
         let expires = clock.saturating_add(
             mark.expires
                 .saturating_sub(clock)
                 .clamp(SLOT_KEPT_MS_MIN, ANSWER_KEPT_MS_MAX),
         );
-        let bytes_max = (16 * SLOT_ANSWER_BYTES_MAX / (usize::from(mark.slot) + 1))
-            .clamp(SLOT_ANSWER_BYTES, SLOT_ANSWER_BYTES_MAX);
         if answer.len() > SLOT_ANSWER_BYTES {
             self.counters.answers_until = self.counters.answers_until.max(expires);
         }

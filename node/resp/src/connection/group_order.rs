@@ -18,9 +18,9 @@ use crate::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, JOINED_ANSWER_BYTES_MAX, JOINED_BYTES_MAX, JOINED_MAX,
 };
 use bytes::Bytes;
-use flotilla_kv::answer::{is_failed, is_locked, is_wrong_range, parts};
+use flotilla_kv::answer::{failure_in, is_failed, is_locked, is_wrong_range, parts};
 use flotilla_kv::cost::COST_MAX;
-use flotilla_kv::{Answer, Command, Failure, Slice, Step};
+use flotilla_kv::{Command, Failure, Slice, Step};
 use flotilla_service::{Kind, Request, Target};
 use multiraft::{GroupId, Outcome, Refusal};
 use std::collections::VecDeque;
@@ -453,11 +453,7 @@ fn separated(mut members: Vec<QueuedRequest>) -> Vec<QueuedRequest> {
 /// Returns `true` if `answer` rejects a request because of its amount of work, so that a part of it may succeed.
 fn is_excess(answer: &Bytes) -> bool {
     use Failure::{AnswerTooLong, NeedsProgram, TooMuch};
-    is_failed(answer)
-        && matches!(
-            Answer::decode(answer.clone()),
-            Some(Answer::Failed(AnswerTooLong | NeedsProgram | TooMuch))
-        )
+    matches!(failure_in(answer), Some(AnswerTooLong | NeedsProgram | TooMuch))
 }
 
 /// Several requests that are sent as one command.
@@ -549,23 +545,27 @@ impl JoinedRequests {
             }
             other => vec![other; count],
         };
-        if outcomes[0] != Outcome::Unknown {
+        let is_read = |member: &QueuedRequest| member.claim.kind == Kind::Read;
+        // The answer to a retry may lack those of the reads (`node/kv/src/txn/window.rs`).
+        let is_lost = |outcome: &Outcome| match outcome {
+            Outcome::Answered(answer) => failure_in(answer) == Some(Failure::Expired),
+            outcome => *outcome == Outcome::Unknown,
+        };
+        if !outcomes.iter().any(is_lost) {
             return (self.members.into_iter().zip(outcomes).collect(), Vec::new());
         }
-        // The outcome of the combined request is unknown. Reads after its last write can be repeated. Earlier
-        // reads cannot, because they could see writes that follow them in the pipeline.
-        let is_read = |member: &QueuedRequest| member.claim.kind == Kind::Read;
+        // Reads after the last write can be repeated. Earlier reads cannot, because they could see writes that
+        // follow them in the pipeline.
         let last_write = self.members.iter().rposition(|member| !is_read(member));
         let mut members = self.members;
         let again = members.split_off(last_write.map_or(0, |at| at + 1));
-        let outcome = |member: &QueuedRequest| match is_read(member) {
-            true => Outcome::Refused(Refusal::NotLeader(None)),
-            false => Outcome::Unknown,
-        };
-        let answered = members.into_iter().map(|member| {
-            let outcome = outcome(&member);
-            (member, outcome)
-        });
+        let answered = members
+            .into_iter()
+            .zip(outcomes)
+            .map(|(member, outcome)| match is_read(&member) {
+                true => (member, Outcome::Refused(Refusal::NotLeader(None))),
+                false => (member, outcome),
+            });
         (answered.collect(), separated(again))
     }
 }

@@ -120,6 +120,30 @@ fn a_transaction_has_no_mark_if_it_only_reads_or_is_too_large_with_one() {
 }
 
 #[test]
+fn long_reads_of_strings_are_not_stored_for_a_retry() {
+    let mut rig = sent("INCR a\nGET k\nINCR b\nGET b\n");
+    rig.service.write("k", &"v".repeat(100_000));
+    rig.service.lose_answer(0);
+    let replies = rig.finish();
+    assert!(replies.starts_with(":1\r\n-CLUSTERDOWN ") && replies.ends_with("\r\n:1\r\n$1\r\n1\r\n"));
+    rig.send("MULTI\nINCR a\nGET k\nEXEC\nGET a\n");
+    rig.service.lose_answer(0);
+    let replies = rig.finish();
+    assert!(replies.starts_with("-UNKNOWN ") && replies.ends_with("\r\n$1\r\n2\r\n"));
+}
+
+#[test]
+fn a_nearly_full_disk_gets_no_reads_to_store() {
+    let mut rig = sent("");
+    let rewrites = |rig: &Rig| flotilla_kv::growth::rewrites(&rig.service.peek(0).0.payload);
+    rig.send("MULTI\nHLEN a\nDEL b\nEXEC\n");
+    assert_eq!(rewrites(&rig), 1);
+    rig.service.refuse(0, Outcome::Refused(Refusal::NoSpace));
+    assert_eq!(rewrites(&rig), 0);
+    assert_eq!(rig.finish(), "*2\r\n:0\r\n:0\r\n");
+}
+
+#[test]
 fn a_cluster_with_an_old_node_gets_only_requests_that_it_knows() {
     let mut rig = sent("");
     rig.service.has_old_node.store(true, Ordering::Relaxed);

@@ -213,7 +213,8 @@ impl<'t> Coordinator<'t> {
             until: Some(now),
         });
         let effects = branches::run(self.transaction, &self.branches, self.home, now);
-        let commit = self.commit_message(&effects).encode();
+        let kept = self.transaction.kept_answer(&effects.answer);
+        let commit = self.commit_message(&effects, &kept).encode();
         self.commit(&commit).await?;
         Ok(Decision {
             answer: effects.answer,
@@ -391,7 +392,7 @@ impl<'t> Coordinator<'t> {
         self.releases.push((self.branches[at].first(), response));
     }
 
-    fn commit_message<'m>(&'m self, effects: &'m Effects) -> Message<'m> {
+    fn commit_message<'m>(&'m self, effects: &'m Effects, kept: &'m [u8]) -> Message<'m> {
         let last = self.branches[self.branches.len() - 1].last();
         let mut changes = effects
             .changes(self.branches[0].first(), last)
@@ -408,7 +409,7 @@ impl<'t> Coordinator<'t> {
         Message::Commit(Commit {
             home: others.remove(self.home),
             others,
-            kept: self.transaction.once().map(|once| (once, Slice(&effects.answer))),
+            kept: self.transaction.once().map(|once| (once, Slice(kept))),
         })
     }
 

@@ -15,6 +15,7 @@ use flotilla_kv::{
 };
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::Kind::{Read, Write};
+use flotilla_service::Target;
 use multiraft::{GroupId, Outcome};
 use std::time::Duration;
 
@@ -251,6 +252,43 @@ fn requests_that_wait_until_their_timeout_are_definitely_rejected() {
     cluster.refuses = |_| false;
     cluster.settle();
     assert_eq!(cluster.values(&["a", "b"]), ["1", "1"]);
+}
+
+#[test]
+fn a_commit_does_not_store_a_long_read_and_still_takes_effect_once() {
+    let mut cluster = Cluster::new(&["b"]);
+    cluster.run(GATEWAY, Write, &mset(&["b"], &"v".repeat(100_000)));
+    let (add, get) = (add("a", 1), Query::Get { key: slice("b") }.encode());
+    let steps = vec![Step::Write(Slice(&add)), Step::Read(Slice(&get))];
+    let exec = once(
+        &Command::Exec {
+            watched: Vec::new(),
+            steps,
+            bytes_max: 1 << 20,
+        }
+        .encode(),
+    );
+    assert!(matches!(cluster.run(GATEWAY, Write, &exec), Answer::Many(_)));
+    assert!(cluster.run(GATEWAY, Write, &exec) == Answer::Failed(Failure::Expired));
+    assert_eq!(cluster.values(&["a"]), ["1"]);
+}
+
+#[test]
+fn a_batch_is_returned_after_one_wait_for_a_lock() {
+    let mut cluster = Cluster::new(&["b"]);
+    cluster.refuses = |message| matches!(message, Message::Resolve(_));
+    cluster.run(GATEWAY, Write, &mset(&["a", "b"], "1"));
+    for node in [GATEWAY, LEADER] {
+        let (began, group, commands) = (cluster.elapsed(), GroupId(3), 2);
+        let outcome = cluster.submit_to(
+            node,
+            Target::Batch { group, commands },
+            Write,
+            &transfer("c", "b"),
+        );
+        assert_eq!(answer(cluster.wait(outcome)), Answer::Failed(Failure::Locked));
+        assert!((LOCK_WAIT_MAX..2 * LOCK_WAIT_MAX).contains(&(cluster.elapsed() - began)));
+    }
 }
 
 #[test]

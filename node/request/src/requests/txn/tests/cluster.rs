@@ -171,7 +171,21 @@ impl Cluster {
             Kind::Read => Query::decode(payload).unwrap().routing_key(),
             Kind::Write => Command::decode(payload).unwrap().routing_key(),
         };
-        let target = Target::Keys(Bytes::copy_from_slice(key.unwrap()));
+        self.submit_to(
+            node,
+            Target::Keys(Bytes::copy_from_slice(key.unwrap())),
+            kind,
+            payload,
+        )
+    }
+
+    pub(super) fn submit_to(
+        &self,
+        node: usize,
+        target: Target,
+        kind: Kind,
+        payload: &Bytes,
+    ) -> Receiver<Outcome> {
         let (ticket, outcome) = oneshot_ticket();
         let request = Request {
             target,

@@ -6,11 +6,11 @@ use crate::requests::limits::{LOCK_WAIT_MAX, RESERVATION_LIFE};
 use bytes::Bytes;
 use flotilla_kv::query::fetch::Reservation;
 use flotilla_kv::txn::protocol::Message;
-use flotilla_kv::{Answer, Install, Query, Watched};
+use flotilla_kv::{Answer, Failure, Install, Query, Watched};
 use flotilla_service::Kind::{Read, Write};
 use flotilla_service::{Request, Target};
 use flotilla_telemetry::metrics::Api;
-use multiraft::{AnswerSink, Outcome, Refusal, Term, Ticket};
+use multiraft::{AnswerSink, GroupId, Outcome, Refusal, Term, Ticket};
 use std::sync::{Arc, OnceLock};
 
 fn reserve(key: &str, holder: u64, waits: bool) -> Bytes {
@@ -51,6 +51,21 @@ fn writers_wait_for_a_reservation_but_the_install_of_its_program_does_not() {
     assert!(cluster.elapsed() < RESERVATION_LIFE);
     assert_eq!(cluster.values(&["a", "z"]), ["-1", "6"]);
     cluster.settle();
+}
+
+#[test]
+fn a_batch_is_returned_after_one_wait_for_a_reservation() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.run(GATEWAY, Read, &reserve("a", 1, true));
+    let (group, commands) = (GroupId(2), 2);
+    let outcome = cluster.submit_to(
+        GATEWAY,
+        Target::Batch { group, commands },
+        Write,
+        &transfer("b", "a"),
+    );
+    assert_eq!(answer(cluster.wait(outcome)), Answer::Failed(Failure::Locked));
+    assert!(cluster.elapsed() < 2 * LOCK_WAIT_MAX);
 }
 
 #[test]
