@@ -367,6 +367,10 @@ impl Service for ServiceHandle {
         self.shared.view.routes().layout()
     }
 
+    fn has_only_replica(&self, group: GroupId) -> bool {
+        self.shared.view.routes().nodes(group) == [self.shared.node]
+    }
+
     fn certain_followers(&self) -> usize {
         self.shared.view.routes().certain_followers()
     }

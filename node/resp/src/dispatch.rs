@@ -1,8 +1,8 @@
 //! Chooses the way in which a request reaches its keys.
 //!
-//! A write gets a mark, so that it can be repeated (`flotilla_service::once`). With `resp.exactly_once = false`, only
-//! writes to collections do. A request on collections runs as a program if its keys lie in several ranges, or if its
-//! range answers that it is too large for one log entry (`program.rs`).
+//! A write gets a mark, so that it can be repeated (`flotilla_service::once`). A write of strings gets none with
+//! `resp.exactly_once = false`, or if its answer cannot get lost. A request on collections runs as a program if its keys
+//! lie in several ranges, or if its range answers that it is too large for one log entry (`program.rs`).
 
 use crate::node::Node;
 use crate::program::{Environment, Job, Limit, Program};
@@ -53,8 +53,9 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut tic
     }
     let involvement = involvement(step_of(request.kind, &request.payload));
     // A transaction is a write even if it only reads collections.
-    let is_marked =
-        request.kind == Kind::Write && (node.options.exactly_once || involvement >= Involvement::Reads);
+    let is_marked = request.kind == Kind::Write
+        && (involvement >= Involvement::Reads
+            || (node.options.exactly_once && can_lose_answer(node, &request.target)));
     if involvement == Involvement::None && !is_marked {
         return node.service.submit_for(origin.source, request, ticket);
     }
@@ -76,6 +77,17 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut tic
         true => node.runner.marker.submit(source, request, ticket),
         false => node.service.submit_for(source, request, ticket),
     }
+}
+
+/// Returns `false` if this node has the range's only replica. The answer then crosses no link, and no other node can
+/// become the leader.
+fn can_lose_answer(node: &Node, target: &Target) -> bool {
+    let group = match target {
+        Target::Keys(_) => return true,
+        Target::Key(key) => node.service.group_of(key),
+        Target::Group(group) | Target::Batch { group, .. } => *group,
+    };
+    !node.service.has_only_replica(group)
 }
 
 fn spans_ranges(node: &Node, request: &Request) -> bool {

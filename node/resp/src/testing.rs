@@ -53,6 +53,8 @@ pub struct MemoryService {
     pub is_unsettled: AtomicBool,
     /// Whether the cluster has a node of release 0.1.2, and therefore only the base feature level.
     pub has_old_node: AtomicBool,
+    /// The answer to `Service::has_only_replica` for every group.
+    pub is_alone: AtomicBool,
 }
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -77,6 +79,7 @@ impl MemoryService {
             listeners: Arc::default(),
             interests: Interests::default(),
             is_unsettled: AtomicBool::new(false),
+            is_alone: AtomicBool::new(false),
             has_old_node: AtomicBool::new(false),
         };
         let listeners = service.listeners.clone();
@@ -443,6 +446,10 @@ impl Service for MemoryService {
 
     fn has_unsettled_write(&self, _key: &[u8]) -> bool {
         self.is_unsettled.load(Ordering::Relaxed)
+    }
+
+    fn has_only_replica(&self, _group: GroupId) -> bool {
+        self.is_alone.load(Ordering::Relaxed)
     }
 
     fn allows(&self, level: u16) -> bool {

@@ -153,6 +153,11 @@ pub trait Service: Send + Sync {
     /// Returns a version of the route table, which changes whenever the result of `group_of` changes for some
     /// key.
     fn layout(&self) -> u64;
+    /// Returns `true` if this node has the only replica of `group`, according to the current route table.
+    fn has_only_replica(&self, group: GroupId) -> bool {
+        let _ = group;
+        false
+    }
     /// Returns the number of followers that are guaranteed to hold a write once it is acknowledged, in any
     /// range.
     fn certain_followers(&self) -> usize {

@@ -157,3 +157,21 @@ fn a_cluster_with_an_old_node_gets_only_requests_that_it_knows() {
     rig.send("GET a\nGET b\n");
     assert_eq!(rig.service.held(), [(LEFT, Kind::Read); 2]);
 }
+
+#[test]
+fn writes_of_strings_to_the_only_replica_have_no_mark() {
+    for (is_alone, commands, is_marked) in [
+        (false, "INCR a\n", true),
+        (true, "INCR a\n", false),
+        (true, "INCR a\nINCR b\n", false),
+        (true, "LPUSH a x\n", true),
+    ] {
+        let mut rig = sent("");
+        rig.service.is_alone.store(is_alone, Ordering::Relaxed);
+        rig.send(commands);
+        let payload = rig.service.peek(0).0.payload;
+        let has_mark = matches!(Command::decode(&payload), Ok(Command::Windowed { .. }));
+        assert_eq!(has_mark, is_marked, "{commands:?}");
+        assert_eq!(rig.finish(), ":1\r\n".repeat(commands.lines().count()));
+    }
+}
