@@ -98,7 +98,17 @@ fn upgrade_under_load(binary: &Path) {
             scope.spawn(|| bank.run(&ports, &is_over));
         }
         check(&cluster, 0);
-        for at in 0..cluster.nodes.len() {
+        // Until the last node is upgraded, the others can return to the release.
+        let steps = [
+            (0, None),
+            (1, None),
+            (2, None),
+            (3, None),
+            (0, Some(binary)),
+            (0, None),
+            (4, None),
+        ];
+        for (step, (at, version)) in steps.into_iter().enumerate() {
             let id = cluster.nodes[at].id.to_string();
             succeed(
                 &flotilla(),
@@ -106,8 +116,8 @@ fn upgrade_under_load(binary: &Path) {
                 at,
                 &["node", "safe-to-stop", &id, "--wait=60s"],
             );
-            restart(&mut cluster.nodes[at], None);
-            check(&cluster, at + 1);
+            restart(&mut cluster.nodes[at], version);
+            check(&cluster, step + 1);
         }
         drop(over);
         writer.join().expect("it wrote until the end")
@@ -116,8 +126,7 @@ fn upgrade_under_load(binary: &Path) {
     println!("{written} writes, the slowest took {longest:?}");
     let transfers = banks.each_ref().map(Bank::transfers);
     println!("transfers in one range and across ranges: {transfers:?}");
-    // Both versions use the same formats, so a node can return to the release.
-    restart(&mut cluster.nodes[0], Some(binary));
+    check_that_return_is_refused(&mut cluster.nodes[0], binary);
     for port in ports {
         let mut connection = connect(port).expect("a ready node");
         let is_kept = |number: &u64| connection.get(key(*number)) == Ok(Some(*number));
@@ -127,6 +136,21 @@ fn upgrade_under_load(binary: &Path) {
         }
     }
     assert!(longest < Duration::from_secs(1), "a write took {longest:?}");
+}
+
+/// Checks that the release refuses a directory that uses the new feature level, and that the node starts again afterwards.
+fn check_that_return_is_refused(node: &mut Node, binary: &Path) {
+    wait_until("the new feature level is used", || {
+        std::fs::read_to_string(&node.log).is_ok_and(|log| log.contains("uses it feature_level=9"))
+    });
+    assert!(node.stop().success());
+    node.binary = Some(binary.to_owned());
+    node.spawn();
+    wait_until("the release exits", || node.has_ended());
+    assert_eq!(node.wait_for_exit().code(), Some(73));
+    node.binary = None;
+    node.spawn();
+    node.wait_ready();
 }
 
 /// Upgrades a cluster of the release that does not use its own feature level yet, because one founder has never
