@@ -10,6 +10,8 @@
 
 mod hand_over;
 mod merging;
+#[cfg(test)]
+mod mocks;
 
 use crate::meta_client::{DueGroups, MetaClient};
 use crate::ranges::local::{LocalNode, Process};
@@ -313,7 +315,9 @@ impl<L: LocalNode> Replicator<L> {
             }
             Step::Add(node, reason) => {
                 if operation.is_none() {
-                    return self.begin(group, status, node, reason).await;
+                    return self
+                        .begin(group, status.membership.nodes.len(), node, reason)
+                        .await;
                 }
                 // Use a fresh ID from the meta group. It is higher than every ID that the range has had under
                 // any leader.
@@ -413,15 +417,25 @@ impl<L: LocalNode> Replicator<L> {
     async fn begin(
         &self,
         group: GroupId,
-        status: &Status,
+        members: usize,
         node: NodeId,
         reason: String,
     ) -> Result<(), String> {
+        // This node can learn of a new node before it learns of an earlier change of the rules. It would then add a
+        // replica that the rules never asked for.
+        let known = self
+            .placement
+            .borrow()
+            .as_ref()
+            .map(|known| known.settings.clone());
+        let current = self.client.placement().await.map_err(|why| why.to_string())?;
+        if known != Some(current.settings) {
+            return Ok(());
+        }
         let range = self
             .view
             .of(group)
             .ok_or("the range no longer has a replica on this node")?;
-        let members = status.membership.nodes.len();
         let planned = Planned {
             kind: OperationKind::AddReplica,
             group,
@@ -529,6 +543,16 @@ fn passes(why: Failure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn no_replica_is_added_under_outdated_rules() {
+        let (mut replicator, _) = mocks::leader_of_a_frozen_range();
+        let mut outdated = Placement::default();
+        outdated.settings.replicas = 5;
+        replicator.placement = watch::channel(Some(outdated)).1;
+        let begun = replicator.begin(mocks::FROZEN, 3, NodeId(4), String::new()).await;
+        assert_eq!((begun, replicator.operation(mocks::FROZEN)), (Ok(()), None));
+    }
 
     #[test]
     fn an_overloaded_leader_does_not_fail_an_operation() {
