@@ -146,6 +146,11 @@ impl Client {
     /// Fails if no endpoints are given, a local socket cannot be opened, or no endpoint accepts the
     /// connection.
     pub async fn connect(options: ClientOptions) -> Result<Client, ConnectError> {
+        Client::open(options, false).await
+    }
+
+    /// Connects as [`Client::connect`] does. With `returns`, the client moves to its first endpoint whenever it can.
+    pub(crate) async fn open(options: ClientOptions, returns: bool) -> Result<Client, ConnectError> {
         if options.endpoints.is_empty() {
             return Err(ConnectError(vec![(
                 "endpoints".to_string(),
@@ -153,7 +158,8 @@ impl Client {
             )]));
         }
         let local = |e: std::io::Error| ConnectError(vec![("local socket".to_string(), e.to_string())]);
-        let dialer = Dialer::new(options.endpoints.into(), options.first, &options.tls).map_err(local)?;
+        let mut dialer = Dialer::new(options.endpoints.into(), options.first, &options.tls).map_err(local)?;
+        dialer.returns = returns;
         let link = dialer.dial().await?;
         let shared = Arc::new(Shared::new());
         let mut state = shared.state();

@@ -17,6 +17,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+/// The longest pause between two attempts to return to the first endpoint.
+const RETURN_PAUSE_MAX: Duration = Duration::from_secs(5);
+
 /// An established connection to a node, with its single stream.
 pub(crate) struct Link {
     pub(crate) connection: quinn::Connection,
@@ -25,6 +28,8 @@ pub(crate) struct Link {
     pub(crate) frames: Frames,
     /// The protocol version to use with this node.
     pub(crate) version: Version,
+    /// Whether another endpoint than the first one has responded.
+    pub(crate) is_fallback: bool,
 }
 
 /// The endpoints, sockets and TLS configuration that are needed to connect.
@@ -32,6 +37,8 @@ pub(crate) struct Link {
 pub(crate) struct Dialer {
     pub(crate) endpoints: Arc<[String]>,
     pub(crate) first: usize,
+    /// Whether a connection to another endpoint moves to the first one as soon as that responds.
+    pub(crate) returns: bool,
     sockets: Sockets,
     config: quinn::ClientConfig,
 }
@@ -55,6 +62,7 @@ impl Dialer {
         Ok(Dialer {
             endpoints,
             first,
+            returns: false,
             sockets,
             config,
         })
@@ -71,7 +79,10 @@ impl Dialer {
                 sleep(DIAL_STAGGER * i as u32).await;
                 let outcome = timeout(DIAL_TIMEOUT, dialer.reach(&endpoint)).await;
                 let outcome = outcome.unwrap_or_else(|_| Err(format!("no answer within {DIAL_TIMEOUT:?}")));
-                outcome.map_err(|why| (endpoint, why))
+                let is_fallback = i > 0;
+                outcome
+                    .map(|link| Link { is_fallback, ..link })
+                    .map_err(|why| (endpoint, why))
             });
         }
         let mut errors = Vec::new();
@@ -84,6 +95,19 @@ impl Dialer {
         }
         errors.sort();
         Err(ConnectError(errors))
+    }
+
+    /// Waits until the first endpoint accepts a connection with the protocol `version`.
+    pub(crate) async fn dial_first(&self, version: Version) -> Link {
+        let endpoint = &self.endpoints[self.first % self.endpoints.len()];
+        let mut pause = DIAL_STAGGER;
+        loop {
+            sleep(pause).await; // pace: the endpoint was down or slow a moment ago.
+            match timeout(DIAL_TIMEOUT, self.reach(endpoint)).await {
+                Ok(Ok(link)) if link.version == version => return link,
+                _ => pause = (pause * 2).min(RETURN_PAUSE_MAX),
+            }
+        }
     }
 
     async fn reach(&self, endpoint: &str) -> Result<Link, String> {
@@ -130,6 +154,7 @@ impl Dialer {
             receive: stream.1,
             frames: Frames::default(),
             version: Version::Two,
+            is_fallback: false,
         };
         ping(&mut link)
             .await

@@ -14,7 +14,9 @@ use crate::protocol::{Envelope, Slice, Version};
 use bytes::{Bytes, BytesMut};
 use slab::Slab;
 use std::collections::HashMap;
+use std::future::pending;
 use std::hash::{DefaultHasher, Hasher};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -229,19 +231,52 @@ impl Shared {
     fn answer(&self, frames: &mut Vec<(u64, Bytes)>) {
         let mut queue = self.lock();
         for (number, payload) in frames.drain(..) {
-            let (stamp, slot) = split(number);
-            if queue
+            if let Some(waiter) = self.remove(&mut queue, split(number)) {
+                // Sending fails if the caller has stopped waiting, which is fine.
+                let _ = waiter.answer.send(payload);
+            }
+        }
+    }
+
+    /// Frees the slot of a request that has ended. Returns `None` if it is already free.
+    fn remove(&self, queue: &mut Queue, (stamp, slot): (u32, usize)) -> Option<Waiter> {
+        queue.waiting.get(slot).filter(|waiter| waiter.stamp == stamp)?;
+        let waiter = queue.waiting.remove(slot);
+        if waiter.is_abandoned {
+            waiter.written.hashes().for_each(|hash| queue.settle(hash));
+            self.settled.notify_waiters();
+        }
+        Some(waiter)
+    }
+
+    /// Wakes the callers of `requests` with an error, because their connection is lost.
+    fn fail(&self, requests: &[(u32, usize)]) {
+        let mut queue = self.lock();
+        requests
+            .iter()
+            .for_each(|request| drop(self.remove(&mut queue, *request)));
+    }
+
+    /// Returns the stamps and slots of the requests without a response.
+    fn in_flight(&self) -> Vec<(u32, usize)> {
+        self.lock()
+            .waiting
+            .iter()
+            .map(|(slot, waiter)| (waiter.stamp, slot))
+            .collect()
+    }
+
+    /// Waits until all `requests` have ended.
+    async fn wait_for(&self, requests: &[(u32, usize)]) {
+        for &(stamp, slot) in requests {
+            while self
+                .lock()
                 .waiting
                 .get(slot)
                 .is_some_and(|waiter| waiter.stamp == stamp)
             {
-                let waiter = queue.waiting.remove(slot);
-                if waiter.is_abandoned {
-                    waiter.written.hashes().for_each(|hash| queue.settle(hash));
-                    self.settled.notify_waiters();
-                }
-                // Sending fails if the caller has stopped waiting, which is fine.
-                let _ = waiter.answer.send(payload);
+                // pace: this only delays the closing of a connection that gets no new requests.
+                tokio::time::sleep(BACKOFF_MIN).await;
             }
         }
     }
@@ -271,16 +306,48 @@ impl Shared {
 pub(crate) async fn keep(shared: Arc<Shared>, dialer: Dialer, mut link: Link) {
     loop {
         shared.up(link.version);
-        let connection = link.connection.clone();
-        let why = tokio::select! {
-            why = write(&shared, link.send) => why,
-            why = read(&shared, link.receive, link.frames) => why,
-        };
-        connection.close(0u32.into(), b"");
+        let why = serve(&shared, &dialer, link).await;
         tracing::debug!(%why, "connection lost");
         shared.down(why);
         link = redial(&shared, &dialer).await;
     }
+}
+
+/// Serves `link` until it fails, and returns the error message. If it is a fallback and the first endpoint responds, new
+/// requests go there, while those in flight finish where they are.
+async fn serve(shared: &Shared, dialer: &Dialer, mut link: Link) -> String {
+    let first = async {
+        match dialer.returns && link.is_fallback {
+            true => dialer.dial_first(link.version).await,
+            false => pending().await,
+        }
+    };
+    let mut reading = pin!(read(shared, link.receive, link.frames));
+    let ended = tokio::select! {
+        ended = write(shared, &mut link.send, first) => ended,
+        why = &mut reading => Err(why),
+    };
+    let close = || link.connection.close(0u32.into(), b"");
+    let why = match ended {
+        Ok(first) => {
+            let earlier = shared.in_flight();
+            let draining = async {
+                tokio::select! {
+                    _ = reading => shared.fail(&earlier),
+                    () = shared.wait_for(&earlier) => {}
+                }
+                close();
+                pending().await
+            };
+            tokio::select! {
+                why = draining => why,
+                why = Box::pin(serve(shared, dialer, first)) => why,
+            }
+        }
+        Err(why) => why,
+    };
+    close();
+    why
 }
 
 async fn redial(shared: &Shared, dialer: &Dialer) -> Link {
@@ -296,14 +363,24 @@ async fn redial(shared: &Shared, dialer: &Dialer) -> Link {
     }
 }
 
-/// Sends queued requests until the connection fails, and returns the error message.
-async fn write(shared: &Shared, mut send: quinn::SendStream) -> String {
+/// Sends queued requests until the connection fails, or until `next` has a link to replace it. That link is returned
+/// between two requests.
+async fn write(
+    shared: &Shared,
+    send: &mut quinn::SendStream,
+    next: impl Future<Output = Link>,
+) -> Result<Link, String> {
+    let mut next = pin!(next);
     loop {
         let bytes = shared.take();
         if bytes.is_empty() {
-            shared.wake.notified().await;
+            tokio::select! {
+                biased;
+                link = &mut next => return Ok(link),
+                () = shared.wake.notified() => {}
+            }
         } else if let Err(error) = send.write_chunk(bytes).await {
-            return error.to_string();
+            return Err(error.to_string());
         }
     }
 }

@@ -37,7 +37,8 @@ struct Table {
 }
 
 impl Pool {
-    /// Opens `count` connections, but at least one. Each starts with the next endpoint in the list.
+    /// Opens `count` connections, but at least one. Each has the next endpoint in the list as its own. If there are
+    /// several, a connection uses another endpoint only while its own does not respond.
     ///
     /// # Errors
     ///
@@ -50,7 +51,7 @@ impl Pool {
                 first,
                 ..options.clone()
             };
-            connections.push(Client::connect(one).await?);
+            connections.push(Client::open(one, count > 1).await?);
         }
         let table = Table::learn(&connections).await;
         let table = RwLock::new(table);

@@ -527,6 +527,24 @@ async fn a_pool_asks_the_leader_and_follows_it() {
     assert!(holds(&nodes[0], b"zzz"));
 }
 
+#[tokio::test]
+async fn a_pool_returns_to_a_node_that_did_not_respond_at_first_and_loses_no_request() {
+    let (authority, nodes) = (Authority::new(), [FakeNode::default(), FakeNode::default()]);
+    lead(&nodes, 2);
+    let (first, _one) = nodes[0].start(&authority);
+    let (second, two) = nodes[1].start(&authority);
+    two.set_server_config(None);
+    let options = ClientOptions::new([first.to_string(), second.to_string()], authority.tls());
+    let pool = Pool::connect(options, 2).await.expect("connected");
+    two.set_server_config(Some(authority.server()));
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while !holds(&nodes[1], b"z") {
+        assert!(Instant::now() < deadline, "the pool never uses the second node");
+        pool.connections()[1].put(b"a", b"v").await.expect("written");
+        pool.for_key(b"z").put(b"z", b"v").await.expect("written");
+    }
+}
+
 impl FakeNode {
     fn old_from(connection: usize) -> FakeNode {
         FakeNode {
