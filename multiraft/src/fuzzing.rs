@@ -3,6 +3,7 @@
 
 use crate::neighbours::Beat;
 use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Stamp, Term};
+use crate::wire::commits::commit_frames;
 use crate::wire::{Contents, FrameEncoder, GroupMessage, Notice, Saying, beat_frame, decode};
 use bytes::Bytes;
 use raft_core::{AppendOutcome, Envelope, Message, Round};
@@ -55,7 +56,7 @@ fn seed(notices: &[Notice], messages: &[GroupMessage], is_short: bool) -> Vec<u8
 }
 
 /// Returns seed inputs for [`frame`]: one frame for each kind of message and notice, one with all of them,
-/// one from a node that is short of disk space, and two node heartbeats.
+/// one from a node that is short of disk space, a list of commits, and two node heartbeats.
 pub fn frame_seeds() -> Vec<Vec<u8>> {
     let messages: Vec<GroupMessage> = messages().into_iter().map(addressed).collect();
     let notices: Vec<Notice> = sayings().into_iter().map(notice).collect();
@@ -64,6 +65,8 @@ pub fn frame_seeds() -> Vec<Vec<u8>> {
     seeds.extend(notices.chunks(1).map(|notice| seed(notice, &[], false)));
     seeds.push(seed(&notices, &messages, false));
     seeds.push(seed(&[], &messages[..1], true));
+    let report = addressed(Message::commit_report(Index(300), Index(298)));
+    seeds.extend(commit_frames(&[report.clone(), report]).map(|frame| frame.to_bytes().to_vec()));
     let heard = Some((7, 300));
     seeds.extend([None, heard].map(|heard| {
         beat_frame(Beat {

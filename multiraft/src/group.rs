@@ -19,14 +19,14 @@ use crate::types::{
 use crate::waiters::{Answers, ReadHorizon, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
 use bytes::Bytes;
-use raft_core::{LeadershipChange, MemberChange, ReadId, Refused, Replica, WriteId};
+use raft_core::{LeadershipChange, Lease, MemberChange, ReadId, Refused, Replica, WriteId};
 use std::time::Duration;
 
 /// The local replica of one Raft group, with everything that the worker tracks about it.
 #[derive(Debug)]
 pub(crate) struct Group {
-    /// The Raft replica. The worker gets mutable access only through `enter`, so that it cannot forget to
-    /// collect the replica's output.
+    /// The Raft replica. The worker gets mutable access only through `enter` and `pass_at_rest`, so that it
+    /// cannot forget to collect the replica's output.
     replica: Replica,
     pub(crate) id: ReplicaId,
     pub(crate) life: Life,
@@ -62,8 +62,10 @@ pub(crate) struct Group {
     pub(crate) last_write: Option<SubmittedWrite>,
     /// The number of fetches of log entries that are in flight.
     pub(crate) fetches: u32,
-    /// The end of the lease that was last reported to the state machine.
-    pub(crate) lease: Option<Instant>,
+    /// The lease that was last reported to the state machine.
+    pub(crate) lease: Option<Lease>,
+    /// Whether the worker lists the group for the next review of quiescent leaders that have written.
+    pub(crate) is_writer: bool,
 }
 
 /// A log write that was submitted to the store, without its contents.
@@ -119,6 +121,7 @@ impl Group {
             last_write: None,
             fetches: 0,
             lease: None,
+            is_writer: false,
         }
     }
 
@@ -135,6 +138,21 @@ impl Group {
         (!std::mem::replace(&mut self.visit.is_on, true), &mut self.replica)
     }
 
+    /// Passes an input to a quiescent replica. Returns its result, and whether the group now needs a visit. A new
+    /// commit index needs one even if nothing can be applied yet, because it ends the published lease.
+    pub(crate) fn pass_at_rest<T>(
+        &mut self,
+        disk: Option<Instant>,
+        input: impl FnOnce(&mut Replica) -> T,
+    ) -> (T, bool) {
+        let replica = &mut self.replica;
+        let commit = replica.commit_index();
+        replica.on_disk(disk);
+        let result = input(replica);
+        let is_unchanged = !self.visit.is_on && replica.is_resting() && replica.commit_index() == commit;
+        (result, !is_unchanged || replica.has_ready())
+    }
+
     /// Clears the mark that the group has work in this turn.
     pub(crate) fn leave(&mut self) {
         self.visit.is_on = false;
@@ -142,7 +160,7 @@ impl Group {
 
     /// Records that no worker has a timer for the group, lists it as having work, or counts it as quiescent.
     pub(crate) fn unschedule(&mut self) {
-        (self.armed, self.visit) = (None, Visit::default());
+        (self.armed, self.visit, self.is_writer) = (None, Visit::default(), false);
     }
 
     /// Records whether the group is quiescent, and returns the resulting change in the worker's count of

@@ -77,9 +77,9 @@ pub use machine::{LoadId, Queried, ReleasedState, SplitChild, StateMachine, Unap
 pub use neighbours::{Beat, Liveness, Neighbours, Presence, Sight};
 pub use network::{Frame, Lane, Outgoing, RaftNetwork};
 pub use raft_core::{
-    ChangeRefused, Entries, Entry, EntryId, HardState, Index, Instant, Lapse, LeadershipChange, MemberChange,
-    Membership, NodeId, Options, Payload, PeerStatus, ReadPolicy, ReplicaId, Restored, RoleKind, Sending,
-    Sign, Stamp, Status, Term, WriteId,
+    ChangeRefused, Entries, Entry, EntryId, HardState, Index, Instant, Lapse, LeadershipChange, Lease,
+    MemberChange, Membership, NodeId, Options, Payload, PeerStatus, ReadPolicy, ReplicaId, Restored,
+    RoleKind, Sending, Sign, Stamp, Status, Term, WriteId,
 };
 pub use receiving::{Incoming, Question, Snapshots};
 pub use relocation::Relocation;

@@ -3,6 +3,7 @@
 use crate::storage::CutId;
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Membership, NodeId, ReplicaId, Stamp, Term};
 use bytes::Bytes;
+use raft_core::Lease;
 use raft_core::Replica;
 use std::any::Any;
 
@@ -222,14 +223,15 @@ pub trait StateMachine {
         let _ = (group, query, stamp, unapplied);
         Ok(None)
     }
-    /// Receives the time `until` which other threads may answer linearizable reads from the applied state of
+    /// Receives the lease under which other threads may answer linearizable reads from the applied state of
     /// `group`, or `None` if they must stop. Called only if `Options::leases` is set, and only after a change.
     ///
     /// The worker withdraws a lease before it changes or releases the group's state, before it sends anything
     /// that lets another replica get ahead of that state, and when it stops. No read may use the lease once that
-    /// call has returned. An expiry is not reported, so each read must compare `until` with the worker's clock.
-    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
-        let _ = (group, until);
+    /// call has returned. Neither an expiry nor an extension by node pledges is reported, so each read must
+    /// compare [`Lease::end`] with the worker's clock.
+    fn set_lease(&mut self, group: GroupId, lease: Option<Lease>) {
+        let _ = (group, lease);
     }
     /// Returns the ID up to which all disk loads have completed. Called at the end of every turn in which a
     /// read or an entry waits for a load. When the value next advances, the machine must wake the worker with

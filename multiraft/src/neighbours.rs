@@ -2,8 +2,8 @@
 //!
 //! Every node sends each other node one small *beat*, or node heartbeat, per interval, however many groups
 //! they share. Quiescent groups rely on these beats instead of their own heartbeats (see `resting.rs` in
-//! `raft_core`). Safety never depends on beats, because each group has its own votes, lease promises and
-//! leases.
+//! `raft_core`). Safety never depends on beats. It does depend on the node pledges that can accompany them
+//! (see `neighbours/pledges.rs`).
 //!
 //! * A node is **up** while its beats arrive and acknowledge ours. So a link that works in only one direction
 //!   counts as down on both sides. Silence is measured in our own beats and not by the clock, so a process
@@ -23,8 +23,11 @@
 //! [`Liveness`] holds the logic. [`Neighbours`] shares it between the workers and the threads that deliver
 //! frames.
 
+mod pledges;
+
 use crate::types::{Instant, NodeId};
-use raft_core::Options;
+use pledges::Pledges;
+use raft_core::{Envelope, Message, NodePledge, Options};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard};
@@ -191,6 +194,8 @@ struct Shared {
     due: Instant,
     /// For each worker, this node's beat number at the time of the worker's last poll.
     looked: Vec<u64>,
+    /// The node pledges, or `None` if node leases are off.
+    pledges: Option<Pledges>,
 }
 
 /// The liveness update that a worker gets from [`Neighbours::look`].
@@ -223,7 +228,64 @@ impl Neighbours {
                 liveness: Liveness::new(incarnation, patience),
                 due: Instant(0),
                 looked: vec![0; workers],
+                pledges: None,
             }),
+        }
+    }
+
+    /// Turns node leases on, with which quiescent groups serve lease reads and writes without heartbeats. They need
+    /// `options.leases` and `options.rests`, and reserve [`GroupId::NODE_LEASES`](crate::GroupId::NODE_LEASES).
+    ///
+    /// `now` is the time on the clock that all workers share. The low 59 bits of the incarnation must differ from
+    /// those of all earlier starts of this node.
+    #[must_use]
+    pub fn with_node_leases(self, now: Instant, options: &Options) -> Neighbours {
+        if options.leases && options.rests {
+            let mut shared = self.lock();
+            shared.pledges = Some(Pledges::new(shared.liveness.incarnation, now, options.clone()));
+        }
+        self
+    }
+
+    pub(crate) fn has_node_leases(&self) -> bool {
+        self.lock().pledges.is_some()
+    }
+
+    /// Returns the request for node pledges that accompanies the current beats. There is none if a worker has missed
+    /// the previous interval, so that the pledges have expired when the followers of its leaders time out.
+    pub(crate) fn pledge_request(&self, now: Instant) -> Option<Envelope> {
+        let shared = self.lock();
+        let are_running = shared
+            .looked
+            .iter()
+            .all(|looked| looked + 1 >= shared.liveness.number);
+        Some(shared.pledges.as_ref().filter(|_| are_running)?.request(now))
+    }
+
+    /// Handles a request for a node pledge or a response to one. Returns the response to send.
+    pub(crate) fn on_pledge_message(
+        &self,
+        now: Instant,
+        from: NodeId,
+        envelope: &Envelope,
+    ) -> Option<Envelope> {
+        let mut shared = self.lock();
+        let losses = shared
+            .liveness
+            .nodes
+            .get(&from)
+            .map_or(0, |node| node.presence.losses);
+        shared.pledges.as_mut()?.on_message(now, from, losses, envelope)
+    }
+
+    /// Returns the node pledge that a replica needs with `message` from node `from`.
+    pub(crate) fn pledge_for(&self, from: NodeId, message: &Message) -> Option<NodePledge> {
+        match message {
+            _ if message.is_commit_report() => None,
+            Message::Heartbeat { rest: true, .. } | Message::HeartbeatReply { rests: true, .. } => {
+                self.lock().pledges.as_ref()?.for_message(from, message)
+            }
+            _ => None,
         }
     }
 

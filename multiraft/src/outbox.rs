@@ -4,6 +4,7 @@ use crate::limits::FRAME_BYTES_SOFT;
 use crate::neighbours::Beat;
 use crate::network::{Frame, Lane, Outgoing};
 use crate::types::{GroupId, NodeId, ReplicaId};
+use crate::wire::commits::commit_frames;
 use crate::wire::{Contents, FrameEncoder, GroupMessage, Notice, beat_frame, lane_of};
 use raft_core::Envelope;
 
@@ -83,6 +84,16 @@ impl Outbox {
         self.full.push(Outgoing { to, lane, frame });
     }
 
+    /// Adds a list of commit reports for node `to`.
+    pub(crate) fn commits(&mut self, to: NodeId, reports: &[GroupMessage]) {
+        if self.is_in_process {
+            return reports.iter().for_each(|report| self.push(to, report.clone()));
+        }
+        let lane = Lane::Control;
+        self.full
+            .extend(commit_frames(reports).map(|frame| Outgoing { to, lane, frame }));
+    }
+
     /// Sets whether the frames that are closed from now on report that this node is short of disk space.
     pub(crate) fn set_short(&mut self, is_short: bool) {
         self.is_short = is_short;
@@ -98,7 +109,8 @@ impl Outbox {
             .chain(begun.map(move |open| open.close(is_short)))
     }
 
-    fn push(&mut self, to: NodeId, message: GroupMessage) {
+    /// Adds a message for node `to`.
+    pub(crate) fn push(&mut self, to: NodeId, message: GroupMessage) {
         let lane = lane_of(&message.envelope.message);
         let is_in_process = self.is_in_process;
         let open = self.open(to, lane);

@@ -16,6 +16,10 @@ use std::sync::Arc;
 pub struct GroupId(pub u64);
 
 impl GroupId {
+    /// The ID under which nodes exchange their pledges. No group may have it on a node with
+    /// [node leases](crate::Neighbours::with_node_leases).
+    pub const NODE_LEASES: GroupId = GroupId(u64::MAX);
+
     /// The ID of the meta group, which stores the nodes and ranges of the cluster. Data groups have higher
     /// IDs.
     pub const META: GroupId = GroupId(1);

@@ -8,6 +8,8 @@
 //! ```text
 //! frame    = version u8, messages u32 LE (upper bit: the sender is short of disk space), message*
 //!          | version u8, 2^30 as u32 LE, beat
+//!          | version u8, 2^30 + 1 as u32 LE, report*
+//! report   = group, from, to, term, commit, replicated ~ commit: varint
 //! beat     = incarnation, breaks, number: varint | 0, or 1 and the last beat received: incarnation, number
 //! message  = group, from, to: varint | kind u8 | term: varint | fields of the kind
 //! notice   = group, from, to: varint | kind u8 | fields of the kind (counted and placed like a message)
@@ -48,6 +50,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+pub(crate) mod commits;
 pub(crate) mod frame;
 #[cfg(test)]
 mod tests;
@@ -457,6 +460,12 @@ pub fn decode(frame: &Bytes) -> Result<Contents, DecodeError> {
         let beat = Some(Box::new(reader.beat()?));
         return reader.end().map(|()| Contents {
             beat,
+            ..Contents::default()
+        });
+    }
+    if mark == COMMITS_MARK {
+        return reader.commits().map(|messages| Contents {
+            messages,
             ..Contents::default()
         });
     }
@@ -955,6 +964,8 @@ const HEADER_BYTES: usize = 5;
 const SHORT_MARK: u32 = 1 << 31;
 /// The value that replaces the message count in a frame that holds a node heartbeat.
 const BEAT_MARK: u32 = 1 << 30;
+/// The value that replaces the message count in a frame that holds a list of commits.
+const COMMITS_MARK: u32 = BEAT_MARK + 1;
 const _: () = assert!(MESSAGES_MAX < BEAT_MARK as usize);
 const _: () = assert!(
     raft_core::MEMBERS_MAX <= MEMBERS_MAX,

@@ -34,6 +34,7 @@ mod leases;
 mod lifecycle;
 mod liveness;
 mod messages;
+mod node_leases;
 mod opening;
 mod options;
 mod output;
@@ -69,6 +70,7 @@ use ids::{IdHasher, Ids};
 use indexmap::IndexMap;
 use lifecycle::Lifecycle;
 use liveness::PeerLiveness;
+use node_leases::NodeLeases;
 use output::Output;
 use raft_core::{Options, Replica, Status};
 use relocating::Strays;
@@ -108,6 +110,7 @@ pub struct Worker<S, N, M> {
     checkpoints: Checkpoints,
     shipping: SnapshotSender,
     liveness: PeerLiveness,
+    node_leases: NodeLeases,
     backpressure: Backpressure,
 
     moment: Moment,
@@ -183,6 +186,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             checkpoints: Checkpoints::default(),
             shipping: SnapshotSender::new(snapshots_max),
             liveness: PeerLiveness::default(),
+            node_leases: NodeLeases::default(),
             backpressure: Backpressure::default(),
             moment: Moment { now, wall: None },
             turn: Turn::default(),
@@ -228,13 +232,17 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     pub fn turn(&mut self, inbox: &mut Inbox, clock: &impl Clock) -> Turn {
         let (arrivals, events) = inbox.drain_all();
         self.touched.clear();
+        self.node_leases.unvisited.clear();
         // Read the clock only after draining the inbox, so that a pause of the process between these two
         // steps cannot make an expired lease look valid.
         self.begin(clock);
-        self.check_liveness();
+        let is_new_interval = self.check_liveness();
         self.adopt_all(arrivals);
         for event in events {
             self.dispatch(event);
+        }
+        if is_new_interval {
+            self.review_writers();
         }
         self.fire_timers();
         self.check_barred();
@@ -300,6 +308,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Returns the IDs of the groups that had work in the last turn, in ascending order.
     pub fn touched(&self) -> &[GroupId] {
         &self.touched
+    }
+
+    /// Returns the IDs of the groups whose status may have changed in the last turn. With node leases, these are more
+    /// than the [touched](Self::touched) ones, and an ID may be repeated.
+    pub fn changed(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.touched.iter().chain(&self.node_leases.unvisited).copied()
     }
 
     /// Returns `true` once a turn has handled `Control::Stop`. All requests have then been answered, and no
@@ -397,6 +411,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             }
             group.armed = None;
             until = now + ahead;
+            if self.node_leases.spares(group) && group.deadline().is_none_or(|due| due > until) {
+                // An append or a commit report has postponed the follower's election timeout.
+                let due = group.deadline();
+                self.timers.arm(id, &mut group.armed, due);
+                continue;
+            }
             let own = group.id;
             let replica = touch(&mut self.busy, id, group);
             if self.options.replica.rests {
@@ -458,6 +478,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         group.leave();
         leases::review(&mut self.machine, id, group, self.stopped);
         self.resting += group.count_rest();
+        self.node_leases.note_writes(id, group);
         self.requests.waiting_bytes -= group.waiters.released_bytes();
         let (now, room) = (self.moment.now, (&mut self.requests.reads_room, is_late));
         self.counters.reads += group.serve(id, &mut self.machine, now, room, &mut self.requests.answers);

@@ -70,6 +70,16 @@ pub enum ExtraBug {
     ResponseServesLaterReads,
     /// A leader offers its applied state to other threads although it lacks committed entries.
     LeaseIgnoresUnapplied,
+    /// A node extends the pledge of its earlier process, although its followers have forgotten their bonds.
+    NodePledgesRightAfterStart,
+    /// A node relies on the full length of a node pledge.
+    NodePledgeIgnoresDrift,
+    /// A response extends a node pledge that has already expired.
+    ExpiredNodePledgeRevives,
+    /// A leader keeps counting on node pledges during a transfer.
+    NodePledgesKeptInTransfer,
+    /// A quiescent leader never checks its own disk.
+    RestingLeaderIgnoresDisk,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

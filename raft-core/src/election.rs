@@ -5,7 +5,7 @@
 //! with a quorum for an election timeout. Otherwise its remaining followers could prevent the others from
 //! electing a new leader (openraft #2080).
 
-use crate::bugs::{self, Bug};
+use crate::bugs::{self, Bug, ExtraBug};
 use crate::message::Message;
 use crate::progress::Peer;
 use crate::quorum::{self, Outcome};
@@ -19,7 +19,12 @@ use std::time::Duration;
 impl Replica {
     /// Responds to a pre-vote request. `term` must be the current term or a later one.
     pub(crate) fn on_pre_vote(&mut self, from: ReplicaId, term: Term, last: EntryId) -> Result<(), Ignored> {
-        if self.is_leader_in_contact() || self.is_pledged() {
+        if self.is_leader_in_contact() {
+            return Err(Ignored::LeaderInContact);
+        }
+        if self.is_pledged() {
+            // A learner has no election timer, but its vote counts if it has missed its promotion.
+            self.doubt_bond();
             return Err(Ignored::LeaderInContact);
         }
         let is_free = term > self.hard.term || self.may_vote_for(from);
@@ -108,13 +113,14 @@ impl Replica {
     /// Starts a pre-vote after an election timeout. The campaign is postponed if a lease promise is still in
     /// force, or if this replica is not fit to lead.
     pub(crate) fn begin_campaign(&mut self) {
+        self.end_quiescence();
         if !self.is_pledged() {
             return match self.is_fit_to_lead() {
                 true => self.become_pre_candidate(),
                 false => self.become_follower(self.hard.term, None),
             };
         }
-        let until = self.pledged_until;
+        let until = self.doubt_bond().unwrap_or(self.pledged_until);
         match &mut self.role {
             Role::Follower(follower) => follower.deadline = until,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.deadline = until,
@@ -163,7 +169,7 @@ impl Replica {
 
     /// Returns `true` while a lease promise forbids this replica to support another candidate, in any term.
     pub(crate) fn is_pledged(&self) -> bool {
-        self.now < self.pledged_until
+        self.now < self.pledge_end()
     }
 
     /// Returns `true` if this replica had contact with its leader, or as leader with a quorum, within the
@@ -201,14 +207,19 @@ impl Replica {
             Message::Append { .. } | Message::Heartbeat { .. } => Round(0),
             _ => return Err(Ignored::StaleTerm),
         };
+        self.send_term(from, round);
+        Err(Ignored::StaleTerm)
+    }
+
+    /// Sends a heartbeat response that reports only this replica's term.
+    pub(crate) fn send_term(&mut self, to: ReplicaId, round: Round) {
         let reply = Message::HeartbeatReply {
             round,
             matched: Index(0),
             pledge: Duration::ZERO,
             rests: false,
         };
-        self.send(from, reply);
-        Err(Ignored::StaleTerm)
+        self.send(to, reply);
     }
 
     pub(crate) fn begin_transfer(&mut self, target: ReplicaId) -> Result<(), Refused> {
@@ -224,6 +235,7 @@ impl Replica {
             Some(transfer) if transfer.target != target => return Err(Refused::Transferring),
             Some(_) => return Ok(()),
             None if target == self.id => return Ok(()),
+            None if bugs::is_extra_on(ExtraBug::NodePledgesKeptInTransfer) => leader.rests = false,
             None => leader.end_quiescence(),
         }
         leader.transfer = Some(Transfer {

@@ -4,6 +4,7 @@ use crate::bugs::{self, Bug};
 use crate::entries::Entries;
 use crate::lapses::are_in_order;
 use crate::message::{AppendOutcome, Message};
+use crate::node_pledge::NodePledge;
 use crate::ready::{Ignored, Sign};
 use crate::replica::Replica;
 use crate::role::Role;
@@ -96,6 +97,7 @@ impl Replica {
         round: Round,
         marks: (Index, Index),
         rest: bool,
+        node_pledge: Option<NodePledge>,
     ) -> Result<(), Ignored> {
         let (commit, replicated) = marks;
         self.follow(from);
@@ -109,13 +111,19 @@ impl Replica {
         let known = follower.matched;
         self.commit_to(commit.min(known));
         self.learn_replicated(replicated);
+        if self.is_resting() {
+            return Ok(()); // Any heartbeat but a commit report has woken the follower.
+        }
         let matched = if self.is_term_durable() {
             known.min(self.writes.durable())
         } else {
             Index(0)
         };
         let pledge = self.pledge();
-        let rests = rest && self.quiesce_follower(commit);
+        let rests = rest && round > Round(0) && self.quiesce_follower(commit);
+        if let Some(node_pledge) = node_pledge.filter(|_| rests) {
+            self.bind(from, round, node_pledge);
+        }
         self.send(
             from,
             Message::HeartbeatReply {

@@ -21,7 +21,7 @@
 //! replicas by up to one election timeout, so that thousands of leaders on one disk step down a few at a
 //! time.
 
-use crate::bugs::{self, Bug};
+use crate::bugs::{self, Bug, ExtraBug};
 use crate::limits::DISK_TIMEOUTS;
 use crate::options::Options;
 use crate::progress::Peer;
@@ -88,7 +88,7 @@ impl Replica {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
-        if !self.is_disk_hanging() {
+        if !self.is_disk_hanging() || leader.rests && bugs::is_extra_on(ExtraBug::RestingLeaderIgnoresDisk) {
             return false;
         }
         let is_there = |peer: &Peer| self.now - peer.heard < self.options.election_timeout_max;

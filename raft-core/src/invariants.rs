@@ -3,6 +3,7 @@
 //! They run in every call of `ready`, also in release builds. Debug builds also run them after each input.
 //! Each check is O(1) or O(peers). I9 is asserted where memberships are appended.
 
+use crate::bugs::{self, ExtraBug};
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::quorum;
 use crate::replica::Replica;
@@ -111,11 +112,14 @@ impl Replica {
         }
     }
 
-    /// Asserts that a quiescent replica's whole log is committed and durable (I13).
+    /// Asserts that a quiescent replica's whole log is committed and durable, unless it writes under node
+    /// pledges (I13).
     fn check_rest(&self) {
         let (commit, durable, last) = (self.marks.commit, self.writes.durable(), self.log.last().index);
+        let may_write = self.has_unreported_writes() || self.bond.is_some();
+        let may_write = may_write || bugs::is_extra_on(ExtraBug::RestingLeaderIgnoresDisk);
         assert!(
-            !self.is_resting() || (commit == last && durable == last),
+            !self.is_resting() || may_write || (commit == last && durable == last),
             "I13: {} rests, commit {commit}, durable {durable}, last {last}",
             self.id
         );

@@ -60,7 +60,7 @@
 //! * **I12** Only voters campaign, and only voters are counted. A voter whose removal is not committed yet
 //!   may still campaign.
 //! * **I13** A replica is quiescent (it *rests*) only while its whole log is committed and durable (see
-//!   `resting.rs`).
+//!   `resting.rs`), or while it writes under node pledges (see `node_lease.rs`).
 //!
 //! # Differences from the paper
 //!
@@ -87,6 +87,8 @@
 //!   `lapses.rs`).
 //! * Idle groups stop sending heartbeats ([`Options::rests`]), and their timers are paused. The host then
 //!   monitors liveness once per pair of nodes, for all their groups together.
+//! * If the host exchanges [`NodePledge`]s, such a group also keeps its lease, and accepts writes, without
+//!   heartbeats. The pledges are inputs that the host shares between replicas.
 
 mod bugs;
 mod describe;
@@ -101,6 +103,8 @@ mod limits;
 mod log;
 mod membership;
 mod message;
+mod node_lease;
+mod node_pledge;
 mod options;
 mod progress;
 mod quorum;
@@ -123,6 +127,7 @@ pub use entries::Entries;
 pub use limits::MEMBERS_MAX;
 pub use membership::MemberChange;
 pub use message::{AppendOutcome, Envelope, Message};
+pub use node_pledge::{Lease, NodePledge, PledgeGiver, PledgeHolder};
 pub use options::Options;
 pub use read::ReadPolicy;
 pub use ready::{

@@ -114,6 +114,31 @@ pub enum Message {
     TimeoutNow,
 }
 
+impl Message {
+    /// Returns the message with which a quiescent leader reports its commit index.
+    pub fn commit_report(commit: Index, replicated: Index) -> Message {
+        Message::Heartbeat {
+            commit,
+            replicated,
+            round: Round(0),
+            rest: true,
+        }
+    }
+
+    /// Returns `true` for a heartbeat that only reports a commit index. It belongs to no round, and a quiescent
+    /// follower does not respond to it.
+    pub fn is_commit_report(&self) -> bool {
+        matches!(
+            self,
+            Message::Heartbeat {
+                round: Round(0),
+                rest: true,
+                ..
+            }
+        )
+    }
+}
+
 /// A follower's result of processing an `Append`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {

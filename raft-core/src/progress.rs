@@ -17,6 +17,7 @@
 use crate::bugs::{self, Bug, ExtraBug};
 use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX};
 use crate::log::Log;
+use crate::node_pledge::NodePledge;
 use crate::options::Options;
 use crate::ready::{OrderId, PeerStatus, Sending};
 use crate::types::{Index, Instant, ReplicaId, Round};
@@ -46,6 +47,8 @@ pub(crate) struct Peer {
     /// The heartbeat round in which the peer reported that it is quiescent, and its matched index at that
     /// time.
     pub(crate) rested: (Round, Index),
+    /// The pledge of the peer's node at the time of that report.
+    pub(crate) node_pledge: Option<NodePledge>,
     /// Whether the host has reported the peer's node as unreachable.
     pub(crate) is_lost: bool,
     /// Whether the host has no capacity for appends to this peer. See
@@ -179,6 +182,7 @@ impl Peer {
             fetching: None,
             is_stateless: false,
             rested: (Round(0), Index(0)),
+            node_pledge: None,
             is_lost: false,
             is_deferred: false,
             probed: None,

@@ -16,6 +16,7 @@
 use crate::bugs::{self, Bug, ExtraBug};
 use crate::limits::{QUESTIONS_MAX, ROUNDS_REMEMBERED};
 use crate::message::Message;
+use crate::node_pledge::Lease;
 use crate::quorum;
 use crate::ready::{Ignored, ReadGrant, Refused};
 use crate::replica::Replica;
@@ -259,7 +260,7 @@ impl Replica {
             _ if !may_know => false,
             ReadPolicy::Confirmed if bugs::is_on(Bug::ReadBeforeRound) => true,
             ReadPolicy::Confirmed | ReadPolicy::Here => false,
-            ReadPolicy::Lease => self.now < self.lease_end(),
+            ReadPolicy::Lease => self.now < self.lease().end(),
             ReadPolicy::Within(bound) => self.confirmed_at().is_some_and(|at| self.now - at <= bound),
         };
         match &mut self.role {
@@ -351,7 +352,17 @@ impl Replica {
         leader.rounds.left_at(self.confirmed_round())
     }
 
-    /// Returns the time at which the lease expires, or `Instant(0)` if there is none. A leader that has asked
+    /// Returns the lease, which has ended if this replica does not lead.
+    fn lease(&self) -> Lease {
+        let voters = match &self.role {
+            Role::Leader(leader) => leader.voters.clone(),
+            _ => None,
+        };
+        let until = self.lease_end();
+        Lease { until, voters }
+    }
+
+    /// Returns the end of the lease without node pledges, or `Instant(0)` if there is none. A leader that has asked
     /// another replica to campaign has no lease for the remainder of its term, because its followers'
     /// promises do not apply to that campaign.
     pub(crate) fn lease_end(&self) -> Instant {
@@ -368,13 +379,13 @@ impl Replica {
         quorum::agreed(self.memberships.members(), pledged).unwrap_or_default()
     }
 
-    /// Returns the time until which a read of the applied state is linearizable without a call of this replica.
-    /// That time may have passed. Returns `None` unless this replica leads with a lease, and has applied every
+    /// Returns the lease under which a read of the applied state is linearizable without a call of this replica.
+    /// It may have ended. Returns `None` unless this replica leads with a lease, and has applied every
     /// committed entry, including one of its own term.
     ///
     /// Any input can change the result. The host must check it again before it acts on the next
     /// [`Ready`](crate::Ready).
-    pub fn applied_lease(&self) -> Option<Instant> {
+    pub fn applied_lease(&self) -> Option<Lease> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
@@ -382,8 +393,8 @@ impl Replica {
             true => leader.first,
             false => self.marks.commit.max(leader.first),
         };
-        let end = (self.marks.applied >= needed).then(|| self.lease_end());
-        end.filter(|end| *end > Instant(0))
+        let lease = (self.marks.applied >= needed).then(|| self.lease());
+        lease.filter(|lease| lease.until > Instant(0) || lease.voters.is_some())
     }
 
     fn grant(&mut self, reads: Vec<PendingRead>) {

@@ -12,6 +12,8 @@ use crate::limits::{COMMITTED_BYTES_MAX, TAIL_STRETCH};
 use crate::log::Log;
 use crate::membership::{MemberChange, Memberships};
 use crate::message::{AppendOutcome, Envelope, Message};
+use crate::node_lease::Bond;
+use crate::node_pledge::NodePledge;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::read::{FollowerReads, ReadPolicy};
@@ -111,6 +113,8 @@ pub struct Replica {
     /// The time at which this replica's lease promise expires. Until then it supports no other candidate.
     /// After a restart, this covers any promise that it may have made before.
     pub(crate) pledged_until: Instant,
+    /// The node pledge that extends this promise. See `node_lease.rs`.
+    pub(crate) bond: Option<Bond>,
     pub(crate) asking: FollowerReads,
     pub(crate) outbox: Outbox,
     pub(crate) shipments: Shipments,
@@ -237,6 +241,7 @@ impl Replica {
                 released: Index(0),
             },
             pledged_until: now + silence,
+            bond: None,
             asking: FollowerReads::new(seed ^ id.0.rotate_left(32)),
             outbox: Outbox::default(),
             shipments: Shipments::default(),
@@ -261,8 +266,26 @@ impl Replica {
     ///
     /// Returns the reason if the message was ignored. The host may count this, but it is not a failure.
     pub fn step(&mut self, now: Instant, message: Envelope) -> Result<(), Ignored> {
+        self.step_with(now, message, None)
+    }
+
+    /// Processes a message as [`Replica::step`] does, for a host that exchanges node pledges.
+    ///
+    /// With a heartbeat that asks to quiesce, `pledge` must be the current one that this node gives to the sender's
+    /// node. With the response of a quiescent follower, it is the one that this node holds from the sender's node.
+    /// The host must look it up after the message has arrived. Other messages ignore it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the message was ignored.
+    pub fn step_with(
+        &mut self,
+        now: Instant,
+        message: Envelope,
+        pledge: Option<NodePledge>,
+    ) -> Result<(), Ignored> {
         self.advance_clock(now);
-        let result = self.dispatch(message);
+        let result = self.dispatch(message, pledge);
         self.check_input();
         result
     }
@@ -724,7 +747,7 @@ impl Replica {
     /// Returns the time at which to call [`Replica::tick`], or `None` if no timer is running.
     pub fn deadline(&self) -> Option<Instant> {
         match &self.role {
-            _ if self.is_resting() => None,
+            _ if self.is_resting() && (self.is_leader() || self.is_committed()) => None,
             Role::Follower(follower) => {
                 (self.may_campaign() || self.asking.is_waited_for()).then_some(follower.deadline)
             }
@@ -835,19 +858,16 @@ impl Replica {
 
 /// Message dispatch.
 impl Replica {
-    fn dispatch(&mut self, envelope: Envelope) -> Result<(), Ignored> {
-        let Envelope {
-            from,
-            to,
-            term,
-            message,
-        } = envelope;
+    fn dispatch(&mut self, envelope: Envelope, node_pledge: Option<NodePledge>) -> Result<(), Ignored> {
+        let Envelope { from, to, term, .. } = envelope;
         if to != self.id || from == self.id {
             return Err(Ignored::WrongReplica);
         }
-        if self.is_leader() || self.leader() == Some(from) {
+        self.review_bond(&envelope);
+        if (self.is_leader() || self.leader() == Some(from)) && !self.rests_through(&envelope) {
             self.end_quiescence();
         }
+        let message = envelope.message;
         match message {
             Message::PreVote { last } if term >= self.hard.term => return self.on_pre_vote(from, term, last),
             Message::PreVoteReply { granted } => return self.on_pre_vote_reply(from, term, granted),
@@ -880,7 +900,7 @@ impl Replica {
                 replicated,
                 round,
                 rest,
-            } => self.on_heartbeat(from, round, (commit, replicated), rest),
+            } => self.on_heartbeat(from, round, (commit, replicated), rest, node_pledge),
             Message::HeartbeatReply {
                 round,
                 matched,
@@ -888,7 +908,9 @@ impl Replica {
                 rests,
             } => {
                 self.on_heartbeat_reply(from, round, matched, pledge)?;
-                self.note_rest(from, round, matched, rests);
+                if rests {
+                    self.note_rest(from, round, matched, node_pledge);
+                }
                 Ok(())
             }
             Message::ReadIndex { request } => self.on_read_index(from, request),
@@ -1037,7 +1059,7 @@ impl Replica {
     /// Entries that are applied and on every member are evicted at once. Only a new member could need them,
     /// and memory that is reused quickly is still in the CPU caches. Other applied entries can be fetched
     /// again, but the limit is relaxed for those that are still being pipelined to a peer.
-    fn evict(&mut self) {
+    pub(crate) fn evict(&mut self) {
         let bytes_max = self.options.tail_bytes_max as u64;
         let limit = self.marks.applied.min(self.writes.durable());
         self.log.evict_through(limit.min(self.marks.replicated));

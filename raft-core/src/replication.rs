@@ -68,7 +68,10 @@ impl Replica {
     /// Appends an entry of the current term to the end of the log, and returns its index. This is the only
     /// way in which a leader changes its log (I6).
     pub(crate) fn append_own(&mut self, payload: Payload) -> Index {
-        self.end_quiescence();
+        match payload {
+            Payload::Command(..) | Payload::Noop(_) => self.begin_write(),
+            Payload::Membership(_) => self.release_followers(),
+        }
         let id = EntryId {
             term: self.hard.term,
             index: self.log.last().index.next(),

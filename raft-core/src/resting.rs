@@ -16,8 +16,10 @@
 //!   Both also wake up when the host loses contact with the other's node. An active replica that receives
 //!   nothing from a leader keeps requesting votes, which wakes the leader. So if a lost message leaves only
 //!   some members quiescent, the whole group wakes up.
+//! * With node pledges, lease reads and writes wake no replica, and the lease lasts (see `node_lease.rs`).
 
 use crate::bugs::{self, Bug};
+use crate::node_pledge::NodePledge;
 use crate::progress::Peer;
 use crate::quorum;
 use crate::replica::Replica;
@@ -45,14 +47,18 @@ impl Replica {
         }
     }
 
-    /// Shifts the timers of a quiescent replica by the elapsed time `slept`, which keeps them paused.
+    /// Shifts the timers of a quiescent replica by the elapsed time `slept`, which keeps them paused. They run
+    /// while entries that were written at rest await their commit or its report.
     pub(crate) fn pass_over(&mut self, slept: Duration) {
+        let is_committed = self.is_committed();
         match &mut self.role {
+            Role::Follower(_) if !is_committed => {}
             Role::Follower(follower) => {
                 follower.contact = follower.contact.map(|contact| contact + slept);
                 follower.deadline = follower.deadline + slept;
             }
             Role::PreCandidate(_) | Role::Candidate(_) => {}
+            Role::Leader(leader) if leader.unreported.is_some() => {}
             Role::Leader(leader) => {
                 leader.heartbeat_at = leader.heartbeat_at + slept;
                 let round = leader.round;
@@ -60,6 +66,11 @@ impl Replica {
                 resting.for_each(|peer| peer.heard = peer.heard + slept);
             }
         }
+    }
+
+    /// Returns `true` if this replica knows its whole log to be committed.
+    pub(crate) fn is_committed(&self) -> bool {
+        self.marks.commit == self.log.last().index
     }
 
     /// Returns `true` if this replica is a leader that has no work left, and may quiesce.
@@ -95,16 +106,19 @@ impl Replica {
         true
     }
 
-    /// Records whether a peer reported quiescence in its response to `round`. The leader quiesces once all
+    /// Records that a peer reported quiescence in its response to `round`. The leader quiesces once all
     /// peers have.
-    pub(crate) fn note_rest(&mut self, from: ReplicaId, round: Round, matched: Index, rests: bool) {
-        if !rests {
-            return;
-        }
+    pub(crate) fn note_rest(
+        &mut self,
+        from: ReplicaId,
+        round: Round,
+        matched: Index,
+        pledge: Option<NodePledge>,
+    ) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer(from)
         {
-            peer.rested = (round, matched);
+            (peer.rested, peer.node_pledge) = ((round, matched), pledge);
         }
         self.rest_if_others_do();
     }
@@ -113,7 +127,11 @@ impl Replica {
     pub(crate) fn rest_if_others_do(&mut self) {
         let rests = self.is_idle() && self.do_others_rest();
         if let Role::Leader(leader) = &mut self.role {
+            let has_lease = rests && self.options.leases && !leader.is_lease_given_up;
             leader.rests = rests;
+            leader.voters = has_lease
+                .then(|| leader.collect_pledges(self.id, self.memberships.effective()))
+                .flatten();
         }
     }
 
@@ -149,10 +167,14 @@ impl Replica {
     fn lose_leader(&mut self) {
         let spread = self.options.election_timeout_max - self.options.election_timeout_min;
         let wait = self.rng.duration(Duration::ZERO, spread) + self.options.campaign_delay;
+        let is_paused = self.is_committed();
         if let Role::Follower(follower) = &mut self.role {
             follower.rests = false;
             follower.contact = None;
-            follower.deadline = self.now + wait;
+            follower.deadline = match is_paused {
+                true => self.now + wait,
+                false => follower.deadline.min(self.now + wait),
+            };
         }
     }
 }
@@ -173,6 +195,7 @@ impl Leader {
     /// woken up too.
     pub(crate) fn end_quiescence(&mut self) {
         if std::mem::take(&mut self.rests) {
+            (self.voters, self.unreported) = (None, None);
             let peers = self.peers.iter_mut();
             peers.for_each(|peer| peer.rested = (Round(0), Index(0)));
         }

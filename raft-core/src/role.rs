@@ -11,11 +11,13 @@
 
 use crate::bugs::{self, Bug};
 use crate::message::Message;
+use crate::node_pledge::VoterPledges;
 use crate::progress::Peer;
 use crate::read::{Reads, Rounds};
 use crate::ready::{ReadGrant, Refused, RoleKind};
 use crate::replica::Replica;
 use crate::types::{HardState, Index, Instant, Payload, ReplicaId, Round, Stamp, Term};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A replica's role, with the state that belongs to that role.
@@ -95,9 +97,19 @@ pub(crate) struct Leader {
     pub(crate) sends_due: bool,
     /// Whether the group is quiescent. See `resting.rs`.
     pub(crate) rests: bool,
+    /// The node pledges that extend the lease. A leader that is awake has none.
+    pub(crate) voters: Option<Arc<VoterPledges>>,
+    /// While a quiescent leader has entries whose commit it has not reported, the index that must be durable
+    /// everywhere at the next review. See `node_lease.rs`.
+    pub(crate) unreported: Option<Index>,
 }
 
 impl Leader {
+    /// Returns the peers that have quiesced in the latest round.
+    pub(crate) fn resting_peers(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.iter().filter(|peer| peer.rested.0 == self.round)
+    }
+
     pub(crate) fn peer(&mut self, id: ReplicaId) -> Option<&mut Peer> {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
@@ -189,7 +201,7 @@ impl Replica {
     pub(crate) fn become_candidate(&mut self, transfer: bool) {
         assert!(!self.is_leader(), "a leader does not campaign");
         assert!(
-            transfer || !self.is_pledged(),
+            transfer || self.pledged_until <= self.now,
             "I11: {} campaigns and is pledged",
             self.id
         );
@@ -223,12 +235,16 @@ impl Replica {
             transfer: None,
             sends_due: true,
             rests: false,
+            voters: None,
+            unreported: None,
         }));
         self.append_own(Payload::Noop(Stamp(0)));
     }
 
     fn new_campaign(&mut self, answers: Vec<(ReplicaId, bool)>) -> Campaign {
         assert!(self.may_campaign(), "I12: only a voter campaigns");
+        // The bond has expired, but another thread that read the clock earlier may still extend its pledge.
+        self.bond = None;
         let deadline = self.now + self.draw_timeout();
         Campaign { answers, deadline }
     }

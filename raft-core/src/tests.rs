@@ -6,6 +6,7 @@ mod following;
 mod lapses;
 mod ledger;
 mod log;
+mod node_lease_model;
 mod quorum;
 mod scripts;
 mod smoke;

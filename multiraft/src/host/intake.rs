@@ -29,6 +29,7 @@ pub struct Intake {
     clock: HostClock,
     /// The failure detector that receives node heartbeats. It is set when the workers start.
     neighbours: Arc<OnceLock<Arc<Neighbours>>>,
+    pub(super) has_node_leases: bool,
 }
 
 struct Slot {
@@ -62,7 +63,15 @@ impl Intake {
             homes: Arc::new(Homes::new(workers)),
             clock,
             neighbours: Arc::default(),
+            has_node_leases: false,
         }
+    }
+
+    /// Turns on [node leases](Neighbours::with_node_leases) for the host that is started with the result.
+    #[must_use]
+    pub fn with_node_leases(mut self) -> Intake {
+        self.has_node_leases = true;
+        self
     }
 
     /// Returns the number of workers.
@@ -250,7 +259,22 @@ impl Intake {
     /// Panics if `worker` is not less than the number of workers.
     pub fn sink(&self, worker: usize, network: Arc<dyn RaftNetwork>) -> Arc<dyn CompletionSink> {
         Arc::new(WorkerSink {
-            network,
+            network: Some(network),
+            sender: self.slots[worker].sender.clone(),
+        })
+    }
+
+    /// Returns a sink like [`sink`](Self::sink), which leaves the waiting messages to the worker's next turn.
+    ///
+    /// Use it if the worker and the network share a thread. That thread then wakes only once, and sends the
+    /// acknowledgements of a batch in the same datagrams as the next appends.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `worker` is not less than the number of workers.
+    pub fn deferring_sink(&self, worker: usize) -> Arc<dyn CompletionSink> {
+        Arc::new(WorkerSink {
+            network: None,
             sender: self.slots[worker].sender.clone(),
         })
     }
@@ -293,15 +317,18 @@ impl fmt::Debug for Intake {
 }
 
 struct WorkerSink {
-    network: Arc<dyn RaftNetwork>,
+    /// The network for the messages that have waited for an fsync, or `None` if the worker sends them.
+    network: Option<Arc<dyn RaftNetwork>>,
     sender: InboxSender,
 }
 
 impl CompletionSink for WorkerSink {
     fn complete(&self, mut completion: Completion) {
-        if let Completion::Durable { then_send, .. } = &mut completion {
+        if let Completion::Durable { then_send, .. } = &mut completion
+            && let Some(network) = &self.network
+        {
             for outgoing in std::mem::take(then_send) {
-                self.network.send(outgoing);
+                network.send(outgoing);
             }
         }
         self.sender.push(Event::Storage(completion));

@@ -175,7 +175,11 @@ impl Host {
         let watches = Arc::new(Watches::new(Arc::clone(intake.homes())));
         // A node with quiescence turned off needs the failure detector too, to respond to node heartbeats.
         let incarnation = RandomState::new().build_hasher().finish();
-        let neighbours = Arc::new(Neighbours::new(incarnation, parts.len(), &options.replica));
+        let neighbours = Neighbours::new(incarnation, parts.len(), &options.replica);
+        let neighbours = Arc::new(match intake.has_node_leases {
+            true => neighbours.with_node_leases(intake.clock().now(), &options.replica),
+            false => neighbours,
+        });
         intake.watch(Arc::clone(&neighbours));
         let (ends, ended) = mpsc::channel();
         let start = |(number, parts): (usize, WorkerParts<S, M>)| {

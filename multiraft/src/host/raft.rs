@@ -406,7 +406,7 @@ impl Watches {
         senders.retain(|_, sender| !sender.is_closed());
         let fresh = fresh.extract_if(.., |group| worker.status(*group).is_some());
         // Include `gone`, because a replica that was destroyed by a message is not among the touched groups.
-        for group in fresh.chain(worker.touched().iter().chain(gone).copied()) {
+        for group in fresh.chain(worker.changed()).chain(gone.iter().copied()) {
             if let Some(sender) = senders.get(&group) {
                 let status = worker.status(group);
                 sender.send_if_modified(|before| {

@@ -20,9 +20,13 @@ use crate::parts::{FatalError, FatalHandler};
 use crate::storage::RaftStorage;
 use crate::types::Instant;
 use crate::worker::{Clock, Turn, Worker};
+use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::{Arc, mpsc};
+use std::task::Poll;
 use std::thread;
+use std::time::Duration;
 
 /// A worker together with its inbox, clock and observers.
 pub(super) struct WorkerLoop<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
@@ -70,15 +74,26 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
 
     /// Runs the worker as an async task until it is stopped.
     pub(super) async fn run(mut self) {
+        // pace: This timer wakes the worker at its deadline. It is set only when that changes, because Tokio makes a
+        // system call for each timer that becomes the runtime's earliest.
+        let (mut timer, mut armed) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
         loop {
             match self.step() {
                 // Yield between turns, because the network's tasks may run on the same thread.
                 LoopAction::Turn => tokio::task::yield_now().await,
                 LoopAction::Wait(None) => self.wakeup.task.notified().await,
                 LoopAction::Wait(Some(due)) => {
-                    let woken = self.wakeup.task.notified();
-                    // Both a wake-up and the timeout lead to another turn.
-                    let _ = tokio::time::timeout(due - self.clock.now(), woken).await;
+                    if armed.replace(due) != Some(due) || timer.is_elapsed() {
+                        timer
+                            .as_mut()
+                            .reset(tokio::time::Instant::now() + (due - self.clock.now()));
+                    }
+                    let mut woken = pin!(self.wakeup.task.notified());
+                    poll_fn(|cx| match woken.as_mut().poll(cx) {
+                        Poll::Pending => timer.as_mut().poll(cx),
+                        ready @ Poll::Ready(()) => ready,
+                    })
+                    .await;
                 }
                 LoopAction::End => return,
             }

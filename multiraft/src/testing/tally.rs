@@ -4,8 +4,9 @@
 use super::mem_disk::MemDisk;
 use crate::machine::{Queried, SplitChild, StateMachine};
 use crate::storage::CutId;
-use crate::types::{Entry, EntryId, GroupId, Instant, Membership, NodeId, Payload, ReplicaId, Stamp};
+use crate::types::{Entry, EntryId, GroupId, Membership, NodeId, Payload, ReplicaId, Stamp};
 use bytes::Bytes;
+use raft_core::Lease;
 use std::collections::BTreeMap;
 
 /// A state machine for tests that keeps a sum for each group.
@@ -27,8 +28,8 @@ pub struct Tally {
     pub(crate) hosts: Vec<NodeId>,
     #[cfg(test)]
     pub(crate) cache: Cache,
-    /// The end of each lease that the worker has reported and not withdrawn.
-    pub(crate) leases: BTreeMap<GroupId, Instant>,
+    /// The leases that the worker has reported and not withdrawn.
+    pub(crate) leases: BTreeMap<GroupId, Lease>,
 }
 
 /// A simulated row cache. Each command or query in `cold` needs a load every time it is attempted.
@@ -153,9 +154,9 @@ impl StateMachine for Tally {
         }
     }
 
-    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
-        match until {
-            Some(until) => self.leases.insert(group, until),
+    fn set_lease(&mut self, group: GroupId, lease: Option<Lease>) {
+        match lease {
+            Some(lease) => self.leases.insert(group, lease),
             None => self.leases.remove(&group),
         };
     }

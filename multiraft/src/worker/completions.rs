@@ -16,8 +16,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 writes,
                 then_send,
             } => {
-                // `then_send` is empty when a `Host` runs the worker, because the host's completion sink has
-                // already sent the frames that waited for the fsync.
+                // `then_send` is empty if the completion sink has already sent the frames that waited for the fsync.
                 then_send
                     .into_iter()
                     .for_each(|outgoing| self.network.send(outgoing));
@@ -45,8 +44,10 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let now = self.moment.now;
         self.busy.waiting_since = (!self.output.in_flight.is_empty()).then_some(now);
         for (group, life, write) in writes {
-            if let Some(replica) = self.live(group, life) {
-                replica.on_durable(now, write);
+            let complete = |replica: &mut Replica| replica.on_durable(now, write);
+            match self.groups.get_mut(&group).filter(|found| found.life == life) {
+                Some(found) => self.node_leases.pass(&mut self.busy, (group, found), complete),
+                None => self.counters.stale_completions += 1,
             }
         }
         self.on_tombstones_durable(batch);

@@ -17,7 +17,8 @@ use crate::types::GroupId;
 /// Reports the lease of `group` if it has changed. A worker that has stopped has no leases.
 pub(super) fn review(machine: &mut impl StateMachine, id: GroupId, group: &mut Group, is_stopped: bool) {
     let lease = group.replica().applied_lease().filter(|_| !is_stopped);
-    if std::mem::replace(&mut group.lease, lease) != lease {
+    if group.lease != lease {
+        group.lease.clone_from(&lease);
         machine.set_lease(id, lease);
     }
 }

@@ -9,7 +9,8 @@ use crate::machine::StateMachine;
 use crate::neighbours::{Neighbours, Presence};
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
-use crate::types::{Instant, NodeId, ReplicaId};
+use crate::types::{GroupId, Instant, NodeId, ReplicaId};
+use crate::wire::GroupMessage;
 use raft_core::{Message, Replica};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -116,6 +117,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Call this even if quiescence is turned off here, as long as another node may have it on. Otherwise
     /// that node's quiescent leaders do not notice when this node returns.
     pub fn watch(&mut self, neighbours: Arc<Neighbours>, number: usize) {
+        self.node_leases.neighbours = neighbours.has_node_leases().then(|| Arc::clone(&neighbours));
         self.liveness.detector = Some(Detector {
             neighbours,
             worker: number,
@@ -124,8 +126,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     }
 
     /// Sends the node heartbeats that are due, and notifies the groups of nodes that went down or came back.
-    /// Does its work once per heartbeat interval.
-    pub(super) fn check_liveness(&mut self) {
+    /// Does its work once per heartbeat interval, and returns `true` then.
+    pub(super) fn check_liveness(&mut self) -> bool {
         let now = self.moment.now;
         let Some(detector) = self
             .liveness
@@ -133,17 +135,22 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             .as_mut()
             .filter(|detector| detector.due <= now)
         else {
-            return;
+            return false;
         };
         let sight = detector.neighbours.look(detector.worker, now);
         detector.due = sight.due;
         for (to, beat) in sight.beats {
             self.output.sends.beat(to, beat);
+            if let Some(envelope) = detector.neighbours.pledge_request(now) {
+                let group = GroupId::NODE_LEASES;
+                self.output.sends.push(to, GroupMessage { group, envelope });
+            }
         }
         let before = std::mem::replace(&mut self.liveness.nodes, sight.nodes);
         for (node, is_there) in self.liveness.changes_since(&before) {
             self.report_presence(node, is_there);
         }
+        true
     }
 
     /// Checks the liveness of the other nodes even if that is not due yet.

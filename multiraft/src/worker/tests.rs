@@ -31,6 +31,7 @@ mod hanging;
 mod leases;
 mod lifecycle;
 mod members;
+mod node_leases;
 mod rest;
 mod snapshots;
 mod splits;

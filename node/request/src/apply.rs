@@ -454,8 +454,8 @@ impl StateMachine for Machine {
         Ok(answer.map(|answer| self.installs.date_answer(query, answer, self.now)))
     }
 
-    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
-        self.publish_lease(group, until);
+    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
+        self.publish_lease(group, lease);
     }
 
     fn loaded(&mut self) -> LoadId {

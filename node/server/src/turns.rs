@@ -33,6 +33,8 @@ struct Totals {
     applied: AtomicU64,
     resting: AtomicU64,
     proposed: AtomicU64,
+    messages_sent: AtomicU64,
+    visits: AtomicU64,
     refusals: Mutex<Refusals>,
     snapshots_wanted: AtomicU64,
     snapshots_sent: AtomicU64,
@@ -114,6 +116,8 @@ impl Turns {
         raise(&raft.snapshots_wanted, sum(|totals| &totals.snapshots_wanted));
         raise(&raft.snapshots_sent, sum(|totals| &totals.snapshots_sent));
         raise(&raft.snapshots_failed, sum(|totals| &totals.snapshots_failed));
+        raise(&raft.messages_sent, sum(|totals| &totals.messages_sent));
+        raise(&raft.visits, sum(|totals| &totals.visits));
         raise(&raft.lapses, sum(|totals| &totals.lapses));
         raise(
             &raft.snapshots_installed,
@@ -183,6 +187,8 @@ impl Observer for Turns {
             (&totals.snapshots_sent, counters.snapshots_sent),
             (&totals.snapshots_failed, counters.snapshots_failed),
             (&totals.snapshots_installed, counters.snapshots_installed),
+            (&totals.messages_sent, counters.messages_out),
+            (&totals.visits, counters.touched),
             (&totals.lapses, counters.lapses),
         ] {
             total.store(count, Ordering::Relaxed);

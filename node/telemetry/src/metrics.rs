@@ -139,6 +139,15 @@ pub struct Requests {
 }
 
 impl Requests {
+    /// Returns the number of finished client requests, and the seconds that they took in all.
+    pub fn client_time(&self) -> (u64, f64) {
+        let [reads, writes] = &self.duration;
+        (
+            reads.get_sample_count() + writes.get_sample_count(),
+            reads.get_sample_sum() + writes.get_sample_sum(),
+        )
+    }
+
     /// Counts one finished request.
     pub fn finished(&self, api: Api, op: Op, code: Code, took: Duration) {
         self.finished_many(1, api, op, code, took);
@@ -190,6 +199,10 @@ pub struct Raft {
     /// The number of detected state losses, in which a replica lost a vote or entries that it had
     /// acknowledged.
     pub lapses: Counter,
+    /// The number of Raft messages that were sent.
+    pub messages_sent: Counter,
+    /// The number of times that a worker processed a replica.
+    pub visits: Counter,
     /// The number of log entries that were applied.
     pub applied_entries: Counter,
     /// The number of groups that this node leads.
@@ -715,6 +728,11 @@ impl Maker<'_> {
                 "flotilla_raft_proposals_total",
                 "Number of proposals passed to workers.",
             ),
+            messages_sent: self.counter(
+                "flotilla_raft_messages_sent_total",
+                "Number of Raft messages sent, without node heartbeats. A list of commits counts once.",
+            ),
+            visits: self.counter("flotilla_raft_visits_total", "Number of times a worker ran a replica."),
             snapshots_wanted: self.counter(
                 "flotilla_raft_snapshots_wanted_total",
                 "Number of times that a follower needed a snapshot because the log was truncated.",
@@ -746,8 +764,7 @@ impl Maker<'_> {
             groups_leaderless: groups.with_label_values(&["leaderless"]),
             groups_resting: self.gauge(
                 "flotilla_raft_groups_resting",
-                "Number of Raft groups on this node that are quiescent, meaning idle and sending no \
-                 messages.",
+                "Number of Raft groups on this node that are quiescent, meaning that they send no heartbeats.",
             ),
             turn_duration: self.histogram(
                 "flotilla_raft_turn_duration_seconds",

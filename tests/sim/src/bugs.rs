@@ -234,11 +234,23 @@ pub enum Bug {
     LeasedReadIgnoresCut,
     /// A lease stays published while entries are applied, so that readers can see half an `MSET`.
     LeasedReadSeesHalfAnEntry,
+    /// A restarted node extends its earlier pledge, although its followers have forgotten their bonds.
+    NodePledgesRightAfterStart,
+    /// A leader keeps counting on node pledges during a transfer.
+    NodePledgesKeptInTransfer,
+    /// A node pledge that has expired during a one-way cut is extended afterwards.
+    ExpiredNodePledgeRevives,
+    /// A node relies on the full length of a node pledge although clocks drift.
+    NodePledgeIgnoresDrift,
+    /// A node sends beats and asks for pledges although one of its workers hangs.
+    NodeIgnoresHungWorker,
+    /// A quiescent leader does not notice that its disk hangs.
+    RestingLeaderIgnoresDisk,
 }
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 110] = [
+    pub const ALL: [Bug; 116] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -349,6 +361,12 @@ impl Bug {
         Bug::LeasedReadIgnoresLocks,
         Bug::LeasedReadIgnoresCut,
         Bug::LeasedReadSeesHalfAnEntry,
+        Bug::NodePledgesRightAfterStart,
+        Bug::NodePledgesKeptInTransfer,
+        Bug::ExpiredNodePledgeRevives,
+        Bug::NodePledgeIgnoresDrift,
+        Bug::NodeIgnoresHungWorker,
+        Bug::RestingLeaderIgnoresDisk,
     ];
 
     /// Returns the kind of disk that this bug needs, if it needs a specific one.
@@ -507,6 +525,19 @@ impl Bug {
         )
     }
 
+    /// Returns `true` if the bug shows only in runs with node leases.
+    pub fn needs_node_leases(self) -> bool {
+        matches!(
+            self,
+            Bug::NodePledgesRightAfterStart
+                | Bug::NodePledgesKeptInTransfer
+                | Bug::ExpiredNodePledgeRevives
+                | Bug::NodePledgeIgnoresDrift
+                | Bug::NodeIgnoresHungWorker
+                | Bug::RestingLeaderIgnoresDisk
+        )
+    }
+
     /// Returns `true` if all nodes have the bug. Some bugs are seeded on one node only, because replicas that
     /// share them would still agree.
     pub(super) fn is_everywhere(self) -> bool {
@@ -540,6 +571,11 @@ impl Bug {
         match self {
             Bug::TimeoutResendsEntries => Some(ExtraBug::TimeoutResendsEntries),
             Bug::LeaseOutlastsSplit | Bug::LeasedReadSeesHalfAnEntry => Some(ExtraBug::LeaseIgnoresUnapplied),
+            Bug::NodePledgesRightAfterStart => Some(ExtraBug::NodePledgesRightAfterStart),
+            Bug::NodePledgesKeptInTransfer => Some(ExtraBug::NodePledgesKeptInTransfer),
+            Bug::ExpiredNodePledgeRevives => Some(ExtraBug::ExpiredNodePledgeRevives),
+            Bug::NodePledgeIgnoresDrift => Some(ExtraBug::NodePledgeIgnoresDrift),
+            Bug::RestingLeaderIgnoresDisk => Some(ExtraBug::RestingLeaderIgnoresDisk),
             _ => None,
         }
     }

@@ -20,7 +20,7 @@ use flotilla_kv::record::Record;
 use flotilla_request::apply::Machine;
 use flotilla_request::seams::{self, Check};
 use flotilla_service::{Service, Source};
-use multiraft::{GroupId, Instant, NodeId, StateMachine, Turn};
+use multiraft::{GroupId, Lease, NodeId, StateMachine, Turn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl World {
 pub(super) struct LeaseRelay {
     bug: Option<Bug>,
     /// The leases as a worker with the bug has them.
-    leases: BTreeMap<GroupId, Option<Instant>>,
+    leases: BTreeMap<GroupId, Option<Lease>>,
 }
 
 impl LeaseRelay {
@@ -164,10 +164,10 @@ impl LeaseRelay {
         LeaseRelay { bug, leases }
     }
 
-    pub(super) fn set(&mut self, machine: &mut Machine, group: GroupId, until: Option<Instant>) {
-        if until.is_some() || self.bug != Some(Bug::LeaseOutlastsTransfer) {
-            self.leases.insert(group, until);
-            machine.set_lease(group, until);
+    pub(super) fn set(&mut self, machine: &mut Machine, group: GroupId, lease: Option<Lease>) {
+        if lease.is_some() || self.bug != Some(Bug::LeaseOutlastsTransfer) {
+            self.leases.insert(group, lease.clone());
+            machine.set_lease(group, lease);
         }
     }
 
@@ -177,8 +177,8 @@ impl LeaseRelay {
             self.bug,
             Some(Bug::LeaseOutlastsTransfer | Bug::LeaseOutlastsSplit)
         ) {
-            let until = self.leases.get(&group).copied().flatten();
-            machine.set_lease(group, until.filter(|_| !is_applying));
+            let lease = self.leases.get(&group).cloned().flatten();
+            machine.set_lease(group, lease.filter(|_| !is_applying));
         }
     }
 }

@@ -41,6 +41,7 @@ mod meta_client;
 mod network;
 mod node;
 mod node_faults;
+mod node_leases;
 mod options;
 mod orders;
 mod panics;
@@ -77,7 +78,7 @@ pub struct Settings {
     /// The bug to seed, if any.
     pub bug: Option<Bug>,
     /// Switch on the faults that expose this bug, without the bug. Only for bugs that leave something stuck,
-    /// for those of transactions, feeds, cuts and leased reads, and for `ReadOvertakesWriteOfItsKey` and
+    /// for those of transactions, feeds, cuts and leases, and for `ReadOvertakesWriteOfItsKey` and
     /// `RelocationDropsWrites`.
     pub faults_of: Option<Bug>,
     /// Whether to run without faults.
@@ -100,7 +101,11 @@ pub struct Settings {
 impl Settings {
     /// Returns the kind of disk for the run. `drawn` is the seed's choice, which the settings can override.
     fn disk_kind(&self, drawn: DiskKind) -> DiskKind {
-        let of_bug = self.bug.and_then(Bug::disk);
+        let is_small = self.bug.or(self.faults_of).is_some_and(Bug::needs_node_leases);
+        let of_bug = self
+            .bug
+            .and_then(Bug::disk)
+            .or(is_small.then_some(DiskKind::Model));
         let needs_product = [self.placed, self.transactions, self.feeds].contains(&Some(true));
         let of_features = needs_product.then_some(DiskKind::NodeFile);
         of_bug.or(of_features).or(self.disk).unwrap_or(drawn)
@@ -122,6 +127,10 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
     }
     if settings.bug.is_some() {
         options.load.probed = 0; // unrelated bugs are found sooner without probes
+    }
+    // Unrelated bugs need no node leases.
+    if settings.bug.is_none() {
+        options.draw_node_leases(seed);
     }
     options.hazards.provoke(settings.bug);
     if settings.bug == Some(Bug::MergeDropsTombstones) {
@@ -149,6 +158,7 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
         Some(bug) if bug.needs_transactions() => options.provoke_transactions(seed, bug),
         Some(bug) if bug.needs_feeds() => options.provoke_feeds(seed, bug),
         Some(bug) if bug.needs_leases() => options.provoke_leased_reads(seed, bug),
+        Some(bug) if bug.needs_node_leases() => options.provoke_node_leases(bug),
         Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
         // Unrelated bugs are found sooner without transactions.
         Some(_) if settings.transactions.or(settings.feeds).is_none() => {}
@@ -157,6 +167,9 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
             options.draw_transactions(seed, for_feeds.or(settings.transactions));
             options.draw_feeds(seed, settings.feeds);
         }
+    }
+    if settings.bug.or(settings.faults_of).is_none() && !settings.calm {
+        options.draw_sparse_load(seed);
     }
     options
 }

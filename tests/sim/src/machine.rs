@@ -316,8 +316,8 @@ impl StateMachine for Machine {
         self.lock().try_query_ahead(group, query, stamp, unapplied)
     }
 
-    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
-        self.lock().set_lease(group, until);
+    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
+        self.lock().set_lease(group, lease);
     }
 
     fn loaded(&mut self) -> LoadId {

@@ -71,6 +71,8 @@ pub(super) struct HostedWorker {
     pub(super) awake: bool,
     /// The deadline that is scheduled.
     pub(super) timer: Option<Nanos>,
+    /// The time until which the worker takes no turn.
+    pub(super) hung_until: Nanos,
 }
 
 /// The clock readings for one turn. Time does not advance during a turn.
@@ -188,7 +190,16 @@ impl Node {
         self.is_revised = options.is_revised;
         let workers = usize::try_from(options.workers).expect("a few workers");
         self.may_rest = self.id.0 + options.restless <= options.nodes;
-        let neighbours = Neighbours::new(self.life, workers, &options.raft);
+        let watched = if bug == Some(Bug::NodeIgnoresHungWorker) {
+            1
+        } else {
+            workers
+        };
+        let mut neighbours = Neighbours::new(self.life, watched, &options.raft);
+        if self.id.0 <= options.pledging {
+            let replica = worker_options(options, 0, self.may_rest).replica;
+            neighbours = neighbours.with_node_leases(self.clock.read(now), &replica);
+        }
         self.neighbours = Some(Arc::new(neighbours));
         let RecoveredState {
             parts,
@@ -201,7 +212,11 @@ impl Node {
         let found = parts.iter().flat_map(|part| part.restored.clone()).collect();
         self.homes = Arc::new(Homes::new(workers));
         for (number, part) in parts.into_iter().enumerate() {
-            let seat = self.seat(number, part, now, options);
+            let mut seat = self.seat(number, part, now, options);
+            seat.worker.watch(
+                self.neighbours.clone().expect("the process is up"),
+                number % watched,
+            );
             self.seats.push(seat);
         }
         let senders: Vec<InboxSender> = self.seats.iter().map(|seat| seat.sender.clone()).collect();
@@ -248,7 +263,6 @@ impl Node {
         );
         worker.connect(sender.clone());
         worker.spread(number, usize::try_from(options.workers).expect("a few workers"));
-        worker.watch(self.neighbours.clone().expect("the process is up"), number);
         HostedWorker {
             worker,
             machine,
@@ -256,6 +270,7 @@ impl Node {
             inbox,
             awake: false,
             timer: None,
+            hung_until: 0,
         }
     }
 

@@ -5,6 +5,7 @@
 use super::clock::{MS, Nanos, SECOND, US};
 use super::disk::Sizes;
 use super::hazards::Hazards;
+use super::node_leases::Stall;
 use super::placing::Placement;
 use super::spans;
 use super::transactions::Workload;
@@ -28,6 +29,10 @@ pub struct Options {
     pub(super) raft: raft_core::Options,
     /// The number of nodes, counted from the last, on which groups never quiesce.
     pub(super) restless: u64,
+    /// The number of nodes, counted from the first, that have node leases. The others behave as those of 0.1.2.
+    pub(super) pledging: u64,
+    /// The part of a leader's node that hangs for the rest of the faults, if any.
+    pub(super) stall: Option<Stall>,
     pub(super) load: Load,
     pub(super) network: Network,
     pub(super) disk: Disk,
@@ -234,6 +239,8 @@ impl Options {
                 _ => 0,
             },
             hazards: Hazards::draw(&rng),
+            pledging: 0,
+            stall: None,
             is_revised: false,
             raft,
         };
@@ -471,6 +478,7 @@ impl fmt::Display for Options {
             "; blackouts {}/1000, one-way {}/1000, swizzles {}/1000",
             self.blackouts, self.one_way, self.swizzles
         )?;
+        write!(f, "; node leases on {} nodes", self.pledging.min(self.nodes))?;
         if let Some(placement) = &self.placement {
             write!(f, "; {placement:?}")?;
         }

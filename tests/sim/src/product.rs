@@ -498,8 +498,8 @@ impl StateMachine for Product {
         Ok(answer.inspect(|_| self.news.push(Step::Overtaken)))
     }
 
-    fn set_lease(&mut self, group: GroupId, until: Option<Instant>) {
-        self.lease_relay.set(&mut self.machine, group, until);
+    fn set_lease(&mut self, group: GroupId, lease: Option<multiraft::Lease>) {
+        self.lease_relay.set(&mut self.machine, group, lease);
     }
 
     fn loaded(&mut self) -> LoadId {

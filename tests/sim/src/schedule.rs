@@ -4,10 +4,11 @@
 use super::clock::Nanos;
 use super::disk::Work;
 use super::faults::Fault;
+use super::node_leases::Stall;
 use super::routing::CallInTransit;
 use super::transactions::ClientEvent;
 use multiraft::wire::Contents;
-use multiraft::{NodeId, Outcome};
+use multiraft::{GroupId, NodeId, Outcome};
 use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -49,6 +50,10 @@ pub(super) enum WorldEvent {
     Resume { number: u64 },
     /// A fault is injected.
     Fault(Fault),
+    /// A part of a leader's node starts to hang.
+    Stall(Stall),
+    /// The hung leader on `node` must have been replaced.
+    Replaced { node: NodeId, group: GroupId },
     /// A process starts again.
     Restart { node: NodeId },
     /// A node that runs on an old disk gets its current one back.

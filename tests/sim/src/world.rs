@@ -150,6 +150,7 @@ impl World {
         self.begin_feeds();
         self.plan_faults();
         self.plan_cut_link();
+        self.plan_stall();
         self.plan_wrong_clocks();
     }
 
@@ -190,6 +191,8 @@ impl World {
                 self.inject_fault(fault);
                 self.check_verdict();
             }
+            WorldEvent::Stall(stall) => self.stall(stall),
+            WorldEvent::Replaced { node, group } => self.check_replaced(node, group),
             WorldEvent::Restart { node } => self.restart(node),
             WorldEvent::PutBack { node } => self.put_back(node),
             WorldEvent::Clocks => self.run_clock_step(),
@@ -275,6 +278,10 @@ impl World {
             return;
         }
         let now = self.now;
+        let hung_until = self.node(place.node).seats[place.worker].hung_until;
+        if hung_until > now {
+            return self.schedule.push(hung_until, WorldEvent::Turn(place));
+        }
         self.past.acting = Some(place.node);
         self.publish_room(place.node);
         let turn = self.probe_turn(place);
@@ -297,6 +304,7 @@ impl World {
         }
         self.route(place.node);
         self.check_probe();
+        self.check_leases();
         self.relocate(place);
         self.arm(place, &turn);
     }
@@ -389,7 +397,7 @@ impl World {
 
     fn watch_replicas(&mut self, place: Place) {
         let worker = &self.node(place.node).seats[place.worker].worker;
-        let groups: Vec<GroupId> = worker.touched().to_vec(); // the other groups are unchanged
+        let groups: Vec<GroupId> = worker.changed().collect(); // the other groups are unchanged
         for group in groups {
             let worker = &self.node(place.node).seats[place.worker].worker;
             let Some(status) = worker.status(group) else {
@@ -462,10 +470,13 @@ impl World {
                     format!("{from} > {to} {notice:?}")
                 });
         }
-        if !contents.messages.is_empty() {
+        for message in contents
+            .messages
+            .iter()
+            .filter(|message| message.group != GroupId::NODE_LEASES)
+        {
             self.spoken = now;
-        }
-        for message in &contents.messages {
+            self.totals.commit_reports += u64::from(message.envelope.message.is_commit_report());
             self.transcript
                 .note(now, "send", &[from.0, to.0, message.envelope.term.0], || {
                     format!("{from} > {to} {lane:?} {}", describe(message))

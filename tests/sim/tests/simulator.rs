@@ -106,6 +106,7 @@ fn every_fault_happens(disk: DiskKind) {
         ("truncations", sum.truncations),
         ("cold entries fetched", sum.fetches),
         ("entries replayed at a restart", sum.replayed),
+        ("commits that were reported at rest", sum.commit_reports),
         ("writes", sum.writes),
         ("reads", sum.reads),
         ("reads that may be old", sum.bounded_reads),
@@ -319,6 +320,13 @@ fn marked_writes_leave_a_cut_link_in_time() {
 fn leased_reads_in_the_middle_of_turns_are_linearizable() {
     for bug in Bug::ALL.into_iter().filter(|bug| bug.needs_leases()) {
         passes_with_faults_of(bug, |sum| [sum.probed_reads]);
+    }
+}
+
+#[test]
+fn node_leases_are_safe_and_keep_no_hung_leader() {
+    for bug in Bug::ALL.into_iter().filter(|bug| bug.needs_node_leases()) {
+        passes_with_faults_of(bug, |sum| [sum.commit_reports]);
     }
 }
 
@@ -577,6 +585,12 @@ finds! {
     a_leased_read_of_a_locked_key_breaks_serializability: LeasedReadIgnoresLocks, "strict serializability", 5;
     a_leased_read_during_a_cut_breaks_backup_whole: LeasedReadIgnoresCut, "backup_whole", 10;
     a_leased_read_of_half_an_entry_breaks_serializability: LeasedReadSeesHalfAnEntry, "strict serializability", 5;
+    a_pledge_right_after_a_restart_breaks_a_lease: NodePledgesRightAfterStart, "a majority is pledged", 20;
+    node_pledges_during_a_transfer_break_a_lease: NodePledgesKeptInTransfer, "a majority is pledged", 10;
+    a_pledge_that_returns_after_a_one_way_cut_breaks_a_lease: ExpiredNodePledgeRevives, "a majority is pledged", 20;
+    a_pledge_without_a_margin_for_drift_breaks_a_lease: NodePledgeIgnoresDrift, "a majority is pledged", 10;
+    beats_beside_a_hung_worker_keep_its_leaders: NodeIgnoresHungWorker, "a hung leader is replaced", 10;
+    a_resting_leader_that_ignores_its_disk_stays: RestingLeaderIgnoresDisk, "a hung leader is replaced", 10;
 }
 
 macro_rules! history_finds {

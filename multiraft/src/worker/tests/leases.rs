@@ -67,7 +67,7 @@ fn a_confirmed_read_extends_the_lease_of_a_resting_group_without_a_gap() {
         trio.turn(0);
         assert!(trio.has_lease(0));
         trio.pass(Duration::from_millis(190));
-        assert!(trio.nodes[0].worker.machine().leases[&GROUP] > trio.clock.now());
+        assert!(trio.nodes[0].worker.machine().leases[&GROUP].end() > trio.clock.now());
     }
 }
 

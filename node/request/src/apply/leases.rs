@@ -5,7 +5,7 @@
 //!
 //! # Why a leased read is linearizable
 //!
-//! A reader holds a shared lock on the [`Lease`] for its whole read, and the worker needs the exclusive lock to
+//! A reader holds a shared lock on the [`PublishedLease`] for its whole read, and the worker needs the exclusive lock to
 //! withdraw it. So the following holds throughout the read:
 //!
 //! 1. **No other replica leads.** The reader checks the lease's end against the workers' clock after it has read
@@ -42,7 +42,7 @@ use crate::range_clock::RangeClock;
 use crate::seams::{self, Check};
 use bytes::Bytes;
 use flotilla_kv::{Span, point_read};
-use multiraft::{GroupId, Instant, Stamp};
+use multiraft::{GroupId, Instant, Lease, Stamp};
 use rustc_hash::FxHashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -52,14 +52,14 @@ use store_redb::RowReader;
 /// The size of the longest row that a leased read returns. A gateway reserves no memory for such a reply.
 const ROW_BYTES_MAX: usize = 64 << 10;
 
-/// A read renews a lease in the last quarter of its duration. The heartbeats of a group that is not
-/// resting extend it earlier.
-const RENEWAL_PARTS: u64 = 4;
+/// A read renews a lease in the last quarter of its duration. Node pledges, or the heartbeats of a group
+/// that is not resting, usually extend it earlier.
+const RENEWAL_PARTS: u32 = 4;
 
 /// The number of locks over which the leases are spread.
 const SHARDS: usize = 32;
 
-type Shard = RwLock<FxHashMap<GroupId, Lease>>;
+type Shard = RwLock<FxHashMap<GroupId, PublishedLease>>;
 
 /// The published leases of all workers of a node.
 #[derive(Default)]
@@ -68,9 +68,10 @@ pub struct Leases {
 }
 
 /// The permission to read a range's rows until a certain time, with everything that a reader needs.
-struct Lease {
-    until: Instant,
-    renewal_at: Instant,
+struct PublishedLease {
+    lease: Lease,
+    /// The remaining time at which a read renews the lease.
+    renewal_margin: Duration,
     is_renewing: AtomicBool,
     start: Bytes,
     end: Option<Bytes>,
@@ -103,7 +104,7 @@ impl Leases {
             .read(group, key, clock)
     }
 
-    fn set(&self, group: GroupId, lease: Option<Lease>) {
+    fn set(&self, group: GroupId, lease: Option<PublishedLease>) {
         let mut shard = self.shard(group).write().unwrap_or_else(PoisonError::into_inner);
         match lease {
             Some(lease) => shard.insert(group, lease),
@@ -116,7 +117,7 @@ impl Leases {
     }
 }
 
-impl Lease {
+impl PublishedLease {
     fn read(&self, group: GroupId, key: &[u8], clock: &dyn Fn() -> Instant) -> Option<LeasedRead> {
         let (start, end) = (&self.start[..], self.end.as_deref());
         if !(Span { start, end }).contains(key) || self.expiries.wall.is_unconfirmed() {
@@ -125,11 +126,12 @@ impl Lease {
         let began = clock();
         let row = self.rows.get(group, &point_read::row_key(key), ROW_BYTES_MAX);
         let now = clock();
-        if now >= self.until {
+        let end = self.lease.end();
+        if now >= end {
             return None;
         }
         let answer = point_read::answer(row.ok()?, || self.range_time(now))?;
-        let must_renew = now >= self.renewal_at && !self.is_renewing.swap(true, Ordering::Relaxed);
+        let must_renew = end - now <= self.renewal_margin && !self.is_renewing.swap(true, Ordering::Relaxed);
         if !must_renew {
             self.load.read_key(key);
         }
@@ -154,13 +156,13 @@ impl Lease {
 }
 
 impl Machine {
-    /// Publishes the lease of `group`, which lasts `until` that time, if the range is plain. Otherwise withdraws it.
-    pub(super) fn publish_lease(&self, group: GroupId, until: Option<Instant>) {
-        let lease = until.and_then(|until| {
+    /// Publishes the lease of `group` if the range is plain. Otherwise withdraws it.
+    pub(super) fn publish_lease(&self, group: GroupId, lease: Option<Lease>) {
+        let lease = lease.and_then(|lease| {
             let local = self.groups.get(&group).filter(|local| local.is_plain())?;
-            Some(Lease {
-                until,
-                renewal_at: Instant(until.0 - until.0.saturating_sub(self.now.0) / RENEWAL_PARTS),
+            Some(PublishedLease {
+                renewal_margin: (lease.end().max(self.now) - self.now) / RENEWAL_PARTS,
+                lease,
                 is_renewing: AtomicBool::new(false),
                 start: local.range.start.clone(),
                 end: local.range.end.clone(),

@@ -64,7 +64,7 @@ impl Leader {
         let machine = &mut self.group.machine;
         machine.set_lease(GROUP, None);
         machine.apply(GROUP, &entries(self.next_index, [command]), &mut Vec::new());
-        machine.set_lease(GROUP, Some(Instant(LEASE_MS * MS)));
+        machine.set_lease(GROUP, Some(multiraft::Lease::until(Instant(LEASE_MS * MS))));
         self.next_index += 1;
     }
 
@@ -234,7 +234,7 @@ fn a_key_stays_expired_if_a_later_entry_has_an_earlier_timestamp() {
     let machine = &mut leader.group.machine;
     machine.set_lease(GROUP, None);
     machine.apply(GROUP, &batch, &mut Vec::new());
-    machine.set_lease(GROUP, Some(Instant(LEASE_MS * MS)));
+    machine.set_lease(GROUP, Some(multiraft::Lease::until(Instant(LEASE_MS * MS))));
     assert_eq!(leader.query(last), Queried::Answer(kv::Answer::Nil.encode()));
     assert!(!leader.serves(last, 0));
 }

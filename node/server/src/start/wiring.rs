@@ -223,7 +223,7 @@ impl Core {
         let (id, workers) = (plan.options.node_id, plan.options.workers);
         let traces: Vec<Arc<WriteTrace>> = (0..workers).map(|_| Arc::default()).collect();
         let network = start_network(&plan.options)?;
-        let intake = Intake::new(workers, InboxLimits::default());
+        let intake = Intake::new(workers, InboxLimits::default()).with_node_leases();
         let (cluster_info, view) = (ClusterInfo::default(), View::default());
         let users = open_users(&plan.options, &opened, &cluster_file);
         let incoming = NetworkSinks::new(&intake, &cluster_info, &users);
@@ -460,7 +460,11 @@ fn sinks_of(
 ) -> Vec<Arc<dyn CompletionSink>> {
     let sink = |(at, trace): (usize, &Arc<WriteTrace>)| -> Arc<dyn CompletionSink> {
         Arc::new(TracedSink {
-            sink: intake.sink(at, transport.clone()),
+            // A single worker takes its turns on the network's thread.
+            sink: match intake.workers() {
+                1 => intake.deferring_sink(at),
+                _ => intake.sink(at, transport.clone()),
+            },
             trace: trace.clone(),
         })
     };

@@ -1,0 +1,96 @@
+//! Exchanges the node pledges of this node with each other node (see `docs/internals/node-leases.md`).
+//!
+//! A request is a heartbeat of the reserved group [`GroupId::NODE_LEASES`], and its response is that of an ordinary
+//! heartbeat. A node without node leases treats the request like any message of a group that it does not have, so the
+//! nodes need not agree on a version. Both replica IDs hold the incarnation of the node that asks, and the round holds
+//! the time on its clock.
+
+#[cfg(doc)]
+use crate::types::GroupId;
+use crate::types::{Index, Instant, NodeId, ReplicaId, Term};
+use raft_core::{Envelope, Message, NodePledge, Options, PledgeGiver, PledgeHolder, Round};
+use std::collections::BTreeMap;
+
+/// The bits of an incarnation that fit into a replica ID on the wire.
+const INCARNATION_MASK: u64 = (1 << 59) - 1;
+
+/// The pledges that this process has given and received.
+#[derive(Debug)]
+pub(super) struct Pledges {
+    options: Options,
+    started: Instant,
+    incarnation: ReplicaId,
+    /// For each node, this node's pledge and the node's count of losses at its last request.
+    given: BTreeMap<NodeId, (PledgeGiver, u64)>,
+    held: BTreeMap<NodeId, PledgeHolder>,
+}
+
+impl Pledges {
+    pub(super) fn new(incarnation: u64, started: Instant, options: Options) -> Pledges {
+        Pledges {
+            options,
+            started,
+            incarnation: ReplicaId(incarnation & INCARNATION_MASK),
+            given: BTreeMap::new(),
+            held: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the request to send to the other nodes at `now`.
+    pub(super) fn request(&self, now: Instant) -> Envelope {
+        Envelope {
+            from: self.incarnation,
+            to: self.incarnation,
+            term: Term(0),
+            message: Message::Heartbeat {
+                commit: Index(0),
+                replicated: Index(0),
+                round: Round(now.0),
+                rest: false,
+            },
+        }
+    }
+
+    /// Handles a request or a response from a node that has been lost `losses` times. Returns the response to send.
+    pub(super) fn on_message(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        losses: u64,
+        envelope: &Envelope,
+    ) -> Option<Envelope> {
+        match envelope.message {
+            Message::Heartbeat { round, .. } => {
+                let first = || (PledgeGiver::new(self.started, &self.options), losses);
+                let (giver, known) = self.given.entry(from).or_insert_with(first);
+                // A leader on that node may be gone, so its followers must become free to replace it.
+                if std::mem::replace(known, losses) != losses {
+                    giver.withdraw();
+                }
+                let message = Message::HeartbeatReply {
+                    round,
+                    matched: Index(0),
+                    pledge: giver.give(now, &self.options)?,
+                    rests: false,
+                };
+                Some(Envelope { message, ..*envelope })
+            }
+            Message::HeartbeatReply { round, pledge, .. }
+                if envelope.to == self.incarnation && round.0 <= now.0 =>
+            {
+                let holder = self.held.entry(from).or_default();
+                holder.receive(now, Instant(round.0), pledge, &self.options);
+                None
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the pledge that a replica needs with `message` from node `from`.
+    pub(super) fn for_message(&self, from: NodeId, message: &Message) -> Option<NodePledge> {
+        match message {
+            Message::Heartbeat { .. } => Some(self.given.get(&from)?.0.current()),
+            _ => self.held.get(&from)?.current(),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The worker's part in node leases, with which quiescent groups serve requests without heartbeats.
+//!
+//! `docs/internals/node-leases.md` describes the protocol. The worker sends the commit indexes of all its quiescent
+//! leaders in one list for each node. It also skips the visit to a quiescent replica after an input that gives it
+//! nothing to do, such as a follower's durable write or the acknowledgement that a majority did not need.
+
+use super::{WorkList, Worker, touch};
+use crate::group::Group;
+use crate::machine::StateMachine;
+use crate::neighbours::Neighbours;
+use crate::network::RaftNetwork;
+use crate::storage::RaftStorage;
+use crate::types::{GroupId, Instant, NodeId};
+use crate::wire::GroupMessage;
+use raft_core::{Lease, Replica};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A worker's state for node leases.
+#[derive(Debug, Default)]
+pub(super) struct NodeLeases {
+    /// The holder of the node's pledges, or `None` if node leases are off.
+    pub(super) neighbours: Option<Arc<Neighbours>>,
+    /// The quiescent leaders with entries whose commit they have not reported.
+    writers: Vec<GroupId>,
+    /// The groups that have handled an input in this turn without a visit.
+    pub(super) unvisited: Vec<GroupId>,
+}
+
+impl NodeLeases {
+    /// Returns `true` if the worker visits `group` only when its replica has something to do.
+    pub(super) fn spares(&self, group: &Group) -> bool {
+        self.neighbours.is_some() && group.replica().is_resting()
+    }
+
+    /// Passes an input to a replica, and schedules a visit unless the replica needs none.
+    pub(super) fn pass<T>(
+        &mut self,
+        busy: &mut WorkList,
+        (id, group): (GroupId, &mut Group),
+        input: impl FnOnce(&mut Replica) -> T,
+    ) -> T {
+        if !self.spares(group) {
+            return input(touch(busy, id, group));
+        }
+        let (result, needs_visit) = group.pass_at_rest(busy.waiting_since, input);
+        match needs_visit {
+            true => _ = touch(busy, id, group),
+            false => self.unvisited.push(id),
+        }
+        result
+    }
+
+    /// Lists a leader for the next review if it has written without waking up.
+    pub(super) fn note_writes(&mut self, id: GroupId, group: &mut Group) {
+        if group.replica().has_unreported_writes() && !std::mem::replace(&mut group.is_writer, true) {
+            self.writers.push(id);
+        }
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    /// Returns the lease of `group` that the state machine was last given, if any.
+    pub fn lease(&self, group: GroupId) -> Option<&Lease> {
+        self.groups.get(&group)?.lease.as_ref()
+    }
+
+    /// Returns the time until which the local replica of `group` supports no other candidate than its leader.
+    pub fn pledge_end(&self, group: GroupId) -> Option<Instant> {
+        Some(self.groups.get(&group)?.replica().pledge_end())
+    }
+
+    /// Wakes the quiescent leaders whose writes are overdue, and reports the commits of those that have become idle.
+    /// Called once per heartbeat interval, after the turn's acknowledgements were handled.
+    pub(super) fn review_writers(&mut self) {
+        let mut lists: BTreeMap<NodeId, Vec<GroupMessage>> = BTreeMap::new();
+        for id in std::mem::take(&mut self.node_leases.writers) {
+            let Some(group) = self.groups.get_mut(&id) else {
+                continue;
+            };
+            group.is_writer = false;
+            let report = |node, envelope| {
+                lists
+                    .entry(node)
+                    .or_default()
+                    .push(GroupMessage { group: id, envelope })
+            };
+            let review = |replica: &mut Replica| replica.review_writes(self.moment.now, report);
+            self.node_leases.pass(&mut self.busy, (id, group), review);
+            self.node_leases.note_writes(id, group);
+        }
+        for (node, reports) in lists {
+            self.counters.messages_out += 1;
+            self.output.sends.commits(node, &reports);
+        }
+    }
+}

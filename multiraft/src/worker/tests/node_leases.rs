@@ -1,0 +1,203 @@
+//! Counts the messages and visits of quiescent groups with node leases, and tests that such groups recover from faults.
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const STEP: Duration = Duration::from_millis(10);
+
+impl Trio {
+    /// Creates a cluster of quiescent groups that node 0 leads. Only `nodes` have node leases.
+    fn with_node_leases(groups: u64, nodes: std::ops::Range<usize>) -> Trio {
+        let mut options = WorkerOptions::default();
+        (options.replica.leases, options.replica.rests) = (true, true);
+        let mut trio = Trio::with_options(groups, options);
+        nodes.for_each(|node| trio.turn_on_node_leases(node));
+        trio.lead(0, groups);
+        trio.pass(SECOND);
+        // The groups have quiesced before the first pledges, so they bind after their next write.
+        trio.write_to_all(groups);
+        trio.pass(SECOND);
+        trio
+    }
+
+    fn turn_on_node_leases(&mut self, node: usize) {
+        let (now, options, node) = (self.clock.now(), &self.options.replica, &mut self.nodes[node]);
+        node.neighbours = Arc::new(Neighbours::new(now.0 + 1, 1, options).with_node_leases(now, options));
+        node.worker.watch(Arc::clone(&node.neighbours), 0);
+    }
+
+    fn write_to_all(&mut self, groups: u64) {
+        (1..=groups).for_each(|group| _ = self.propose(0, GroupId(group), Tally::add(1)));
+        self.settle();
+    }
+
+    /// Returns the messages and the visits of all nodes during `run`.
+    fn cost_of(&mut self, run: impl FnOnce(&mut Trio)) -> (u64, u64) {
+        let sum = |trio: &Trio| {
+            let counters = (0..NODES).map(|node| trio.counters(node));
+            counters.fold((0, 0), |sum, it| (sum.0 + it.messages_out, sum.1 + it.touched))
+        };
+        let before = sum(self);
+        run(self);
+        let after = sum(self);
+        (after.0 - before.0, after.1 - before.1)
+    }
+
+    fn holds_lease(&self, group: GroupId) -> bool {
+        self.nodes[0]
+            .worker
+            .lease(group)
+            .is_some_and(|lease| self.clock.now() < lease.end())
+    }
+
+    fn is_applied_everywhere(&self, group: GroupId) -> bool {
+        (0..NODES).all(|node| self.status(node, group).applied == self.status(0, group).last.index)
+    }
+
+    /// Returns the mean time until the groups have a leader in a later term.
+    fn failover_time(&mut self, groups: u64) -> Duration {
+        let mut sum = Duration::ZERO;
+        for _ in 0..1000 {
+            let has_leader =
+                |group| (1..NODES).any(|node| self.status(node, GroupId(group)).hard_state.term > Term(1));
+            match (1..=groups).filter(|group| !has_leader(*group)).count() {
+                0 => return sum / groups as u32,
+                waiting => sum += STEP * waiting as u32,
+            }
+            self.pass(STEP);
+        }
+        panic!("a group has elected no leader");
+    }
+}
+
+/// Returns the messages and visits for each put, when each of 2,000 groups gets a single one. That is the costliest
+/// spread, because no later append carries the commit index.
+fn cost_of_a_put(nodes: std::ops::Range<usize>) -> (f64, f64) {
+    let mut trio = Trio::with_node_leases(2000, nodes);
+    let (messages, visits) = trio.cost_of(|trio| {
+        for group in (1..=2000).map(GroupId) {
+            let put = trio.propose(0, group, Tally::add(1));
+            trio.pass(STEP);
+            assert_eq!(trio.outcome(put), answered(2));
+        }
+        trio.pass(2 * SECOND);
+    });
+    assert!((1..=2000).all(|group| trio.is_applied_everywhere(GroupId(group))));
+    (messages as f64 / 2000.0, visits as f64 / 2000.0)
+}
+
+#[test]
+fn a_put_to_one_of_2000_groups_causes_few_messages_and_visits() {
+    let (messages, visits) = cost_of_a_put(0..3);
+    assert!(
+        messages <= 4.5 && visits <= 7.0,
+        "{messages} messages, {visits} visits"
+    );
+}
+
+#[test]
+fn groups_wake_up_for_puts_beside_a_node_without_node_leases() {
+    let (messages, visits) = cost_of_a_put(0..2);
+    assert!(
+        messages >= 8.0 && visits > 7.0,
+        "{messages} messages, {visits} visits"
+    );
+}
+
+#[test]
+fn the_leases_of_2000_groups_last_without_messages_or_visits() {
+    let mut trio = Trio::with_node_leases(2000, 0..3);
+    let cost = trio.cost_of(|trio| {
+        for _ in 0..300 {
+            trio.pass(STEP);
+            assert!((1..=2000).all(|group| trio.holds_lease(GroupId(group))));
+        }
+    });
+    assert_eq!(cost, (0, 0));
+}
+
+#[test]
+fn a_lost_append_and_a_lost_list_of_commits_are_repaired_without_an_election() {
+    for is_append_lost in [true, false] {
+        let mut trio = Trio::with_node_leases(2, 0..3);
+        trio.deaf = is_append_lost.then_some((2, GROUP));
+        trio.write_to_all(1);
+        trio.deaf = Some((2, GROUP));
+        trio.pass(25 * STEP);
+        trio.deaf = None;
+        assert!(!trio.is_applied_everywhere(GROUP));
+        trio.pass(2 * SECOND);
+        assert!(trio.is_applied_everywhere(GROUP) && trio.holds_lease(GROUP));
+        assert_eq!(trio.status(2, GROUP).hard_state.term, Term(1));
+        assert!(trio.nodes[2].worker.pledge_end(GroupId(2)) > Some(trio.clock.now()));
+    }
+}
+
+#[test]
+fn a_resting_leader_stays_in_office_while_the_disks_of_its_followers_are_slow() {
+    for steps in 0..10 {
+        let mut trio = Trio::with_node_leases(1, 0..3);
+        trio.pass(steps * STEP);
+        trio.write_to_all(1);
+        trio.pass(SECOND);
+        trio.hanging = vec![1, 2];
+        trio.write_to_all(1);
+        assert_eq!(
+            trio.status(0, GROUP)
+                .since_quorum_contact
+                .map(|time| time.as_millis()),
+            Some(0)
+        );
+        trio.pass(SECOND);
+        assert_eq!(trio.status(0, GROUP).role, RoleKind::Leader);
+    }
+}
+
+#[test]
+fn a_follower_that_cannot_wake_its_leader_withdraws_the_pledge_of_its_node() {
+    let mut trio = Trio::with_node_leases(1, 0..3);
+    trio.write_to_all(1);
+    trio.deaf = Some((2, GROUP));
+    trio.pass(2 * SECOND);
+    assert_eq!(trio.status(2, GROUP).role, RoleKind::PreCandidate);
+}
+
+#[test]
+fn failover_is_as_fast_as_without_node_leases() {
+    const GROUPS: u64 = 200;
+    for is_busy in [false, true] {
+        let [without, with] = [0..0, 0..3].map(|nodes| {
+            // The time depends on the moment of the failure between two beats.
+            let after = |steps| {
+                let mut trio = Trio::with_node_leases(GROUPS, nodes.clone());
+                for _ in 0..steps {
+                    trio.pass(STEP);
+                    trio.write_to_all(if is_busy { GROUPS } else { 0 });
+                }
+                trio.cut_off.push(0);
+                trio.failover_time(GROUPS)
+            };
+            (1..=10).map(after).sum::<Duration>() / 10
+        });
+        assert!(with <= without, "busy: {is_busy}, {with:?} against {without:?}");
+    }
+}
+
+#[test]
+fn bound_followers_replace_a_leader_whose_node_keeps_asking_for_pledges() {
+    let restart: fn(&mut Trio) = |trio| {
+        trio.crash(0);
+        trio.turn_on_node_leases(0);
+        let (group, delay) = (GROUP, 3600 * SECOND);
+        trio.nodes[0]
+            .sender
+            .push(Event::Control(Control::Delay { group, delay }));
+    };
+    let bar: fn(&mut Trio) = |trio| trio.nodes[0].sender.push(Event::Control(Control::Bar(GROUP)));
+    for fault in [restart, bar] {
+        let mut trio = Trio::with_node_leases(1, 0..3);
+        fault(&mut trio);
+        assert!(trio.failover_time(1) <= trio.options.replica.election_timeout_max);
+        trio.await_leader(1..3);
+    }
+}

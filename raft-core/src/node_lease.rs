@@ -1,0 +1,206 @@
+//! Lets a quiescent group serve reads and writes without waking up, on the strength of node pledges.
+//!
+//! A follower that quiesces binds itself to the pledge of its node, and the leader's lease lasts as long as the
+//! pledges of a majority. Appends and their acknowledgements then wake no replica. Without heartbeats, the leader
+//! depends on [`Replica::review_writes`] to notice a lost append and to announce its commit index.
+//!
+//! Nothing here has an effect unless the host calls [`Replica::step_with`]. The rules G1 to G4 are those of
+//! `docs/internals/node-leases.md`, which has the safety argument.
+
+use crate::bugs::{self, ExtraBug};
+use crate::message::{AppendOutcome, Envelope, Message};
+use crate::node_pledge::{NodePledge, VoterPledges};
+use crate::quorum;
+use crate::replica::Replica;
+use crate::role::{Leader, Role};
+use crate::types::{Instant, Membership, NodeId, ReplicaId, Round, Term};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A follower's promise to support no other candidate for as long as a pledge of its node lasts.
+#[derive(Clone, Debug)]
+pub(crate) struct Bond {
+    leader: ReplicaId,
+    term: Term,
+    round: Round,
+    pledge: NodePledge,
+    /// The time at which the follower first tried to wake its leader.
+    doubted: Option<Instant>,
+}
+
+impl Bond {
+    /// Returns `true` if `envelope` proves that the leader no longer counts on this bond (G4).
+    fn is_ended_by(&self, envelope: &Envelope) -> bool {
+        let (is_later, is_of_leader) = (envelope.term > self.term, envelope.from == self.leader);
+        let is_current = is_of_leader && envelope.term == self.term;
+        match envelope.message {
+            Message::Heartbeat { round, .. } => is_later || is_current && round > self.round,
+            Message::TimeoutNow => is_later || is_current,
+            Message::Append { .. } | Message::Vote { transfer: true, .. } => is_later,
+            Message::PreVote { .. } | Message::Vote { .. } => is_later && is_of_leader,
+            _ => false,
+        }
+    }
+}
+
+/// The follower's side.
+impl Replica {
+    /// Returns the time until which this replica has promised to support no other candidate than its leader.
+    pub fn pledge_end(&self) -> Instant {
+        let bound = self.bond.as_ref().map(|bond| bond.pledge.until());
+        self.pledged_until.max(bound.unwrap_or_default())
+    }
+
+    /// Binds a follower that has quiesced in `round` (G1). A bond that remains at this point is of the same round or a
+    /// later one, so the leader may count on it.
+    pub(crate) fn bind(&mut self, leader: ReplicaId, round: Round, pledge: NodePledge) {
+        self.bond.get_or_insert(Bond {
+            leader,
+            term: self.hard.term,
+            round,
+            pledge,
+            doubted: None,
+        });
+    }
+
+    /// Drops the bond if `envelope` ends it.
+    pub(crate) fn review_bond(&mut self, envelope: &Envelope) {
+        if self.bond.take_if(|bond| bond.is_ended_by(envelope)).is_some() {
+            self.end_quiescence();
+        }
+    }
+
+    fn is_bound(&self) -> bool {
+        self.bond
+            .as_ref()
+            .is_some_and(|bond| self.now < bond.pledge.until())
+    }
+
+    /// Tries to end a bond that prevents an election. Returns the time at which to try the election again, or `None`
+    /// if the replica is not bound.
+    ///
+    /// A leader that is alive wakes up, and its next heartbeat ends the bond. Otherwise the node must withdraw its
+    /// pledge. That comes second, because it takes the pledge from all other groups too.
+    pub(crate) fn doubt_bond(&mut self) -> Option<Instant> {
+        let (now, interval) = (self.now, self.options.heartbeat_interval);
+        let bond = self.bond.as_mut().filter(|bond| now < bond.pledge.until())?;
+        if now - *bond.doubted.get_or_insert(now) >= 2 * interval {
+            bond.pledge.withdraw();
+        }
+        let leader = bond.leader;
+        self.send_term(leader, Round(0));
+        // The pledges of all followers expire together, so a random delay must prevent a split vote.
+        Some(self.pledge_end() + self.rng.duration(Duration::ZERO, interval))
+    }
+
+    /// Returns `true` if a quiescent replica handles `envelope` without waking up.
+    pub(crate) fn rests_through(&self, envelope: &Envelope) -> bool {
+        match (&self.role, &envelope.message) {
+            _ if envelope.term != self.hard.term => false,
+            (Role::Follower(_), Message::Append { .. }) => self.is_bound(),
+            (Role::Follower(_), message) => message.is_commit_report() && self.bond.is_some(),
+            (Role::Leader(leader), Message::AppendReply(AppendOutcome::Matched { .. })) => {
+                leader.unreported.is_some() && leader.resting_peers().any(|peer| peer.id == envelope.from)
+            }
+            _ => false,
+        }
+    }
+}
+
+/// The leader's side.
+impl Replica {
+    /// Prepares a leader to append a command. It wakes up unless all its followers stay quiescent.
+    pub(crate) fn begin_write(&mut self) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let is_pledged = |voters: &VoterPledges| {
+            voters.is_complete && voters.pledges.iter().all(|pledge| self.now < pledge.until())
+        };
+        if !leader.rests || !leader.voters.as_deref().is_some_and(is_pledged) {
+            leader.end_quiescence();
+        } else if leader.unreported.is_none() {
+            leader.unreported = Some(self.log.last().index);
+            // The peers' timers run from now on, and their pledges show that their nodes have just responded.
+            let resting = leader
+                .peers
+                .iter_mut()
+                .filter(|peer| peer.rested.0 == leader.round);
+            resting.for_each(|peer| peer.heard = self.now);
+        }
+    }
+
+    /// Wakes a leader that may soon step down. If followers are bound to it, the round that frees them is due at once.
+    pub(crate) fn release_followers(&mut self) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        if leader.voters.is_some() {
+            leader.heartbeat_at = self.now;
+        }
+        leader.end_quiescence();
+    }
+
+    /// Returns `true` if this leader has appended entries without waking up, and has not reported their commit. The
+    /// host must then call [`Replica::review_writes`] once per heartbeat interval.
+    pub fn has_unreported_writes(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.unreported.is_some())
+    }
+
+    /// Checks the entries that this leader has appended without waking up.
+    ///
+    /// If those that it had at the previous call are not durable everywhere, it wakes up. If they are and it has no
+    /// newer ones, it passes a [commit report](Message::is_commit_report) for each follower to `report`. The host
+    /// may send those without calling [`Replica::ready`].
+    pub fn review_writes(&mut self, now: Instant, mut report: impl FnMut(NodeId, Envelope)) {
+        self.advance_clock(now);
+        self.evict();
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let Some(awaited) = leader.unreported else { return };
+        let last = self.log.last().index;
+        let is_durable =
+            self.writes.durable() >= awaited || bugs::is_extra_on(ExtraBug::RestingLeaderIgnoresDisk);
+        if !is_durable || leader.resting_peers().any(|peer| peer.matched < awaited) {
+            return leader.end_quiescence();
+        }
+        leader.unreported = (awaited < last).then_some(last);
+        for peer in leader.resting_peers().filter(|_| awaited == last) {
+            let envelope = Envelope {
+                from: self.id,
+                to: peer.id,
+                term: self.hard.term,
+                message: Message::commit_report(self.marks.commit, self.marks.replicated),
+            };
+            report(
+                self.memberships.member(peer.id).expect("peers are members").node,
+                envelope,
+            );
+        }
+    }
+}
+
+impl Leader {
+    /// Returns the node pledges on which a leader that has just quiesced may count (G2). Its membership is not joint.
+    pub(crate) fn collect_pledges(
+        &self,
+        own: ReplicaId,
+        membership: &Membership,
+    ) -> Option<Arc<VoterPledges>> {
+        let sent = self
+            .rounds
+            .left_at(self.round)
+            .filter(|_| membership.is_voter(own))?;
+        let voters = self.resting_peers().filter(|peer| membership.is_voter(peer.id));
+        let pledges = voters.filter_map(|peer| peer.node_pledge.clone());
+        let pledges: Vec<NodePledge> = pledges.filter(|pledge| pledge.since() <= sent).collect();
+        (!pledges.is_empty()).then(|| {
+            Arc::new(VoterPledges {
+                needed: quorum::majority(membership.voters.len()) - 1,
+                is_complete: pledges.len() == self.resting_peers().count(),
+                pledges,
+            })
+        })
+    }
+}

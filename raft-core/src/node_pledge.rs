@@ -1,0 +1,167 @@
+//! Node pledges: lease promises between two nodes, which all their quiescent groups share.
+//!
+//! The node of the followers has a [`PledgeGiver`] for each other node, and the node of the leaders has a
+//! [`PledgeHolder`]. The host carries requests and responses between them. The rules N1 to N5 are those of
+//! `docs/internals/node-leases.md`, which has the safety argument.
+
+use crate::bugs::{self, ExtraBug};
+use crate::options::Options;
+use crate::types::Instant;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// One node's copy of a promise between two nodes. Its clones share one deadline, so the host extends the
+/// promise for all groups without calling their replicas.
+#[derive(Clone, Debug)]
+pub struct NodePledge(Arc<SharedDeadline>);
+
+#[derive(Debug)]
+struct SharedDeadline {
+    since: Instant,
+    until: AtomicU64,
+    is_withdrawn: AtomicBool,
+}
+
+impl NodePledge {
+    fn new(since: Instant, until: Instant) -> NodePledge {
+        NodePledge(Arc::new(SharedDeadline {
+            since,
+            until: AtomicU64::new(until.0),
+            is_withdrawn: AtomicBool::new(false),
+        }))
+    }
+
+    /// Returns the time from which the promise has been in force without a gap.
+    pub(crate) fn since(&self) -> Instant {
+        self.0.since
+    }
+
+    /// Returns the time at which the promise expires unless it is extended.
+    pub(crate) fn until(&self) -> Instant {
+        Instant(self.0.until.load(Ordering::SeqCst))
+    }
+
+    fn extend(&self, until: Instant) {
+        self.0.until.fetch_max(until.0, Ordering::SeqCst);
+    }
+
+    /// Prevents the [`PledgeGiver`] from extending this promise.
+    pub(crate) fn withdraw(&self) {
+        self.0.is_withdrawn.store(true, Ordering::SeqCst);
+    }
+
+    fn is_withdrawn(&self) -> bool {
+        self.0.is_withdrawn.load(Ordering::SeqCst)
+    }
+}
+
+/// The promise that this node makes to the leaders on one other node.
+#[derive(Debug)]
+pub struct PledgeGiver(NodePledge);
+
+impl PledgeGiver {
+    /// Creates the state for a process that `started` at this time. It first waits for any promise of an earlier
+    /// process to expire (N5).
+    pub fn new(started: Instant, options: &Options) -> PledgeGiver {
+        let earlier = NodePledge::new(started, started + options.silence());
+        if !bugs::is_extra_on(ExtraBug::NodePledgesRightAfterStart) {
+            earlier.withdraw();
+        }
+        PledgeGiver(earlier)
+    }
+
+    /// Handles a request that arrived before `now`. Returns the length of the promise for the response, or `None`
+    /// if the host must not respond (N2).
+    pub fn give(&mut self, now: Instant, options: &Options) -> Option<Duration> {
+        let length = options.leases.then_some(options.election_timeout_min)?;
+        if self.0.until() <= now {
+            self.0 = NodePledge::new(now, now);
+        } else if self.0.is_withdrawn() {
+            return None;
+        }
+        self.0.extend(now + length);
+        Some(length)
+    }
+
+    /// Lets the current promise expire, which frees the followers that are bound to it.
+    pub fn withdraw(&self) {
+        self.0.withdraw();
+    }
+
+    /// Returns the promise to pass to [`Replica::step_with`](crate::Replica::step_with) with a heartbeat.
+    pub fn current(&self) -> NodePledge {
+        self.0.clone()
+    }
+}
+
+/// The promise that one other node has made to the leaders on this node.
+#[derive(Debug, Default)]
+pub struct PledgeHolder(Option<NodePledge>);
+
+impl PledgeHolder {
+    /// Handles a response that arrived before `now`, to a request that this process sent after `asked` (N3, N4).
+    pub fn receive(&mut self, now: Instant, asked: Instant, length: Duration, options: &Options) {
+        let until = match bugs::is_extra_on(ExtraBug::NodePledgeIgnoresDrift) {
+            true => asked + length,
+            false => asked + options.lease_of(length),
+        };
+        let revives = bugs::is_extra_on(ExtraBug::ExpiredNodePledgeRevives);
+        match &self.0 {
+            Some(pledge) if now < pledge.until() || revives => pledge.extend(until),
+            _ => self.0 = Some(NodePledge::new(now, until)),
+        }
+    }
+
+    /// Returns the promise to pass to [`Replica::step_with`](crate::Replica::step_with) with the response to a
+    /// heartbeat.
+    pub fn current(&self) -> Option<NodePledge> {
+        self.0.clone()
+    }
+}
+
+/// The node pledges of a quiescent leader's voters.
+#[derive(Debug)]
+pub(crate) struct VoterPledges {
+    pub(crate) pledges: Vec<NodePledge>,
+    /// The number of pledges that form a majority together with the leader.
+    pub(crate) needed: usize,
+    /// Whether every reachable peer is a voter with one of these pledges.
+    pub(crate) is_complete: bool,
+}
+
+impl VoterPledges {
+    /// Returns the time until which a majority is pledged.
+    pub(crate) fn end(&self) -> Instant {
+        let ends = || self.pledges.iter().map(NodePledge::until);
+        let has_majority = |end: &Instant| ends().filter(|other| other >= end).count() >= self.needed;
+        ends().filter(has_majority).max().unwrap_or_default()
+    }
+}
+
+/// The time in which a leader may answer reads alone. Any thread may check it.
+#[derive(Clone, Debug)]
+pub struct Lease {
+    pub(crate) until: Instant,
+    pub(crate) voters: Option<Arc<VoterPledges>>,
+}
+
+impl Lease {
+    /// Creates a lease that ends at `until`, and is never extended.
+    pub fn until(until: Instant) -> Lease {
+        Lease { until, voters: None }
+    }
+
+    /// Returns the time at which the lease ends. If it rests on node pledges, a later call may return a later time.
+    pub fn end(&self) -> Instant {
+        let extended = self.voters.as_ref().map(|voters| voters.end());
+        self.until.max(extended.unwrap_or_default())
+    }
+}
+
+impl PartialEq for Lease {
+    fn eq(&self, other: &Lease) -> bool {
+        let voters = |lease: &Lease| lease.voters.as_ref().map(Arc::as_ptr);
+        self.until == other.until && voters(self) == voters(other)
+    }
+}

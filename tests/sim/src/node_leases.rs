@@ -1,0 +1,181 @@
+//! Checks leases against the true clock, and checks that node leases keep no hung leader in office.
+//!
+//! A stale read needs an election and a write within the last moments of a lease, so it would reveal few wrong leases.
+//! The check here fails as soon as a lease would outlast the pledges of a majority.
+
+use super::bugs::Bug;
+use super::clock::{MS, Nanos, SECOND};
+use super::hazards::Hazards;
+use super::options::{Options, Recurrence};
+use super::schedule::WorldEvent;
+use super::trouble::at;
+use super::world::World;
+use flotilla_history::rng::Rng;
+use multiraft::{GroupId, NodeId, ReplicaId};
+use std::collections::BTreeSet;
+
+const PLEDGED: &str = "a majority is pledged until a lease ends";
+const REPLACED: &str = "a hung leader is replaced";
+
+/// The leases are checked after one in this many turns.
+const TURNS_PER_CHECK: u64 = 8;
+/// A run with a sparse load lasts this many times as long.
+const SPARSE_FACTOR: u64 = 8;
+/// The time at which a worker or a disk hangs. The groups are at rest by then.
+const STALL_AT: Nanos = 3 * SECOND;
+/// The number of election timeouts within which a hung leader must be replaced. A disk counts as hung after five.
+const STALL_TIMEOUTS: u64 = 10;
+
+/// The part of a leader's node that hangs until the faults end.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stall {
+    Worker,
+    Disk,
+}
+
+impl Options {
+    /// Decides which nodes have node leases.
+    pub(super) fn draw_node_leases(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed).fork("node leases");
+        self.pledging = rng.pick(&[0, self.nodes - 1, u64::MAX, u64::MAX, u64::MAX, u64::MAX]);
+    }
+
+    /// Spreads the requests and the faults of some runs over a longer time. Groups otherwise hardly ever come to
+    /// rest before the faults end.
+    pub(super) fn draw_sparse_load(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed).fork("sparse load");
+        if !self.raft.leases || self.pledging == 0 || self.transactions.is_some() || !rng.chance(600) {
+            return;
+        }
+        (self.restless, self.load.reads) = (0, self.load.reads.min(400));
+        (self.load.lease, self.load.here) = (rng.pick(&[900, 1000]), rng.pick(&[0, 0, 100]));
+        (self.load.clients, self.load.think) = (2 * self.groups + 2, self.election_max() / 2);
+        self.safety *= SPARSE_FACTOR;
+        let faults = [&mut self.crashes, &mut self.partitions, &mut self.pauses];
+        let orders = [
+            &mut self.transfers,
+            &mut self.changes,
+            &mut self.splits,
+            &mut self.merges,
+        ];
+        let Hazards {
+            full_lanes,
+            hangs,
+            orders: controls,
+            steps,
+            old_disks,
+            ..
+        } = &mut self.hazards;
+        let hazards = [full_lanes, hangs, controls, steps, old_disks];
+        for recurrence in faults.into_iter().chain(orders).chain(hazards).flatten() {
+            recurrence.gap *= SPARSE_FACTOR;
+        }
+    }
+
+    /// Reduces a run to groups that stay at rest, and to the faults that expose `bug`.
+    pub(super) fn provoke_node_leases(&mut self, bug: Bug) {
+        let election = self.election_max() / 2;
+        let every = |gap, length| Some(Recurrence { gap, length });
+        self.heal();
+        (self.hazards, self.placement, self.blackouts, self.swizzles) = (Hazards::default(), None, 0, 0);
+        (self.nodes, self.founders, self.pledging, self.restless) = (3, 3, 3, 0);
+        (self.workers, self.groups, self.raft.leases) = (2, 2, true);
+        (self.load.lease, self.load.here, self.load.bounded) = (1000, 0, 0);
+        (
+            self.load.clients,
+            self.load.reads,
+            self.load.think,
+            self.load.timeout,
+        ) = (4, 300, 100 * MS, 200 * MS);
+        self.safety = STALL_AT + (STALL_TIMEOUTS + 1) * self.election_max();
+        match bug {
+            Bug::NodePledgesRightAfterStart => {
+                (self.crashes, self.partitions) = (every(3 * election, MS), every(election, 10 * election));
+            }
+            Bug::ExpiredNodePledgeRevives => {
+                (self.partitions, self.one_way) = (every(3 * election, election), 1000);
+                self.load.reads = 950;
+            }
+            Bug::NodePledgesKeptInTransfer => self.transfers = every(4 * election, 0),
+            Bug::NodePledgeIgnoresDrift => self.clock.drift_ppm = 100_000,
+            Bug::NodeIgnoresHungWorker => (self.stall, self.load.reads) = (Some(Stall::Worker), 900),
+            _ => self.stall = Some(Stall::Disk),
+        }
+    }
+}
+
+impl World {
+    pub(super) fn plan_stall(&mut self) {
+        if let Some(stall) = self.options.stall {
+            self.schedule.push(STALL_AT, WorldEvent::Stall(stall));
+        }
+    }
+
+    /// Makes the worker or the disk of a group's leader hang.
+    pub(super) fn stall(&mut self, stall: Stall) {
+        let group = self.rng.pick(&self.members.groups());
+        let Some(node) = self.leader(group) else { return };
+        let until = self.options.safety;
+        let (worker, process) = (self.node(node).home(group), self.node(node));
+        match stall {
+            Stall::Worker => process.seats[worker].hung_until = until,
+            Stall::Disk => process.hung_until = until,
+        }
+        self.transcript.note(self.now, "stall", &[node.0, group.0], || {
+            format!("{node} {group}: {stall:?} hangs")
+        });
+        let due = self.now + STALL_TIMEOUTS * self.options.election_max();
+        self.schedule.push(due, WorldEvent::Replaced { node, group });
+    }
+
+    pub(super) fn check_replaced(&mut self, node: NodeId, group: GroupId) {
+        if self.leader(group).is_none_or(|leader| leader == node) {
+            self.checkers
+                .fail(REPLACED, format!("{group} has no leader other than {node}"));
+        }
+    }
+
+    /// Checks the published leases of all nodes. Other seeded bugs must be found by their own checkers.
+    pub(super) fn check_leases(&mut self) {
+        let is_due = self.bug.map_or(
+            self.totals.turns.is_multiple_of(TURNS_PER_CHECK),
+            Bug::needs_node_leases,
+        );
+        if !is_due || self.nodes.iter().any(|node| self.is_strange(node.id)) {
+            return;
+        }
+        for group in self.members.groups() {
+            for node in (1..=self.options.nodes).map(NodeId) {
+                if let Some(end) = self.unpledged_lease(node, group) {
+                    let text = format!("{node} has a lease of {group} for another {} ns", end - self.now);
+                    return self.checkers.fail(PLEDGED, text);
+                }
+            }
+        }
+    }
+
+    /// Returns the true time at which the lease of `node` ends, if a majority could vote before that.
+    fn unpledged_lease(&self, node: NodeId, group: GroupId) -> Option<Nanos> {
+        let worker = |node: NodeId| {
+            let process = &self.nodes[at(node)];
+            Some((&process.seats.get(process.home(group))?.worker, &process.clock))
+        };
+        let (leader, clock) = worker(node)?;
+        let end = Some(clock.when(leader.lease(group)?.end())).filter(|end| *end > self.now)?;
+        let status = leader.status(group)?;
+        // A replica that is not running does not vote.
+        let free_at = |id: &ReplicaId| {
+            let (voter, clock) = worker(status.membership.nodes[id]).filter(|_| *id != status.id)?;
+            voter.status(group).filter(|status| status.id == *id)?;
+            Some(clock.when(voter.pledge_end(group)?))
+        };
+        let has_majority = |voters: &BTreeSet<ReplicaId>| {
+            let pledged = voters
+                .iter()
+                .filter(|id| free_at(id).is_none_or(|free| free >= end));
+            voters.is_empty() || 2 * pledged.count() > voters.len()
+        };
+        (!has_majority(&status.membership.voters) || !has_majority(&status.membership.outgoing))
+            .then_some(end)
+    }
+}
