@@ -69,6 +69,11 @@ impl Batch {
         self.pieces.push(chunk);
     }
 
+    /// Returns the number of bytes in the batch.
+    pub(crate) fn len(&self) -> usize {
+        self.small.len() + self.pieces.iter().map(Bytes::len).sum::<usize>()
+    }
+
     /// Writes the batch to `stream` and clears it. Not cancel-safe.
     pub(crate) async fn write(&mut self, stream: &mut Stream) -> Result<(), WriteError> {
         self.cut();

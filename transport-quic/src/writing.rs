@@ -4,6 +4,7 @@
 //! wait for it.
 
 use crate::framing::{Batch, FrameError, Stream};
+use crate::limits::WRITE_BYTES;
 use bytes::Bytes;
 use multiraft::Frame;
 use tokio::sync::Notify;
@@ -65,10 +66,13 @@ pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Resu
             continue;
         }
         taken.drain(..).for_each(|message| message.put(&mut batch));
+        let is_full = batch.len() >= WRITE_BYTES;
         batch.write(&mut stream).await?;
-        // A write completes as soon as quinn has buffered the bytes. Yield, so that its driver can send them
-        // before the next batch is collected.
-        tokio::task::yield_now().await;
+        // A write completes as soon as quinn has buffered the bytes, so let its driver send a full batch before the
+        // next one is collected. After a smaller one the queue is empty, and a yield would only cost a system call.
+        if is_full {
+            tokio::task::yield_now().await;
+        }
     }
     Ok(stream.end().await?)
 }

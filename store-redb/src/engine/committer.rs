@@ -68,8 +68,11 @@ impl Engine {
                 .collect(),
             then_send: batch.then_send,
         });
+        let is_awaited = std::mem::take(&mut queue.is_awaited);
         drop(queue);
-        self.log.work.notify_one();
+        if is_awaited {
+            self.log.work.notify_one();
+        }
     }
 
     /// Returns the size of the largest record that this ring accepts, which is a whole number of blocks.
@@ -239,6 +242,7 @@ impl Engine {
                         if self.is_stopping() {
                             return;
                         }
+                        queue.is_awaited = true;
                         queue = self.log.work.wait(queue).unwrap_or_else(PoisonError::into_inner);
                     }
                 }

@@ -21,6 +21,8 @@ pub(crate) struct Queue {
     placing: u64,
     /// The time since which a batch has been waiting without any record becoming durable.
     pub(crate) waiting_since: Option<Instant>,
+    /// Whether the log thread sleeps until it is notified. A notification costs a system call even if it does not.
+    pub(crate) is_awaited: bool,
 }
 
 impl Queue {
@@ -29,6 +31,7 @@ impl Queue {
             records: VecDeque::new(),
             spare: Vec::new(),
             is_sealed: false,
+            is_awaited: false,
             submitted: vec![0; workers],
             placing: 0,
             waiting_since: None,
