@@ -141,7 +141,9 @@ impl Places {
 
     /// Returns the slot that stores `key`, or `None` if the key does not belong to this group.
     pub(crate) fn slot_of(&self, key: &[u8]) -> Option<Slot> {
-        let behind = self.pieces.partition_point(|piece| piece.span.start <= key);
+        // Most groups have one piece with an empty start, which needs no call of `memcmp`.
+        let starts_before = |piece: &Piece| piece.span.start.is_empty() || piece.span.start <= key;
+        let behind = self.pieces.partition_point(starts_before);
         let piece = &self.pieces[behind.checked_sub(1)?];
         piece.span.is_before_end(key).then_some(piece.slot)
     }

@@ -9,7 +9,8 @@ use flotilla_client::ranges::{Learned, Piece, Ranges};
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_service::RangeRoute;
 use multiraft::{GroupId, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,7 +25,7 @@ const NOBODY: u64 = 0;
 pub struct Routes {
     ranges: Ranges<Arc<Route>>,
     /// The routes by group, including the meta group, which has no keys.
-    groups: BTreeMap<GroupId, Arc<Route>>,
+    groups: FxHashMap<GroupId, Arc<Route>>,
     /// A counter that increases whenever any key moves to another range.
     layout: u64,
 }
@@ -262,6 +263,7 @@ pub const MOVED_RANGES_MAX: usize = 16;
 mod tests {
     use super::*;
     use multiraft::ReplicaId;
+    use std::collections::BTreeMap;
 
     fn range(group: u64, generation: u64, start: &'static str, end: Option<&'static str>) -> RangeDescriptor {
         RangeDescriptor {
