@@ -766,7 +766,7 @@ impl Shared {
             return self.dispatch_again(open);
         }
         if !is_news {
-            // The replicas of a range that was merged away do not name its successor, so the map must be read.
+            // The replicas of a range that was merged away may not know its successor, so the map must be read.
             self.view.miss(open.group);
         }
         // If no time is left for another attempt, the client gets `WrongRange`, because the range does have a leader. The

@@ -104,6 +104,7 @@ impl MetaProxy {
                 node,
                 service,
                 client: client.clone(),
+                view: view.clone(),
                 timeout: WAIT_TIMEOUT,
             },
             client,

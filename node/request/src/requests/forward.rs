@@ -103,7 +103,12 @@ impl ForwardedRequest {
     fn encode(&self, outcome: &Outcome) -> Bytes {
         match outcome {
             Outcome::Answered(answer) if self.group != GroupId::META && is_wrong_range(answer) => {
-                wire::encode_moved(self.shared.view.routes().around(self.group))
+                let (view, routes) = (&self.shared.view, self.shared.view.routes());
+                // A range that was merged away has left the routes, so name the one that holds its first key now.
+                let holder = view
+                    .of(self.group)
+                    .map_or(self.group, |range| routes.group_of(&range.start));
+                wire::encode_moved(routes.around(holder))
             }
             Outcome::Answered(answer) if answer.len() > WHOLE_BYTES_MAX => self.encode_long(answer),
             outcome => wire::encode_outcome(outcome),

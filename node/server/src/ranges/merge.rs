@@ -15,6 +15,7 @@ use flotilla_request::view::View;
 use flotilla_service::{Kind, Request, Service, Target, ask};
 use multiraft::host::Intake;
 use multiraft::{Control, GroupId, NodeId, Outcome, Refusal, ReplicaId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
@@ -39,6 +40,8 @@ pub struct Merger {
     pub service: Arc<dyn Service>,
     /// The client for the meta group.
     pub client: MetaClient,
+    /// This node's view, from which it redirects the requests that still reach a merged range.
+    pub view: View,
     /// The timeout for each step of a merge.
     pub timeout: Duration,
 }
@@ -284,7 +287,10 @@ impl Merger {
     /// Proposes a step to the left range. Returns `true` if that range has already absorbed the right one.
     async fn taken(&self, left: GroupId, step: &Merge<'_>) -> Result<bool, MergeFailure> {
         match self.step(left, step).await? {
-            Answer::Done(_) => Ok(false),
+            Answer::Done(range) => {
+                self.view.learn(&[range.0]);
+                Ok(false)
+            }
             Answer::Absorbed(_) => Ok(true),
             other => Err(stopped_by(other)),
         }
@@ -366,15 +372,19 @@ impl Remover {
     pub(crate) async fn run(&self) {
         let mut interval = tokio::time::interval(INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut found = BTreeMap::new();
         loop {
             interval.tick().await;
+            // A merged range stays for one more interval, to redirect the nodes that have not read the map yet.
+            let removed = std::mem::take(&mut found);
+            removed
+                .iter()
+                .for_each(|(group, into)| self.remove(*group, *into));
             let mut groups = self.view.possibly_merged();
-            groups.retain(|group| *group != GroupId::META);
+            groups.retain(|group| *group != GroupId::META && !removed.contains_key(group));
             for page in groups.chunks(PAGE_ROWS_MAX as usize) {
                 match self.client.merged(page.to_vec()).await {
-                    Ok(merged) => merged
-                        .into_iter()
-                        .for_each(|(group, into)| self.remove(group, into)),
+                    Ok(merged) => found.extend(merged),
                     Err(why) => tracing::debug!(%why, "cannot check for merged ranges; will retry"),
                 }
             }
@@ -457,6 +467,7 @@ mod tests {
             node: NodeId(1),
             client: MetaClient::new(service.clone(), TIMEOUT),
             service,
+            view: View::default(),
             timeout: TIMEOUT,
         }
     }

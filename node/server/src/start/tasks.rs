@@ -303,6 +303,7 @@ impl Core {
                 node,
                 service: service.clone(),
                 client: MetaClient::new(service.clone(), meta_sync::REQUEST_TIMEOUT),
+                view: self.view.clone(),
                 timeout: merge::TIMEOUT,
             },
             client: MetaClient::new(service, meta_sync::REQUEST_TIMEOUT),

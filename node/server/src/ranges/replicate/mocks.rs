@@ -147,6 +147,7 @@ pub(super) fn leader_of_a_frozen_range() -> (Replicator<UnusedNode>, Arc<LossyCl
             node,
             service,
             client,
+            view: View::default(),
             timeout: LATER,
         },
         recent: Mutex::default(),
