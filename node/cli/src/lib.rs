@@ -31,6 +31,7 @@ mod inquire;
 mod inspect;
 mod kv;
 mod legacy_report;
+mod merge;
 mod meta;
 mod moves;
 mod node;

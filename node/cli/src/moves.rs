@@ -2,6 +2,7 @@
 //! `move-replica`, `transfer-leader` and `merge`.
 
 use super::connect::with_client;
+use super::merge::StepwiseMerge;
 use super::node_name::NodeName;
 use super::ops;
 use super::order::{self, OrderArguments, WaitArguments};
@@ -11,6 +12,7 @@ use flotilla_client::Client;
 use flotilla_config::exit::Failure;
 use flotilla_meta::OperationState;
 use flotilla_placement::orders::{AdminRequest, Change};
+use std::num::NonZeroUsize;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MoveCommand {
@@ -42,7 +44,14 @@ pub(super) enum MoveCommand {
         range: MoveArguments,
     },
     /// Merge the next range in key order into this range.
+    ///
+    /// A range of more than 32 MiB, or of more than 8 MiB with --wait, is split and merged in small parts, so that its keys
+    /// stay in service. The command then runs until the last part is merged, as it does with --count. If it is
+    /// interrupted or times out, only the current part continues.
     Merge {
+        /// Merge the next N ranges, one after another.
+        #[arg(long, value_name = "N", default_value = "1")]
+        count: NonZeroUsize,
         #[command(flatten)]
         range: MoveArguments,
     },
@@ -98,7 +107,7 @@ pub(super) fn run(command: &MoveCommand, output: Format) -> Result<(), Failure> 
             let (from, to) = (range.node(from)?, range.target(to.as_ref())?);
             (range, Change::Move { from, to })
         }
-        MoveCommand::Merge { range } => (range, Change::Merge),
+        MoveCommand::Merge { range, .. } => (range, Change::Merge),
         MoveCommand::TransferLeader { to, range } => (
             range,
             Change::Lead {
@@ -107,6 +116,12 @@ pub(super) fn run(command: &MoveCommand, output: Format) -> Result<(), Failure> 
         ),
     };
     with_client(&arguments.order.connection, async |client| {
+        if let MoveCommand::Merge { count, .. } = command {
+            let (left, wait) = ((arguments.range, arguments.generation), &arguments.wait);
+            if let Some(merge) = StepwiseMerge::plan(&client, left, count.get(), wait.is_asked()).await? {
+                return merge.run(wait, arguments.order.dry_run, output).await;
+            }
+        }
         begin(&client, arguments, change, output).await
     })
 }

@@ -181,6 +181,16 @@ fn unanswered(error: Error) -> Failure {
 }
 
 impl AcceptedOrder {
+    /// Creates the result of a change that the command carries out itself.
+    pub(super) fn new(says: String, is_dry: bool) -> AcceptedOrder {
+        AcceptedOrder {
+            says,
+            is_dry,
+            has_effect: true,
+            operation: None,
+        }
+    }
+
     /// Prints the result. JSON output must be a single document, so if `will_wait` is set, `show_end` prints
     /// it instead.
     pub(super) fn show(&self, will_wait: bool, output: Format) {

@@ -299,8 +299,8 @@ impl AutoSplit {
         drawn: &[Touch],
     ) -> Result<Vec<GroupId>, Obstacle> {
         let range = self.check(group, need).await.map_err(Obstacle::Passing)?;
-        if !matches!(need, SplitCause::Size(_)) && self.is_kept_together(group).await {
-            return Err(SplitObstacle::Merged.into());
+        if !matches!(need, SplitCause::Size(_)) {
+            self.check_merges(group).await?;
         }
         let at = match need {
             SplitCause::Size(_) => SplitPoints::Bytes(self.part_bytes()),
@@ -336,11 +336,27 @@ impl AutoSplit {
         Ok(report.after.iter().map(|part| GroupId(part.id)).collect())
     }
 
-    /// Returns `true` if the range was recently merged because of contention. Returns `false` if the meta group
-    /// does not respond quickly, because splits must not depend on it.
-    async fn is_kept_together(&self, group: GroupId) -> bool {
-        let operations = tokio::time::timeout(STATUS_TIMEOUT, self.meta.operations()).await;
-        matches!(operations, Ok(Ok(operations)) if is_kept_together(group, &operations, wall_clock()))
+    /// Fails if a split would undo a recent merge. Succeeds if the meta group does not respond quickly, because splits
+    /// must not depend on it.
+    async fn check_merges(&self, group: GroupId) -> Result<(), Obstacle> {
+        let Ok(Ok(operations)) = tokio::time::timeout(STATUS_TIMEOUT, self.meta.operations()).await else {
+            return Ok(());
+        };
+        let now = wall_clock();
+        if is_kept_together(group, &operations, now) {
+            return Err(SplitObstacle::Merged.into());
+        }
+        // `flotilla range merge` merges a large range in many operations, with short pauses between them.
+        let is_merging = operations.iter().any(|operation| {
+            operation.planned.kind == flotilla_meta::OperationKind::MergeRange { into: group }
+                && Duration::from_millis(now.saturating_sub(operation.changed)) < SUSTAINED
+        });
+        match is_merging {
+            true => Err(Obstacle::Passing(
+                "another range is being merged into this one".to_owned(),
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Returns the range's descriptor, unless a split would be rejected or would create replicas that first

@@ -1,0 +1,230 @@
+//! `flotilla range merge` for several ranges, or for one that is too large to freeze as a whole.
+//!
+//! A merge takes the keys of the right range out of service while it copies them. So the command splits a large range
+//! into small parts, and merges one part after another. Each step is an ordinary split or merge, which the cluster
+//! completes by itself. An interruption therefore leaves only some small ranges, and the error says how to continue.
+
+use super::connect::failure;
+use super::ops;
+use super::order::{self, AcceptedOrder, WaitArguments};
+use super::output::{self, Format};
+use super::survey::cluster_state;
+use flotilla_client::limits::PARTS_MAX;
+use flotilla_client::{Client, Error, RangeRow, SplitOrder};
+use flotilla_config::exit::{Code, Failure};
+use flotilla_meta::OperationState;
+use flotilla_meta::limits::MERGED_BYTES_MAX;
+use flotilla_placement::orders::{AdminRequest, Change, weigh};
+use flotilla_placement::words::{counted, size};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// The size of the parts into which a range of more than twice this size is split.
+const PART_BYTES: u64 = 4 << 20;
+/// The timeout of a split, which reads its whole range.
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time for which a step is retried. The meta group learns of a split late, and the scheduler may move a new part.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A merge of one or more ranges into the range on their left.
+pub(super) struct StepwiseMerge<'a> {
+    client: &'a Client,
+    left: u64,
+    /// The key at which the left range must end, or `None` for the end of all keys.
+    goal: Option<Vec<u8>>,
+    /// The key at which the left range ended at the last step.
+    reached: Vec<u8>,
+    /// The sizes of the ranges that may have to be split.
+    sizes: BTreeMap<u64, u64>,
+    /// The number of ranges that remained at the last step.
+    remaining: usize,
+    /// The latest operation.
+    operation: Option<u64>,
+    progressed: Instant,
+}
+
+impl<'a> StepwiseMerge<'a> {
+    /// Plans the merge of the `count` ranges after `left`. Returns `None` if a single operation does the work. A caller
+    /// that does not wait gets a single operation whenever that is possible.
+    pub(super) async fn plan(
+        client: &'a Client,
+        (left, generation): (u64, Option<u64>),
+        count: usize,
+        waits: bool,
+    ) -> Result<Option<StepwiseMerge<'a>>, Failure> {
+        let mut state = cluster_state(client).await?;
+        let ranges = ranges_from(client, left).await?;
+        let bytes_of = |id| state.ranges.get(&id).map_or(0, |range| range.bytes);
+        let sizes = BTreeMap::from_iter(
+            ranges
+                .iter()
+                .skip(1)
+                .take(count)
+                .map(|it| (it.id, bytes_of(it.id))),
+        );
+        let bytes: u64 = sizes.values().sum();
+        let total = bytes + bytes_of(left);
+        let stays_whole = state.split_bytes == 0 || total <= state.split_bytes;
+        let bytes_max = if waits && stays_whole {
+            2 * PART_BYTES
+        } else {
+            MERGED_BYTES_MAX
+        };
+        if count == 1 && bytes <= bytes_max {
+            return Ok(None);
+        }
+        // Check everything but the size before any range is split.
+        state.ranges.values_mut().for_each(|range| range.bytes = 0);
+        weigh(&state, &request(left, generation))?;
+        if sizes.len() < count {
+            let why = format!(
+                "range {left} is followed by only {}",
+                counted(sizes.len(), "range")
+            );
+            return Err(Failure::new(Code::Conflict, why).hint("give a lower --count"));
+        }
+        if !stays_whole {
+            let (total, limit) = (size(total), size(state.split_bytes));
+            let why = format!("the ranges hold {total} together, and a range is split again above {limit}");
+            return Err(Failure::new(Code::Conflict, why).hint("raise split.bytes on all nodes first"));
+        }
+        Ok(Some(StepwiseMerge {
+            client,
+            left,
+            goal: ranges[count].end.clone(),
+            reached: ranges[1].start.clone(),
+            sizes,
+            remaining: count,
+            operation: None,
+            progressed: Instant::now(),
+        }))
+    }
+
+    /// Carries out all steps, unless this is a dry run.
+    pub(super) async fn run(
+        mut self,
+        wait: &WaitArguments,
+        is_dry: bool,
+        output: Format,
+    ) -> Result<(), Failure> {
+        let left = self.left;
+        let what = format!(
+            "{} with {}",
+            counted(self.remaining, "range"),
+            size(self.sizes.values().sum())
+        );
+        let mut accepted = AcceptedOrder::new(
+            format!("{what} will be merged into range {left} in steps"),
+            is_dry,
+        );
+        accepted.show(!is_dry, output);
+        if is_dry {
+            return Ok(());
+        }
+        let step = async || match self.step(output).await {
+            Err(why) if why.code == Code::Conflict && self.progressed.elapsed() < STEP_TIMEOUT => Ok(None),
+            result => result.map(|is_done| is_done.then_some(())),
+        };
+        let ended = wait
+            .until("the current step", String::new(), ops::LOOK, step)
+            .await;
+        ended.map_err(|why| {
+            why.hint(format!(
+                "`flotilla range ls` shows how many ranges remain (about {}); merge them with `flotilla range merge {left} --count N`",
+                self.remaining
+            ))
+        })?;
+        accepted.operation = self.operation;
+        accepted.show_end(&format!("merged {what} into range {left}"), output);
+        Ok(())
+    }
+
+    /// Takes the next step if the previous one has ended. Returns `true` once all ranges are merged.
+    ///
+    /// The step follows from the current bounds of the ranges, so it may be repeated after a lost response. If the
+    /// bounds are outdated, the generation in the request causes a conflict.
+    async fn step(&mut self, output: Format) -> Result<bool, Failure> {
+        let failed = |why| Failure::new(Code::Failed, why);
+        if let Some(id) = self.operation {
+            let operation = ops::one(self.client, id).await?;
+            if operation.state == OperationState::Running {
+                return Ok(false);
+            }
+            ops::check(&operation).map_err(|why| failed(why.message))?;
+        }
+        let (id, mut ranges) = (self.left, ranges_from(self.client, self.left).await?);
+        let is_before_goal = |key: &Vec<u8>| self.goal.as_ref().is_none_or(|goal| key < goal);
+        ranges.retain(|range| is_before_goal(&range.start));
+        let (left, rest) = ranges
+            .split_first()
+            .ok_or_else(|| failed(format!("range {id} no longer exists")))?;
+        let Some(end) = left.end.clone().filter(is_before_goal) else {
+            return Ok(true);
+        };
+        self.remaining = rest.len();
+        if end < self.reached {
+            return Err(failed(format!("range {id} was split during the merge")));
+        } else if end > self.reached {
+            (self.reached, self.progressed) = (end, Instant::now());
+            if output != Format::Json {
+                output::remark(&format!("{} left to merge", counted(rest.len(), "range")));
+            }
+        }
+        if let Some(next) = rest.first()
+            && let Some(bytes) = self.sizes.get(&next.id).filter(|bytes| **bytes > 2 * PART_BYTES)
+        {
+            return self.split(next.id, *bytes).await.map(|()| false);
+        }
+        // A dry run comes first, because the meta group's journal would record each refusal.
+        let request = request(id, Some(left.generation));
+        order::submit_order(self.client, &request, true).await?;
+        self.operation = order::submit_order(self.client, &request, false).await?.operation;
+        Ok(false)
+    }
+
+    /// Splits a range into small parts. Keys with one tag stay together, so there may be fewer than planned.
+    async fn split(&mut self, id: u64, bytes: u64) -> Result<(), Failure> {
+        let mut parts = bytes.div_ceil(PART_BYTES).min(PARTS_MAX as u64) as u32;
+        let after = loop {
+            let order = SplitOrder {
+                range: Some(id),
+                parts: Some(parts),
+                ..SplitOrder::default()
+            };
+            match self.client.with_timeout(SPLIT_TIMEOUT).split(&order).await {
+                Ok(report) => break report.after,
+                Err(error) if error.is_denied() => return Err(failure(error)),
+                Err(Error::BadRequest(_)) if parts > 2 => parts = parts.div_ceil(2),
+                Err(Error::BadRequest(_)) if bytes <= MERGED_BYTES_MAX => break Vec::new(),
+                Err(Error::BadRequest(why)) => {
+                    let limit = size(MERGED_BYTES_MAX);
+                    let why = format!(
+                        "cannot divide {} into parts of at most {limit}: {why}",
+                        size(bytes)
+                    );
+                    return Err(Failure::new(Code::Failed, why));
+                }
+                Err(error) => return Err(failure(error)),
+            }
+        };
+        self.sizes.remove(&id);
+        self.sizes.extend(after.iter().map(|part| (part.id, part.bytes)));
+        self.progressed = Instant::now();
+        Ok(())
+    }
+}
+
+fn request(range: u64, generation: Option<u64>) -> AdminRequest {
+    let change = Change::Merge;
+    AdminRequest::Range {
+        range,
+        generation,
+        change,
+    }
+}
+
+/// Returns the range `first` and all ranges to its right.
+async fn ranges_from(client: &Client, first: u64) -> Result<Vec<RangeRow>, Failure> {
+    let ranges = client.ranges().await.map_err(failure)?;
+    Ok(ranges.into_iter().skip_while(|range| range.id != first).collect())
+}
