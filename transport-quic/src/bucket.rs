@@ -5,13 +5,14 @@
 //! that this node has not sent yet.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 /// A token bucket that limits throughput to a number of bytes per second.
 #[derive(Debug)]
 pub(crate) struct Bucket {
-    bytes_per_second: u64,
+    bytes_per_second: AtomicU64,
     /// The maximum unused time that the bucket can save up and spend in a burst.
     burst: Duration,
     /// The time at which all bytes reserved so far would have been sent at the configured rate.
@@ -21,21 +22,29 @@ pub(crate) struct Bucket {
 impl Bucket {
     pub(crate) fn new(bytes_per_second: u64, burst: Duration) -> Bucket {
         Bucket {
-            bytes_per_second: bytes_per_second.max(1),
+            bytes_per_second: AtomicU64::new(bytes_per_second),
             burst,
             paid_until: Mutex::new(Instant::now()),
         }
     }
 
+    pub(crate) fn set_rate(&self, bytes_per_second: u64) {
+        self.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
+    }
+
     /// Waits until `bytes` bytes may be sent. Callers are served in order of arrival.
     pub(crate) async fn take(&self, bytes: usize) {
-        let turn = self.reserve(bytes, Instant::now());
-        sleep_until(turn).await;
+        let now = Instant::now();
+        let turn = self.reserve(bytes, now);
+        if turn > now {
+            sleep_until(turn).await;
+        }
     }
 
     /// Reserves `bytes` bytes of the rate, and returns the time at which they may be sent.
     fn reserve(&self, bytes: usize, now: Instant) -> Instant {
-        let nanos = (bytes as u128 * 1_000_000_000).div_ceil(u128::from(self.bytes_per_second));
+        let rate = self.bytes_per_second.load(Ordering::Relaxed).max(1);
+        let nanos = (bytes as u128 * 1_000_000_000).div_ceil(u128::from(rate));
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         let mut paid_until = self.paid_until.lock().expect("no code that holds it panics");
         let earliest = now.checked_sub(self.burst).unwrap_or(now);

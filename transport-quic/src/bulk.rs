@@ -33,7 +33,8 @@ use crate::framing::{Batch, FrameError, FrameReader, Stream};
 use crate::hello::{self, HelloError, Purpose, StreamKind};
 use crate::limits::{
     BULK_ANSWER_TIMEOUT, BULK_BURST, BULK_GOODBYE_TIMEOUT, BULK_IN_MAX, BULK_OUT_MAX, BULK_PIECES_AHEAD,
-    BULK_REFUSAL_WAIT, BULK_REFUSED_PAUSE_MAX, BULK_REFUSED_ROUND_TRIPS, BULK_STALL_TIMEOUT, PIECE_BYTES_MAX,
+    BULK_REFUSAL_WAIT, BULK_REFUSED_PAUSE_MAX, BULK_REFUSED_ROUND_TRIPS, BULK_STALL_TIMEOUT,
+    BULK_THROTTLE_MAX, PIECE_BYTES_MAX,
 };
 use crate::link::GreetedConnection;
 use crate::peer::Peer;
@@ -48,7 +49,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const PIECE: u8 = 0;
 const END: u8 = 1;
@@ -61,6 +62,8 @@ const KIND: usize = 1;
 /// The rate limit, concurrency limits and counters that all bulk streams of a node share.
 pub(crate) struct BulkRoom {
     bucket: Bucket,
+    /// The second limit, which the application lowers while its clients suffer.
+    pub(crate) throttle: Bucket,
     out: Arc<Semaphore>,
     incoming: Arc<Semaphore>,
     sent_bytes: AtomicU64,
@@ -84,11 +87,20 @@ impl BulkRoom {
     pub(crate) fn new(bytes_per_second: u64) -> BulkRoom {
         BulkRoom {
             bucket: Bucket::new(bytes_per_second, BULK_BURST),
+            throttle: Bucket::new(u64::MAX, BULK_BURST),
             out: Arc::new(Semaphore::new(BULK_OUT_MAX)),
             incoming: Arc::new(Semaphore::new(BULK_IN_MAX)),
             sent_bytes: AtomicU64::new(0),
             received_bytes: AtomicU64::new(0),
         }
+    }
+
+    /// Waits until a stream that `began` at this time may send `bytes` more bytes.
+    async fn take(&self, bytes: usize, began: Instant) {
+        if began.elapsed() < BULK_THROTTLE_MAX {
+            self.throttle.take(bytes).await;
+        }
+        self.bucket.take(bytes).await;
     }
 
     pub(crate) fn stats(&self) -> BulkStats {
@@ -273,14 +285,14 @@ async fn write_pieces(
     pieces: &mut mpsc::Receiver<SourceRead>,
 ) -> Result<WriteEnd, StreamFailure> {
     let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
-    let mut batch = Batch::default();
+    let (mut batch, began) = (Batch::default(), Instant::now());
     loop {
         match pieces.recv().await {
             Some(SourceRead::Piece(piece)) => {
                 let is_first = total == 0;
                 checksum.update(&piece);
                 total += piece.len() as u64;
-                write_piece(shared, stream, &mut batch, piece).await?;
+                write_piece(shared, stream, &mut batch, piece, began).await?;
                 if is_first {
                     // pace: give the receiver time to refuse the stream after its first piece. The next write
                     // then fails, and no more data is sent in vain.
@@ -309,13 +321,14 @@ async fn write_piece(
     stream: &mut Stream,
     batch: &mut Batch,
     mut piece: Bytes,
+    began: Instant,
 ) -> Result<(), StreamFailure> {
     batch.begin(KIND + piece.len());
     batch.put(Bytes::from_static(&[PIECE]));
     while !piece.is_empty() {
         let part = piece.split_to(piece.len().min(PIECE_BYTES_MAX));
         let bytes = part.len();
-        shared.bulk.bucket.take(bytes).await;
+        shared.bulk.take(bytes, began).await;
         batch.put(part);
         let written = timeout(BULK_STALL_TIMEOUT, batch.write(stream)).await;
         written.map_err(|_| StreamFailure::Stalled)??;

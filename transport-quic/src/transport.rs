@@ -619,6 +619,12 @@ impl Transport {
         }
     }
 
+    /// Limits the bulk streams that this node sends to `bytes_per_second` in all, in addition to the configured rate.
+    /// `u64::MAX` lifts the limit. It does not apply to a stream that has been running for a minute.
+    pub fn throttle_bulk(&self, bytes_per_second: u64) {
+        self.shared.bulk.throttle.set_rate(bytes_per_second);
+    }
+
     /// Closes all connections and fails all unanswered calls. Returns when the remote sides have been
     /// notified, or after two seconds at most.
     pub async fn shutdown(&self) {

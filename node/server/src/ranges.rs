@@ -14,6 +14,7 @@ pub(crate) mod meta_sync;
 pub mod replicas;
 pub mod replicate;
 mod slow_disk;
+pub(crate) mod snapshot_pace;
 pub(crate) mod split;
 pub(crate) mod split_auto;
 pub(crate) mod split_journal;

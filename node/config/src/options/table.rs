@@ -649,8 +649,8 @@ pub const TABLE: &[OptionSpec] = &[
         key: "network.bulk_rate",
         form: SIZE,
         default: "100MB",
-        doc: "The maximum total bytes per second at which this node sends snapshots. Leave enough bandwidth \
-             for other traffic.",
+        doc: "The maximum total bytes per second at which this node sends snapshots. It sends more slowly \
+             while they delay its clients.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, TIB).map(|n| o.network.bulk_bytes_per_second = n),
     },

@@ -16,6 +16,7 @@ use crate::ranges::local::Process;
 use crate::ranges::merge::{Merger, Remover};
 use crate::ranges::meta_sync::MetaSync;
 use crate::ranges::replicate::Replicator;
+use crate::ranges::snapshot_pace::SnapshotPacer;
 use crate::ranges::split::Splitter;
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::{JournalWriter, SplitJournal};
@@ -99,6 +100,11 @@ impl Core {
             view: self.view.clone(),
             intake: self.host.intake().clone(),
         };
+        let pacer = SnapshotPacer {
+            transport: Arc::downgrade(&self.transport),
+            metrics: metrics.clone(),
+            rate_max: options.network.bulk_bytes_per_second,
+        };
         let trimmer = LogTrimmer {
             view: self.view.clone(),
             rafts: self.host.rafts(),
@@ -115,6 +121,7 @@ impl Core {
                 () = step_aside.run() => {}
                 () = remover.run() => {}
                 () = trimmer.run() => {}
+                () = pacer.run() => {}
                 () = stopped(stopping) => {}
             }
         });
