@@ -36,6 +36,7 @@ mod leased_reads;
 mod library;
 mod limits;
 mod links_through_a_proxy;
+mod many_ranges;
 mod native_client;
 mod native_protocol;
 mod native_transactions;
