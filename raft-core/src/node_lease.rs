@@ -10,6 +10,7 @@
 use crate::bugs::{self, ExtraBug};
 use crate::message::{AppendOutcome, Envelope, Message};
 use crate::node_pledge::{NodePledge, VoterPledges};
+use crate::progress::Peer;
 use crate::quorum;
 use crate::replica::Replica;
 use crate::role::{Leader, Role};
@@ -128,6 +129,29 @@ impl Replica {
                 .filter(|peer| peer.rested.0 == leader.round);
             resting.for_each(|peer| peer.heard = self.now);
         }
+    }
+
+    /// Returns `true` if an idle leader should wait for the responses to its latest round instead of sending another.
+    ///
+    /// It quiesces only if all peers agree in its latest round. If responses take longer than a heartbeat interval, that
+    /// would never happen, and the heartbeats of many groups could keep their nodes that slow for good. Peers that
+    /// have agreed in an earlier round are quiescent, so they miss no heartbeat.
+    pub(crate) fn awaits_late_rest(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let has_agreed = |peer: &Peer| {
+            peer.node_pledge.is_some()
+                && peer.rested == (peer.round, self.log.last().index)
+                && self.now - peer.heard < self.options.election_timeout_min
+        };
+        let is_recent = |sent: Instant| self.now - sent < 2 * self.options.election_timeout_max;
+        let mut reachable = leader.peers.iter().filter(|peer| !peer.is_lost);
+        reachable.clone().all(has_agreed)
+            && reachable.any(|peer| peer.round < leader.round)
+            && leader.rounds.left_at(leader.round).is_some_and(is_recent)
+            && leader.reads.is_empty()
+            && self.is_idle()
     }
 
     /// Wakes a leader that may soon step down. If followers are bound to it, the round that frees them is due at once.

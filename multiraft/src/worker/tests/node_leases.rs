@@ -117,6 +117,28 @@ fn the_leases_of_2000_groups_last_without_messages_or_visits() {
 }
 
 #[test]
+fn a_group_comes_to_rest_although_responses_take_longer_than_a_heartbeat_interval() {
+    let mut trio = Trio::with_node_leases(1, 0..3);
+    trio.read(0, GROUP, b"");
+    // The frames of each node are delivered seven steps after they were sent.
+    let mut in_transit = std::collections::VecDeque::from(vec![Vec::new(); 7 * NODES]);
+    let mut two_seconds = |trio: &mut Trio| {
+        for node in (0..NODES).cycle().take(200 * NODES) {
+            trio.clock.now.set((trio.clock.now() + STEP / NODES as u32).0);
+            trio.turn(node);
+            let due = in_transit.pop_front().expect("each step adds one");
+            in_transit.push_back(std::mem::replace(
+                &mut *trio.nodes[node].wire.frames.lock().unwrap(),
+                due,
+            ));
+            trio.deliver(node);
+        }
+    };
+    assert_ne!(trio.cost_of(&mut two_seconds), (0, 0));
+    assert_eq!(trio.cost_of(&mut two_seconds), (0, 0));
+}
+
+#[test]
 fn a_lost_append_and_a_lost_list_of_commits_are_repaired_without_an_election() {
     for is_append_lost in [true, false] {
         let mut trio = Trio::with_node_leases(2, 0..3);
