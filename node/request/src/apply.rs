@@ -86,6 +86,8 @@ pub struct Machine {
     groups: FxHashMap<GroupId, Box<LocalGroup>>,
     /// The child replicas that splits created during the last `apply`.
     born: Vec<SplitChild>,
+    /// The time until which the rows of a large meta group count as cached.
+    meta_cached_until: Instant,
     watch: Watch,
     installs: Installs,
     /// The time at which the worker's current turn began.
@@ -258,6 +260,7 @@ impl Machine {
             reader: store.reader(worker),
             groups: FxHashMap::default(),
             born: Vec::new(),
+            meta_cached_until: Instant(0),
             watch,
             installs: Installs::default(),
             now: Instant(0),
@@ -380,12 +383,29 @@ impl StateMachine for Machine {
         let Some(local) = self.groups.get(&group).filter(|_| self.state.may_miss()) else {
             return Ok(());
         };
+        let is_large_meta = group == GroupId::META
+            && self.watch.view.routes().descriptors().count() > cached::META_RANGES_SMALL;
+        if is_large_meta && self.now < self.meta_cached_until {
+            return Ok(());
+        }
         let rows = CachedRows::new(&self.state, group);
         local.prefetch(&rows, entries);
-        rows.finish()
+        rows.finish()?;
+        if is_large_meta {
+            self.meta_cached_until = self.now + cached::META_INTERVAL;
+        }
+        Ok(())
     }
 
     fn split_off(&mut self) -> Vec<SplitChild> {
+        // Add all children to the route table at once. Each would otherwise copy the table when it is opened.
+        let children = self
+            .born
+            .iter()
+            .filter_map(|child| RangeDescriptor::decode(&child.descriptor).ok());
+        if !self.born.is_empty() {
+            self.watch.view.learn(&children.collect::<Vec<_>>());
+        }
         std::mem::take(&mut self.born)
     }
 

@@ -66,6 +66,9 @@ struct Shared {
     routes: ArcSwap<Routes>,
     /// The ranges that have a local replica, or are about to get one.
     here: DashMap<GroupId, LocalRange>,
+    /// The group that last kept another one from taking its keys. It is checked before all others, because each child
+    /// of a split may contact this node before the parent's replica has applied that split.
+    last_holder: AtomicU64,
     listeners: Mutex<Vec<Listener>>,
     locks: LockBoard,
     feeds: FeedBoard,
@@ -461,8 +464,18 @@ impl View {
 
     /// Returns `true` if no other group holds or has claimed a key of `range`.
     fn is_free(&self, range: &RangeDescriptor) -> bool {
-        let mut all = self.shared.here.iter();
-        !all.any(|other| *other.key() != range.group && other.overlaps(range))
+        let Shared {
+            here, last_holder, ..
+        } = &*self.shared;
+        let holds = |(group, other): (&GroupId, &LocalRange)| *group != range.group && other.overlaps(range);
+        let last = GroupId(last_holder.load(Ordering::Relaxed));
+        if here.get(&last).is_some_and(|other| holds(other.pair())) {
+            return false;
+        }
+        let holder = here.iter().find(|other| holds(other.pair()));
+        holder
+            .inspect(|holder| last_holder.store(holder.key().0, Ordering::Relaxed))
+            .is_none()
     }
 
     /// Applies `look` to every local group, and returns the results that are `Some`, ordered by group.
@@ -485,8 +498,7 @@ fn overlap(one: &RangeDescriptor, other: &RangeDescriptor) -> bool {
         let end = one.end.as_ref();
         end.is_some_and(|end| *end <= other.start)
     };
-    let is_empty = one.span().is_empty() || other.span().is_empty();
-    !is_empty && !ends_before(one, other) && !ends_before(other, one)
+    !ends_before(one, other) && !ends_before(other, one) && !one.span().is_empty() && !other.span().is_empty()
 }
 
 #[cfg(test)]

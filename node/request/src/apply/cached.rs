@@ -16,6 +16,7 @@ use flotilla_kv::trial::CachedState;
 use multiraft::{Entry, GroupId, LoadId, Payload, Queried, Stamp, Unapplied};
 use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
+use std::time::Duration;
 use store_redb::WorkerState;
 
 /// The maximum bytes of large values for which one pass over the cached rows queues loads. The size limit of
@@ -24,6 +25,10 @@ const LARGE_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum bytes of the meta group's rows that are loaded before its entries are applied.
 const META_BYTES_MAX: usize = 1 << 20;
+/// With more ranges than this, a pass over the meta group's rows costs more than the rare read of the disk that it
+/// saves. The next pass then waits for `META_INTERVAL`.
+pub(super) const META_RANGES_SMALL: usize = 512;
+pub(super) const META_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The exclusive upper bound of a group's internal rows, such as its counters and the state of a merge.
 const OWN_ROWS_END: &[u8] = &[0x01];

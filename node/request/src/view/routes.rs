@@ -228,7 +228,7 @@ impl Routes {
     fn forget_overlapped(&mut self) {
         let left: BTreeSet<u64> = self.ranges.iter().map(|piece| piece.id).collect();
         self.groups
-            .retain(|group, route| route.descriptor.span().is_empty() || left.contains(&group.0));
+            .retain(|group, route| left.contains(&group.0) || route.descriptor.span().is_empty());
     }
 
     /// Returns the leader cell for a range's route. A known group keeps its cell. A new group starts with the
