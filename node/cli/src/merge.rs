@@ -12,8 +12,8 @@ use super::survey::cluster_state;
 use flotilla_client::limits::PARTS_MAX;
 use flotilla_client::{Client, Error, RangeRow, SplitOrder};
 use flotilla_config::exit::{Code, Failure};
-use flotilla_meta::OperationState;
 use flotilla_meta::limits::MERGED_BYTES_MAX;
+use flotilla_meta::{Ending, OperationState};
 use flotilla_placement::orders::{AdminRequest, Change, weigh};
 use flotilla_placement::words::{counted, size};
 use std::collections::BTreeMap;
@@ -25,6 +25,10 @@ const PART_BYTES: u64 = 4 << 20;
 const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time for which a step is retried. The meta group learns of a split late, and the scheduler may move a new part.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of times that the merge of one part is repeated after it has failed, as it does when a leader dies.
+const RETRIES_MAX: u32 = 2;
+const INDIVISIBLE: &str =
+    "a collection or the keys of one hash tag always stay in one range; shrink them first";
 
 /// A merge of one or more ranges into the range on their left.
 pub(super) struct StepwiseMerge<'a> {
@@ -36,24 +40,38 @@ pub(super) struct StepwiseMerge<'a> {
     reached: Vec<u8>,
     /// The sizes of the ranges that may have to be split.
     sizes: BTreeMap<u64, u64>,
-    /// The number of ranges that remained at the last step.
-    remaining: usize,
+    /// The ID of the rightmost range that remains.
+    last: u64,
+    /// The number of failed operations since the left range last grew.
+    retries: u32,
     /// The latest operation.
     operation: Option<u64>,
     progressed: Instant,
 }
 
 impl<'a> StepwiseMerge<'a> {
-    /// Plans the merge of the `count` ranges after `left`. Returns `None` if a single operation does the work. A caller
-    /// that does not wait gets a single operation whenever that is possible.
+    /// Plans the merge of the ranges after `left`, `through` the given one. Returns `None` if a single operation does
+    /// the work. A caller that does not wait gets a single operation whenever that is possible.
     pub(super) async fn plan(
         client: &'a Client,
         (left, generation): (u64, Option<u64>),
-        count: usize,
+        through: Option<u64>,
         waits: bool,
     ) -> Result<Option<StepwiseMerge<'a>>, Failure> {
         let mut state = cluster_state(client).await?;
         let ranges = ranges_from(client, left).await?;
+        let count = match through {
+            None => 1,
+            Some(last) => ranges
+                .iter()
+                .position(|range| range.id == last)
+                .filter(|at| *at > 0)
+                .ok_or_else(|| {
+                    let why = format!("there is no range {last} to the right of range {left}");
+                    Failure::new(Code::Conflict, why)
+                        .hint("`flotilla range ls` lists the ranges in key order")
+                })?,
+        };
         let bytes_of = |id| state.ranges.get(&id).map_or(0, |range| range.bytes);
         let sizes = BTreeMap::from_iter(
             ranges
@@ -76,13 +94,6 @@ impl<'a> StepwiseMerge<'a> {
         // Check everything but the size before any range is split.
         state.ranges.values_mut().for_each(|range| range.bytes = 0);
         weigh(&state, &request(left, generation))?;
-        if sizes.len() < count {
-            let why = format!(
-                "range {left} is followed by only {}",
-                counted(sizes.len(), "range")
-            );
-            return Err(Failure::new(Code::Conflict, why).hint("give a lower --count"));
-        }
         if !stays_whole {
             let (total, limit) = (size(total), size(state.split_bytes));
             let why = format!("the ranges hold {total} together, and a range is split again above {limit}");
@@ -94,7 +105,8 @@ impl<'a> StepwiseMerge<'a> {
             goal: ranges[count].end.clone(),
             reached: ranges[1].start.clone(),
             sizes,
-            remaining: count,
+            last: ranges[count].id,
+            retries: 0,
             operation: None,
             progressed: Instant::now(),
         }))
@@ -110,7 +122,7 @@ impl<'a> StepwiseMerge<'a> {
         let left = self.left;
         let what = format!(
             "{} with {}",
-            counted(self.remaining, "range"),
+            counted(self.sizes.len(), "range"),
             size(self.sizes.values().sum())
         );
         let mut accepted = AcceptedOrder::new(
@@ -128,12 +140,7 @@ impl<'a> StepwiseMerge<'a> {
         let ended = wait
             .until("the current step", String::new(), ops::LOOK, step)
             .await;
-        ended.map_err(|why| {
-            why.hint(format!(
-                "`flotilla range ls` shows how many ranges remain (about {}); merge them with `flotilla range merge {left} --count N`",
-                self.remaining
-            ))
-        })?;
+        ended.map_err(|why| self.explain(why))?;
         accepted.operation = self.operation;
         accepted.show_end(&format!("merged {what} into range {left}"), output);
         Ok(())
@@ -150,6 +157,10 @@ impl<'a> StepwiseMerge<'a> {
             if operation.state == OperationState::Running {
                 return Ok(false);
             }
+            if operation.state == OperationState::Ended(Ending::Failed) && self.retries < RETRIES_MAX {
+                (self.operation, self.retries, self.progressed) = (None, self.retries + 1, Instant::now());
+                return Ok(false);
+            }
             ops::check(&operation).map_err(|why| failed(why.message))?;
         }
         let (id, mut ranges) = (self.left, ranges_from(self.client, self.left).await?);
@@ -161,13 +172,13 @@ impl<'a> StepwiseMerge<'a> {
         let Some(end) = left.end.clone().filter(is_before_goal) else {
             return Ok(true);
         };
-        self.remaining = rest.len();
+        self.last = rest.last().map_or(self.last, |range| range.id);
         if end < self.reached {
             return Err(failed(format!("range {id} was split during the merge")));
         } else if end > self.reached {
-            (self.reached, self.progressed) = (end, Instant::now());
+            (self.reached, self.retries, self.progressed) = (end, 0, Instant::now());
             if output != Format::Json {
-                output::remark(&format!("{} left to merge", counted(rest.len(), "range")));
+                output::remark(&format!("{} left to merge", counted(rest.len(), "part")));
             }
         }
         if let Some(next) = rest.first()
@@ -182,31 +193,50 @@ impl<'a> StepwiseMerge<'a> {
         Ok(false)
     }
 
-    /// Splits a range into small parts. Keys with one tag stay together, so there may be fewer than planned.
+    /// Says in an error how to continue the merge.
+    fn explain(&self, mut why: Failure) -> Failure {
+        if matches!(why.code, Code::Interrupted | Code::TimedOut) {
+            why.message = "the merge stops after its current step".to_owned();
+        } else if why.hint.as_deref() == Some(INDIVISIBLE) {
+            return why;
+        }
+        let (left, last) = (self.left, self.last);
+        why.hint(format!(
+            "continue with `flotilla range merge {left} --through {last}`"
+        ))
+    }
+
+    /// Splits a range into small parts, unless one would still be too large. Keys with one tag stay together, so there
+    /// may be fewer parts than planned.
     async fn split(&mut self, id: u64, bytes: u64) -> Result<(), Failure> {
-        let mut parts = bytes.div_ceil(PART_BYTES).min(PARTS_MAX as u64) as u32;
-        let after = loop {
-            let order = SplitOrder {
-                range: Some(id),
-                parts: Some(parts),
-                ..SplitOrder::default()
-            };
-            match self.client.with_timeout(SPLIT_TIMEOUT).split(&order).await {
+        let client = self.client.with_timeout(SPLIT_TIMEOUT);
+        let order = |parts: u64, dry_run| SplitOrder {
+            range: Some(id),
+            parts: Some(parts as u32),
+            dry_run,
+            ..SplitOrder::default()
+        };
+        let mut parts = bytes.div_ceil(PART_BYTES).min(PARTS_MAX as u64);
+        let bytes_max = MERGED_BYTES_MAX.max(2 * bytes / parts);
+        let mut after = loop {
+            match client.split(&order(parts, true)).await {
                 Ok(report) => break report.after,
                 Err(error) if error.is_denied() => return Err(failure(error)),
                 Err(Error::BadRequest(_)) if parts > 2 => parts = parts.div_ceil(2),
-                Err(Error::BadRequest(_)) if bytes <= MERGED_BYTES_MAX => break Vec::new(),
-                Err(Error::BadRequest(why)) => {
-                    let limit = size(MERGED_BYTES_MAX);
-                    let why = format!(
-                        "cannot divide {} into parts of at most {limit}: {why}",
-                        size(bytes)
-                    );
-                    return Err(Failure::new(Code::Failed, why));
-                }
+                Err(Error::BadRequest(_)) => break Vec::new(),
                 Err(error) => return Err(failure(error)),
             }
         };
+        let largest = after.iter().map(|part| part.bytes).max().unwrap_or(bytes);
+        if largest > bytes_max {
+            let (largest, limit) = (size(largest), size(MERGED_BYTES_MAX));
+            let why =
+                format!("{largest} of range {id} cannot be divided, and one step merges at most {limit}");
+            return Err(Failure::new(Code::Failed, why).hint(INDIVISIBLE));
+        }
+        if !after.is_empty() {
+            after = client.split(&order(parts, false)).await.map_err(failure)?.after;
+        }
         self.sizes.remove(&id);
         self.sizes.extend(after.iter().map(|part| (part.id, part.bytes)));
         self.progressed = Instant::now();

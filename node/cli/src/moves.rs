@@ -12,7 +12,6 @@ use flotilla_client::Client;
 use flotilla_config::exit::Failure;
 use flotilla_meta::OperationState;
 use flotilla_placement::orders::{AdminRequest, Change};
-use std::num::NonZeroUsize;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MoveCommand {
@@ -46,12 +45,12 @@ pub(super) enum MoveCommand {
     /// Merge the next range in key order into this range.
     ///
     /// A range of more than 32 MiB, or of more than 8 MiB with --wait, is split and merged in small parts, so that its keys
-    /// stay in service. The command then runs until the last part is merged, as it does with --count. If it is
-    /// interrupted or times out, only the current part continues.
+    /// stay in service. The command then runs until the last part is merged, as it does with --through. Unlike other
+    /// changes, such a merge stops after the current part if the command is interrupted or times out.
     Merge {
-        /// Merge the next N ranges, one after another.
-        #[arg(long, value_name = "N", default_value = "1")]
-        count: NonZeroUsize,
+        /// Merge all ranges up to and including this one, one after another.
+        #[arg(long, value_name = "ID")]
+        through: Option<u64>,
         #[command(flatten)]
         range: MoveArguments,
     },
@@ -116,9 +115,9 @@ pub(super) fn run(command: &MoveCommand, output: Format) -> Result<(), Failure> 
         ),
     };
     with_client(&arguments.order.connection, async |client| {
-        if let MoveCommand::Merge { count, .. } = command {
+        if let MoveCommand::Merge { through, .. } = command {
             let (left, wait) = ((arguments.range, arguments.generation), &arguments.wait);
-            if let Some(merge) = StepwiseMerge::plan(&client, left, count.get(), wait.is_asked()).await? {
+            if let Some(merge) = StepwiseMerge::plan(&client, left, *through, wait.is_asked()).await? {
                 return merge.run(wait, arguments.order.dry_run, output).await;
             }
         }

@@ -137,7 +137,7 @@ impl TargetRange<'_> {
             .next
             .and_then(|next| Some((next, cluster_state.ranges.get(&next)?)));
         let Some((next, range)) = next else {
-            let why = format!("no known range starts where range {id} ends");
+            let why = format!("range {id} is the last range, or the next one is not known yet");
             return Err(conflict(why).hint("`flotilla range ls` lists the ranges in key order"));
         };
         let right = TargetRange {
