@@ -22,7 +22,7 @@ select_section() {
     probe) limit=150 run=(env ROUNDS=3 SECONDS_EACH=2 WARMUP=1 DIR="$data" "$here/compare.sh" probe) ;;
     cost) limit=120 run=("$here/budget.py" "$FLOTILLA" --clients "1,64,1000") ;;
     splits) limit=240 run=("$here/splits.py" "$FLOTILLA" latency gap --rounds 3) ;;
-    idle) limit=240 run=("$here/idle.py" "$FLOTILLA" --seconds 3 --settle 5) ;;
+    idle) limit=600 run=("$here/idle.py" "$FLOTILLA" --ranges "16,2000,20000" --rest true --seconds 3 --settle 7) ;;
     placement) limit=480 run=("$here/placement.py" "$FLOTILLA" --megabytes 500 --seconds 15) ;;
     pipelines) limit=180 run=("$here/pipelines.py" "$FLOTILLA") ;;
     transactions) limit=120 run=("$here/transactions.py" "$data") ;;
