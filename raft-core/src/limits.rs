@@ -39,6 +39,10 @@ pub(crate) const LAPSES_MAX: usize = 16;
 /// would hardly be smaller than the entries.
 pub(crate) const REPEATED_PROBE_BYTES_MAX: u64 = 64;
 
+/// The most bytes in flight that a leader sends again at once if their peer seems to have restarted. For more, it
+/// spends a round trip on checking that they were lost.
+pub(crate) const UNCHECKED_RESEND_BYTES_MAX: u64 = 64 << 10;
+
 /// The timeout for appends doubles with each retry, up to this many times `election_timeout_max`.
 pub(crate) const RETRY_TIMEOUTS_MAX: u32 = 2;
 

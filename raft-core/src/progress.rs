@@ -15,7 +15,7 @@
 //! only causes needless copies.
 
 use crate::bugs::{self, Bug, ExtraBug};
-use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX};
+use crate::limits::{REPEATED_PROBE_BYTES_MAX, RETRY_TIMEOUTS_MAX, UNCHECKED_RESEND_BYTES_MAX};
 use crate::log::Log;
 use crate::node_pledge::NodePledge;
 use crate::options::Options;
@@ -404,9 +404,11 @@ impl Peer {
                 let is_reported = inflight.is_suspect && self.retries == 0;
                 if is_reported || is_late(inflight.waiting_since, options.election_timeout_min) {
                     inflight.waiting_since = now;
-                    // A peer that restarted has certainly lost what was in flight to its old process.
-                    let has_restarted = matched == Index(0) && self.matched > Index(0);
-                    self.retry(!has_restarted, self.matched.next(), base);
+                    // A peer that restarted has lost what was in flight to its old process. But it also reports no
+                    // match after late heartbeats have made it ask for votes, so large appends are checked first.
+                    let may_have_restarted = matched == Index(0) && self.matched > Index(0);
+                    let resends = may_have_restarted && inflight.bytes <= UNCHECKED_RESEND_BYTES_MAX;
+                    self.retry(!resends, self.matched.next(), base);
                 }
             }
             // The peer restarted, and does not know how far its log matches the leader's. An empty probe lets
@@ -477,5 +479,22 @@ impl Peer {
     /// Returns `true` if the peer is still waiting for the snapshot of `order`.
     pub(crate) fn awaits(&self, order: OrderId) -> bool {
         matches!(self.progress, Progress::Snapshot(Shipment::Ordered(ordered)) if ordered == order)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_appends_are_not_repeated_because_a_peer_reports_no_match() {
+        let (start, options) = (Instant(0), Options::default());
+        for (bytes, next, check) in [(100, Index(2), None), (4 << 20, Index(10), Some(Index(9)))] {
+            let mut peer = Peer::new(ReplicaId(2), Index(1), start);
+            peer.on_matched(start, Index(1));
+            peer.on_sent(start, Some(Index(9)), bytes);
+            peer.recover_lost(start + options.election_timeout_min, Index(0), Index(0), &options);
+            assert_eq!((peer.next, peer.check_due), (next, check));
+        }
     }
 }
