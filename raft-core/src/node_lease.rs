@@ -131,12 +131,32 @@ impl Replica {
         }
     }
 
-    /// Returns `true` if an idle leader should wait for the responses to its latest round instead of sending another.
+    /// Returns `true` if the leader skips the round that is due. The peers have nothing to respond to while
+    /// it skips rounds, so that time does not count towards the loss of its quorum.
+    pub(crate) fn skips_round(&mut self) -> bool {
+        let skips = self.awaits_late_rest();
+        let Role::Leader(leader) = &mut self.role else {
+            return false;
+        };
+        let has_skipped = leader.skipped_after == Some(leader.round);
+        leader.skipped_after = skips.then_some(leader.round);
+        for peer in leader.peers.iter_mut().filter(|peer| !peer.is_lost) {
+            match (skips, peer.round == leader.round) {
+                (true, true) => peer.heard = self.now,
+                // The round was probably lost. The peer must agree again before another round is skipped.
+                (false, false) if has_skipped => (peer.heard, peer.rested) = (self.now, Default::default()),
+                _ => {}
+            }
+        }
+        skips
+    }
+
+    /// Returns `true` if an idle leader should wait for the responses to its latest round.
     ///
-    /// It quiesces only if all peers agree in its latest round. If responses take longer than a heartbeat interval, that
-    /// would never happen, and the heartbeats of many groups could keep their nodes that slow for good. Peers that
-    /// have agreed in an earlier round are quiescent, so they miss no heartbeat.
-    pub(crate) fn awaits_late_rest(&self) -> bool {
+    /// It quiesces only if all peers agree in its latest round. If responses take longer than a heartbeat
+    /// interval, that would never happen, and the heartbeats of many groups could keep their nodes that slow
+    /// for good. Peers that have agreed in an earlier round are quiescent, so they miss no heartbeat.
+    fn awaits_late_rest(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };

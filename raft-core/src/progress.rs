@@ -8,8 +8,8 @@
 //!     | rejected            <------------------------------------------+
 //! ```
 //!
-//! A timeout never makes the leader send entries again, because a slow link or a slow disk looks the same as
-//! a loss. Instead the leader sends a *loss check*: an empty append that follows the last entry in flight.
+//! A timeout never makes the leader resend large appends, because a slow link or a slow disk looks the same
+//! as a loss. Instead the leader sends a *loss check*: an empty append that follows the last entry in flight.
 //! Appends do not overtake each other, so the peer acknowledges the check if everything arrived, and rejects
 //! it otherwise. The leader then resends from the position in the rejection. A network that reorders appends
 //! only causes needless copies.
@@ -411,8 +411,8 @@ impl Peer {
                     self.retry(!resends, self.matched.next(), base);
                 }
             }
-            // The peer restarted, and does not know how far its log matches the leader's. An empty probe lets
-            // it find the matching index again.
+            // The peer may have restarted, and does not know how far its log matches the leader's. An empty
+            // probe lets it find the matching index again.
             Progress::Replicate(_) if matched < self.matched => self.probe(self.matched.next()),
             Progress::Snapshot(Shipment::Failed { since })
                 if now - *since >= options.election_timeout_max =>

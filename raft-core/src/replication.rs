@@ -270,13 +270,14 @@ impl Replica {
             return;
         }
         self.expire_transfer();
-        let (now, skips_round) = (self.now, self.awaits_late_rest());
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        if now >= leader.heartbeat_at && skips_round {
-            leader.heartbeat_at = now + self.options.heartbeat_interval;
-        } else if now >= leader.heartbeat_at {
+        if self.now < leader.heartbeat_at {
+            return;
+        }
+        leader.heartbeat_at = self.now + self.options.heartbeat_interval;
+        if !self.skips_round() {
             self.broadcast_heartbeat();
             // Check here whether the leader can quiesce. Heartbeat responses normally trigger the check, but
             // a sole voter whose learners are all down receives none.

@@ -102,6 +102,8 @@ pub(crate) struct Leader {
     /// While a quiescent leader has entries whose commit it has not reported, the index that must be durable
     /// everywhere at the next review. See `node_lease.rs`.
     pub(crate) unreported: Option<Index>,
+    /// The round whose late responses the leader has awaited instead of sending the next one.
+    pub(crate) skipped_after: Option<Round>,
 }
 
 impl Leader {
@@ -237,6 +239,7 @@ impl Replica {
             rests: false,
             voters: None,
             unreported: None,
+            skipped_after: None,
         }));
         self.append_own(Payload::Noop(Stamp(0)));
     }

@@ -116,26 +116,46 @@ fn the_leases_of_2000_groups_last_without_messages_or_visits() {
     assert_eq!(cost, (0, 0));
 }
 
-#[test]
-fn a_group_comes_to_rest_although_responses_take_longer_than_a_heartbeat_interval() {
+/// Wakes a group whose frames arrive late by the number of steps in `delays` for their sender, and checks that
+/// it comes to rest under the same leader. The leader's frames are lost during the steps in `lost`.
+fn check_late_rest(delays: [usize; NODES], lost: std::ops::Range<usize>) {
     let mut trio = Trio::with_node_leases(1, 0..3);
-    trio.read(0, GROUP, b"");
-    // The frames of each node are delivered seven steps after they were sent.
-    let mut in_transit = std::collections::VecDeque::from(vec![Vec::new(); 7 * NODES]);
-    let mut two_seconds = |trio: &mut Trio| {
-        for node in (0..NODES).cycle().take(200 * NODES) {
-            trio.clock.now.set((trio.clock.now() + STEP / NODES as u32).0);
-            trio.turn(node);
-            let due = in_transit.pop_front().expect("each step adds one");
-            in_transit.push_back(std::mem::replace(
-                &mut *trio.nodes[node].wire.frames.lock().unwrap(),
-                due,
-            ));
-            trio.deliver(node);
+    let mut in_transit = [const { std::collections::VecDeque::new() }; NODES];
+    let mut run = |trio: &mut Trio, steps: std::ops::Range<usize>| {
+        for step in steps {
+            trio.clock.now.set((trio.clock.now() + STEP).0);
+            for (node, queue) in in_transit.iter_mut().enumerate() {
+                trio.turn(node);
+                let mut frames = trio.nodes[node].wire.frames.lock().unwrap();
+                frames.retain(|_| node > 0 || !lost.contains(&step));
+                queue.push_back(std::mem::take(&mut *frames));
+                // The delay grows gradually, so that no node appears to be down.
+                if queue.len() > delays[node].min(step / 4) {
+                    *frames = queue.pop_front().expect("each step adds one");
+                }
+                drop(frames);
+                trio.deliver(node);
+            }
         }
     };
-    assert_ne!(trio.cost_of(&mut two_seconds), (0, 0));
-    assert_eq!(trio.cost_of(&mut two_seconds), (0, 0));
+    run(&mut trio, 0..300);
+    trio.read(0, GROUP, b"");
+    assert_ne!(trio.cost_of(|trio| run(trio, 300..800)), (0, 0));
+    assert_eq!(trio.cost_of(|trio| run(trio, 800..1000)), (0, 0), "{delays:?}");
+    assert_eq!(trio.status(0, GROUP).hard_state.term, Term(1), "{lost:?}");
+}
+
+#[test]
+fn a_group_comes_to_rest_although_responses_take_longer_than_a_heartbeat_interval() {
+    check_late_rest([7, 7, 7], 0..0);
+    check_late_rest([0, 0, 50], 0..0);
+}
+
+#[test]
+fn a_leader_that_awaits_late_responses_survives_a_lost_round() {
+    (310..400)
+        .step_by(5)
+        .for_each(|step| check_late_rest([0, 32, 32], step..step + 5));
 }
 
 #[test]
