@@ -27,8 +27,6 @@ const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of times that the merge of one part is repeated after it has failed, as it does when a leader dies.
 const RETRIES_MAX: u32 = 2;
-const INDIVISIBLE: &str =
-    "a collection or the keys of one hash tag always stay in one range; shrink them first";
 
 /// A merge of one or more ranges into the range on their left.
 pub(super) struct StepwiseMerge<'a> {
@@ -40,8 +38,10 @@ pub(super) struct StepwiseMerge<'a> {
     reached: Vec<u8>,
     /// The sizes of the ranges that may have to be split.
     sizes: BTreeMap<u64, u64>,
-    /// The ID of the rightmost range that remains.
-    last: u64,
+    /// The range and the generation of the last split that was sent.
+    splitting: Option<(u64, u64)>,
+    /// The ID of the rightmost range that remains, or `None` while a step changes that range.
+    last: Option<u64>,
     /// The number of failed operations since the left range last grew.
     retries: u32,
     /// The latest operation.
@@ -88,7 +88,7 @@ impl<'a> StepwiseMerge<'a> {
         } else {
             MERGED_BYTES_MAX
         };
-        if count == 1 && bytes <= bytes_max {
+        if through.is_none() && bytes <= bytes_max {
             return Ok(None);
         }
         // Check everything but the size before any range is split.
@@ -105,7 +105,8 @@ impl<'a> StepwiseMerge<'a> {
             goal: ranges[count].end.clone(),
             reached: ranges[1].start.clone(),
             sizes,
-            last: ranges[count].id,
+            splitting: None,
+            last: Some(ranges[count].id),
             retries: 0,
             operation: None,
             progressed: Instant::now(),
@@ -172,7 +173,11 @@ impl<'a> StepwiseMerge<'a> {
         let Some(end) = left.end.clone().filter(is_before_goal) else {
             return Ok(true);
         };
-        self.last = rest.last().map_or(self.last, |range| range.id);
+        self.last = rest.last().filter(|_| rest.len() > 1).map(|range| range.id);
+        if let Some(last) = rest.last().filter(|last| last.end != self.goal) {
+            let why = format!("the end of range {} has moved during the merge", last.id);
+            return Err(Failure::new(Code::Conflict, why));
+        }
         if end < self.reached {
             return Err(failed(format!("range {id} was split during the merge")));
         } else if end > self.reached {
@@ -184,7 +189,7 @@ impl<'a> StepwiseMerge<'a> {
         if let Some(next) = rest.first()
             && let Some(bytes) = self.sizes.get(&next.id).filter(|bytes| **bytes > 2 * PART_BYTES)
         {
-            return self.split(next.id, *bytes).await.map(|()| false);
+            return self.split(next, *bytes).await.map(|()| false);
         }
         // A dry run comes first, because the meta group's journal would record each refusal.
         let request = request(id, Some(left.generation));
@@ -197,21 +202,32 @@ impl<'a> StepwiseMerge<'a> {
     fn explain(&self, mut why: Failure) -> Failure {
         if matches!(why.code, Code::Interrupted | Code::TimedOut) {
             why.message = "the merge stops after its current step".to_owned();
-        } else if why.hint.as_deref() == Some(INDIVISIBLE) {
-            return why;
         }
-        let (left, last) = (self.left, self.last);
-        why.hint(format!(
-            "continue with `flotilla range merge {left} --through {last}`"
-        ))
+        let command = format!("flotilla range merge {} --through", self.left);
+        why.hint(match self.last {
+            Some(last) => format!("continue with `{command} {last}`"),
+            None => {
+                format!("if `flotilla range ls` shows remaining parts, continue with `{command} LAST_PART`")
+            }
+        })
     }
 
-    /// Splits a range into small parts, unless one would still be too large. Keys with one tag stay together, so there
-    /// may be fewer parts than planned.
-    async fn split(&mut self, id: u64, bytes: u64) -> Result<(), Failure> {
+    /// Splits a range into small parts, or fails if one would still be too large. Keys with one tag stay
+    /// together, so there may be fewer parts than planned.
+    async fn split(&mut self, range: &RangeRow, bytes: u64) -> Result<(), Failure> {
+        let (id, generation) = (range.id, range.generation);
+        if self
+            .splitting
+            .is_some_and(|sent| sent.0 == id && sent.1 != generation)
+        {
+            // The split has taken effect, but its response was lost.
+            self.sizes.remove(&id);
+            return Ok(());
+        }
         let client = self.client.with_timeout(SPLIT_TIMEOUT);
         let order = |parts: u64, dry_run| SplitOrder {
             range: Some(id),
+            generation: Some(generation),
             parts: Some(parts as u32),
             dry_run,
             ..SplitOrder::default()
@@ -223,18 +239,17 @@ impl<'a> StepwiseMerge<'a> {
                 Ok(report) => break report.after,
                 Err(error) if error.is_denied() => return Err(failure(error)),
                 Err(Error::BadRequest(_)) if parts > 2 => parts = parts.div_ceil(2),
-                Err(Error::BadRequest(_)) => break Vec::new(),
+                Err(Error::BadRequest(_)) if bytes <= MERGED_BYTES_MAX => break Vec::new(),
+                Err(Error::BadRequest(why)) => return Err(indivisible(id, &why)),
                 Err(error) => return Err(failure(error)),
             }
         };
         let largest = after.iter().map(|part| part.bytes).max().unwrap_or(bytes);
         if largest > bytes_max {
-            let (largest, limit) = (size(largest), size(MERGED_BYTES_MAX));
-            let why =
-                format!("{largest} of range {id} cannot be divided, and one step merges at most {limit}");
-            return Err(Failure::new(Code::Failed, why).hint(INDIVISIBLE));
+            return Err(indivisible(id, &format!("one part would hold {}", size(largest))));
         }
         if !after.is_empty() {
+            self.splitting = Some((id, generation));
             after = client.split(&order(parts, false)).await.map_err(failure)?.after;
         }
         self.sizes.remove(&id);
@@ -242,6 +257,15 @@ impl<'a> StepwiseMerge<'a> {
         self.progressed = Instant::now();
         Ok(())
     }
+}
+
+fn indivisible(range: u64, why: &str) -> Failure {
+    let limit = size(MERGED_BYTES_MAX);
+    let message = format!(
+        "range {range} cannot be divided into equal parts of at most {limit} ({why}); split it before and \
+         after its large collections or hash tags with `flotilla range split --at-key`, or shrink them"
+    );
+    Failure::new(Code::Failed, message)
 }
 
 fn request(range: u64, generation: Option<u64>) -> AdminRequest {

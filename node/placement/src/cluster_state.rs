@@ -45,7 +45,8 @@ pub struct ClusterState {
     /// serialized.
     #[serde(skip)]
     pub border_waits: BTreeMap<u64, BorderWaits>,
-    /// The option `split.bytes` of the node that collected the state. It is not serialized.
+    /// The option `split.bytes` of the node that collected the state. It is serialized last, and is 0 if
+    /// that node runs 0.1.2.
     #[serde(skip)]
     pub split_bytes: u64,
     /// For each node whose address a new node has taken over, the ID of that new node (see `succession.rs`). Only
@@ -62,15 +63,19 @@ impl ClusterState {
     /// Serializes the state for the command line. Newer fields follow the original format, because older
     /// command lines ignore trailing bytes.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(self, &self.maintenance, self.meta_clock))
+        postcard::to_stdvec(&(self, &self.maintenance, self.meta_clock, self.split_bytes))
             .expect("plain data always has a byte form")
     }
 
     /// Decodes the state sent by a node of this or an older version. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Option<ClusterState> {
-        let (mut cluster_state, rest): (ClusterState, _) = postcard::take_from_bytes(bytes).ok()?;
+        let (mut cluster_state, mut rest): (ClusterState, _) = postcard::take_from_bytes(bytes).ok()?;
         if !rest.is_empty() {
-            (cluster_state.maintenance, cluster_state.meta_clock) = postcard::from_bytes(rest).ok()?;
+            ((cluster_state.maintenance, cluster_state.meta_clock), rest) =
+                postcard::take_from_bytes(rest).ok()?;
+        }
+        if !rest.is_empty() {
+            cluster_state.split_bytes = postcard::from_bytes(rest).ok()?;
         }
         Some(cluster_state)
     }

@@ -98,3 +98,31 @@ fn a_range_above_the_limit_of_one_freeze_merges_while_its_keys_are_written() {
     });
     assert_eq!(counted.sum::<u64>(), increments);
 }
+
+#[test]
+fn a_merge_of_several_ranges_stops_at_the_named_one_and_respects_the_split_size() {
+    let cluster = Cluster::start(1, 1, &["--split-bytes=4MiB", "--split-requests=0"]);
+    items(&cluster, "range split --at-key b --at-key c --at-key d");
+    let mut connection = connect(&cluster);
+    for key in ["c1", "c2", "c3", "d1", "d2", "d3"] {
+        let () = connection.set(key, vec![b'x'; 1_000_000]).expect("a write");
+    }
+    let ids = || {
+        Vec::from_iter(
+            items(&cluster, "range ls")
+                .iter()
+                .map(|range| range["id"].to_string()),
+        )
+    };
+    let before = ids();
+    wait_until("the merge of all ranges is refused", || {
+        let line = ["range", "merge", &before[0], "--through", &before[3], "--dry-run"];
+        let output = ask(cluster.dir.path(), &cluster.nodes[0], &line);
+        String::from_utf8_lossy(&output.stderr).contains("raise split.bytes")
+    });
+    items(
+        &cluster,
+        &format!("range merge {} --through {}", before[0], before[2]),
+    );
+    assert_eq!(ids(), [&*before[0], &*before[3]]);
+}
