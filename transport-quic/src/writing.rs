@@ -56,6 +56,7 @@ impl Message {
 pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Result<(), FrameError> {
     let mut taken = Vec::new();
     let mut batch = Batch::default();
+    let mut unyielded_bytes = 0;
     loop {
         let more = queue.take(&mut taken);
         if taken.is_empty() {
@@ -66,11 +67,12 @@ pub(crate) async fn write_all(queue: &impl Outbound, mut stream: Stream) -> Resu
             continue;
         }
         taken.drain(..).for_each(|message| message.put(&mut batch));
-        let is_full = batch.len() >= WRITE_BYTES;
+        unyielded_bytes += batch.len();
         batch.write(&mut stream).await?;
-        // A write completes as soon as quinn has buffered the bytes, so let its driver send a full batch before the
-        // next one is collected. After a smaller one the queue is empty, and a yield would only cost a system call.
-        if is_full {
+        // A write completes as soon as quinn has buffered the bytes, so a queue that never runs empty would
+        // starve quinn's driver. A yield costs a system call, which a single small write does not justify.
+        if unyielded_bytes >= WRITE_BYTES {
+            unyielded_bytes = 0;
             tokio::task::yield_now().await;
         }
     }

@@ -21,7 +21,8 @@ pub(crate) struct Queue {
     placing: u64,
     /// The time since which a batch has been waiting without any record becoming durable.
     pub(crate) waiting_since: Option<Instant>,
-    /// Whether the log thread sleeps until it is notified. A notification costs a system call even if it does not.
+    /// Whether the log thread sleeps until it is notified. A notification costs a system call even if no
+    /// thread waits.
     pub(crate) is_awaited: bool,
 }
 
