@@ -80,6 +80,8 @@ pub enum ExtraBug {
     NodePledgesKeptInTransfer,
     /// A quiescent leader never checks its own disk.
     RestingLeaderIgnoresDisk,
+    /// An election times out although its votes are only waiting for slow disks.
+    ElectionIgnoresSlowDisk,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

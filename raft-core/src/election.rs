@@ -4,8 +4,13 @@
 //! was cut off therefore cannot disrupt a working group. In return, a leader steps down if it has no contact
 //! with a quorum for an election timeout. Otherwise its remaining followers could prevent the others from
 //! electing a new leader (openraft #2080).
+//!
+//! An election waits for up to three writes in a row: the candidate's vote, a write that a voter already has
+//! in flight, and that voter's vote. On slow disks they outlast every election timeout, so a replica whose
+//! own term or vote is slow to become durable extends its timeout.
 
 use crate::bugs::{self, Bug, ExtraBug};
+use crate::limits::DISK_TIMEOUTS;
 use crate::message::Message;
 use crate::progress::Peer;
 use crate::quorum::{self, Outcome};
@@ -111,9 +116,12 @@ impl Replica {
     }
 
     /// Starts a pre-vote after an election timeout. The campaign is postponed if a lease promise is still in
-    /// force, or if this replica is not fit to lead.
+    /// force, if the current election waits for a slow disk, or if this replica is not fit to lead.
     pub(crate) fn begin_campaign(&mut self) {
         self.end_quiescence();
+        if self.extend_slow_election() {
+            return;
+        }
         if !self.is_pledged() {
             return match self.is_fit_to_lead() {
                 true => self.become_pre_candidate(),
@@ -121,6 +129,29 @@ impl Replica {
             };
         }
         let until = self.doubt_bond().unwrap_or(self.pledged_until);
+        self.set_election_deadline(until);
+    }
+
+    /// Restarts the election timeout if this replica knows no leader, and its term or vote has been in flight
+    /// for a third of the shortest timeout. Adds the time for two such writes on the other voters. Returns
+    /// `true` if it restarted the timeout.
+    ///
+    /// A write that takes as long as on a hung disk extends nothing, because it is no measure of other disks.
+    pub(crate) fn extend_slow_election(&mut self) -> bool {
+        if !self.writes.is_in_flight(self.hard) || self.leader().is_some() {
+            return false;
+        }
+        let waited = self.now - self.hard_submitted_at;
+        let slow = self.options.election_timeout_min / 3..self.options.election_timeout_max * DISK_TIMEOUTS;
+        if !slow.contains(&waited) || bugs::is_extra_on(ExtraBug::ElectionIgnoresSlowDisk) {
+            return false;
+        }
+        let timeout = self.draw_timeout() + slow.end.min(2 * waited);
+        self.set_election_deadline(self.now + timeout);
+        true
+    }
+
+    fn set_election_deadline(&mut self, until: Instant) {
         match &mut self.role {
             Role::Follower(follower) => follower.deadline = until,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.deadline = until,
@@ -150,7 +181,16 @@ impl Replica {
             // cannot lead yet. `count_own_vote` concludes the campaign when the host's report arrives.
             (Outcome::Won, _) if self.writes.hard_durable() != self.hard => {}
             (Outcome::Won, _) => self.become_leader(),
-            (Outcome::Lost, _) => self.become_follower(self.hard.term, None),
+            (Outcome::Lost, _) => self.lose_campaign(campaign.deadline),
+        }
+    }
+
+    /// Becomes a follower. Keeps the campaign's `deadline` if it was extended for a slow disk, because
+    /// rejections need no write, and so arrive long before the votes for the winner.
+    fn lose_campaign(&mut self, deadline: Instant) {
+        self.become_follower(self.hard.term, None);
+        if deadline > self.now + self.options.election_timeout_max + self.options.campaign_delay {
+            self.set_election_deadline(deadline);
         }
     }
 

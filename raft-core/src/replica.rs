@@ -124,6 +124,8 @@ pub struct Replica {
     pub(crate) is_stateless: bool,
     /// The detector for a hung disk.
     pub(crate) patience: HangTimer,
+    /// The time at which the latest change of the term or vote was submitted to the disk.
+    pub(crate) hard_submitted_at: Instant,
     /// The last entry that this replica had acknowledged but has since lost. See `lapses.rs`.
     pub(crate) confirmed: EntryId,
     /// The most recently reported state losses, which are not reported again.
@@ -248,6 +250,7 @@ impl Replica {
             installing: None,
             is_stateless: false,
             patience,
+            hard_submitted_at: now,
             confirmed: EntryId::ZERO,
             lapses: Vec::new(),
             reported: (hard.term, None),
@@ -610,6 +613,7 @@ impl Replica {
     /// Panics if `write` is not in flight.
     pub fn on_durable(&mut self, now: Instant, write: WriteId) {
         self.advance_clock(now);
+        self.extend_slow_election();
         self.writes.complete(write);
         self.patience
             .on_finished(self.now, self.writes.is_any_in_flight());
@@ -707,8 +711,11 @@ impl Replica {
         // Build the log write before the append messages. The messages usually carry some of the write's
         // entries, and can then share them without a copy.
         let write = self.writes.take(self.hard, &mut self.log, self.marks.commit);
-        if write.is_some() {
+        if let Some(write) = &write {
             self.patience.on_submitted(self.now);
+            if write.hard_state.is_some() {
+                self.hard_submitted_at = self.now;
+            }
         }
         self.send_appends();
         let truncate = self.take_truncation();

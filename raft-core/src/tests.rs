@@ -9,4 +9,5 @@ mod log;
 mod node_lease_model;
 mod quorum;
 mod scripts;
+mod slow_disks;
 mod smoke;

@@ -83,6 +83,11 @@ impl Writes {
         self.hard_durable
     }
 
+    /// Returns `true` if `hard_state` is the latest one that was submitted, and is not durable yet.
+    pub(crate) fn is_in_flight(&self, hard_state: HardState) -> bool {
+        self.hard_submitted == hard_state && self.hard_durable != hard_state
+    }
+
     /// Returns `true` if the host has not completed all writes yet.
     pub(crate) fn is_any_in_flight(&self) -> bool {
         !self.flights.is_empty()
