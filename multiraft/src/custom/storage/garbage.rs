@@ -7,7 +7,7 @@ use super::backend::Backend;
 use super::cursor::{Cursor, Slice};
 use super::format;
 use super::store::Change;
-use crate::parts::FatalError;
+use crate::parts::{FatalError, FatalKind};
 use std::collections::VecDeque;
 
 /// The key ranges that wait to be deleted, each as a start and an exclusive end.
@@ -15,6 +15,23 @@ use std::collections::VecDeque;
 pub(super) struct Garbage(VecDeque<(Vec<u8>, Vec<u8>)>);
 
 impl Garbage {
+    /// Deletes the keyspaces in `[first, end)` now, with one write for each slice, so that no write takes
+    /// long enough to count as hung.
+    pub(super) fn delete_now(backend: &Backend, first: u64, end: u64) -> Result<(), FatalError> {
+        let mut garbage = Garbage([(format::row_key(first, &[]), format::row_key(end, &[]))].into());
+        loop {
+            match garbage.take_slice(backend) {
+                Ok(Some(slice)) => backend.write(vec![slice])?,
+                Ok(None) => return Ok(()),
+                // A damaged row that is no longer used must not prevent a start.
+                Err(error) if error.kind == FatalKind::Corrupt => {
+                    return backend.write(vec![format::delete_keyspaces(first, end)]);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     pub(super) fn add(&mut self, keyspace: u64) {
         let range = (format::row_key(keyspace, &[]), format::row_key(keyspace + 1, &[]));
         self.0.push_back(range);

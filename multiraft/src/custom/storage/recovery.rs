@@ -5,6 +5,7 @@
 use super::backend::Backend;
 use super::cursor::{self, Cursor};
 use super::format::{self, Base, Counts, Header, Progress, Record};
+use super::garbage::Garbage;
 use super::group::Group;
 use super::jobs::{Job, Keyspace};
 use crate::parts::{Cause, FatalError, Owner};
@@ -49,15 +50,16 @@ pub(super) fn open(backend: &Backend, owner: Owner, jobs: &Sender<Job>) -> Resul
         restored.push(found);
     }
 
-    header.incarnation += 1;
-    let mut changes = vec![format::put(format::HEADER.to_vec(), &header.encode())];
     let mut next_keyspace = 0;
     for id in used {
-        changes.extend((next_keyspace < id).then(|| format::delete_keyspaces(next_keyspace, id)));
+        if next_keyspace < id {
+            Garbage::delete_now(backend, next_keyspace, id)?;
+        }
         next_keyspace = id + 1;
     }
-    changes.push(format::delete_keyspaces(next_keyspace, u64::MAX));
-    backend.write(changes)?;
+    Garbage::delete_now(backend, next_keyspace, u64::MAX)?;
+    header.incarnation += 1;
+    backend.write(vec![format::put(format::HEADER.to_vec(), &header.encode())])?;
     Ok(RecoveredStore {
         header,
         roster,

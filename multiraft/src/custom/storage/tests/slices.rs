@@ -75,3 +75,26 @@ fn an_export_preserves_and_skips_new_rows_in_slices() {
     let reads: Vec<_> = std::iter::from_fn(|| export.read(&backend).unwrap()).collect();
     assert_eq!(reads, [Vec::<Pair>::new(), Vec::new()]);
 }
+
+#[tokio::test]
+async fn a_start_deletes_unused_rows_in_slices_and_tolerates_damaged_ones() {
+    let store = filled();
+    let pairs = store.pairs().len();
+    let key = |number| format::row_key(9, &[number]);
+    let intact = (0..3 * SLICE_ROWS as u8)
+        .map(|number| format::put(key(number), &[]))
+        .collect();
+    let damaged = vec![Change::Put {
+        key: key(0),
+        value: vec![1],
+    }];
+    for (rows, slices) in [(intact, 3), (damaged, 1)] {
+        store.write(rows).await.unwrap();
+        let writes = store.writes();
+        let _process = Process::open(CustomStorage::new(store.clone())).unwrap();
+        assert_eq!(
+            (store.pairs().len(), store.writes()),
+            (pairs, writes + slices + 1)
+        );
+    }
+}
