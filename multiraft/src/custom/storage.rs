@@ -11,7 +11,7 @@
 //!
 //! | topic | source files |
 //! |---|---|
-//! | calling the store | `store.rs`, `backend.rs`, `cursor.rs` |
+//! | calling the store | `store.rs`, `backend.rs`, `watchdog.rs`, `cursor.rs` |
 //! | the stored records, and opening them | `format.rs`, `recovery.rs` |
 //! | writing the log | `log.rs`, `jobs.rs`, `writer.rs`, `group.rs` |
 //! | rows and checkpoints | `rows.rs`, `shared.rs`, `garbage.rs` |
@@ -35,6 +35,7 @@ mod store;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod watchdog;
 mod writer;
 
 pub use log::CustomLog;
@@ -53,6 +54,7 @@ use shared::Shared;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
+use std::time::Duration;
 use writer::Writer;
 
 /// The settings of a [`CustomStorage`]. Start with `StorageOptions::default()` and set individual fields.
@@ -85,6 +87,7 @@ pub struct CustomStorage<S> {
     store: S,
     options: StorageOptions,
     on_fatal: FatalHandler,
+    watchdog_step: Duration,
 }
 
 impl<S: Store> CustomStorage<S> {
@@ -94,6 +97,7 @@ impl<S: Store> CustomStorage<S> {
             store,
             options: StorageOptions::default(),
             on_fatal: FatalHandler::default(),
+            watchdog_step: watchdog::STEP,
         }
     }
 
@@ -111,9 +115,13 @@ impl<S: Store> Storage for CustomStorage<S> {
         if options.checkpoint_changed_bytes == 0 || options.checkpoint_log_bytes == 0 {
             return Err("checkpoint_changed_bytes and checkpoint_log_bytes must be at least 1".into());
         }
-        let backend = Backend::new(self.store)?;
+        let backend = Backend::with_step(self.store, self.watchdog_step)?;
         let (jobs, queue) = mpsc::channel();
-        let found = recovery::open(&backend, owner, &jobs)?;
+        let watchdog = Arc::clone(&backend.watchdog);
+        let recover = move || recovery::open(&backend, owner, &jobs).map(|found| (backend, jobs, found));
+        let (backend, jobs, found) = watchdog.supervise(recover)??;
+        watchdog.report_to(self.on_fatal.clone());
+        backend.check()?;
         let shared = Arc::new(Shared::new(backend, jobs, self.on_fatal, owner.workers, &found));
 
         let mut workers: Vec<_> = (0..owner.workers)
@@ -147,7 +155,8 @@ impl<S: Store> Storage for CustomStorage<S> {
     }
 }
 
-/// The open storage. Dropping it stops the writer and drops the store.
+/// The open storage. Dropping it stops the writer and drops the store. If a hung call blocks its thread, the
+/// store is dropped only when that call returns.
 struct Open {
     shared: Arc<Shared>,
     writer: Option<JoinHandle<()>>,
@@ -182,10 +191,16 @@ impl OpenStorage for Open {
 impl Drop for Open {
     fn drop(&mut self) {
         self.shared.send(Job::Stop);
-        if let Some(writer) = self.writer.take() {
-            // The writer reports its own panics to the handler.
-            let _ = writer.join();
+        let (shared, writer) = (Arc::clone(&self.shared), self.writer.take());
+        let closed = self.shared.backend.watchdog.supervise(move || {
+            if let Some(writer) = writer {
+                // The writer reports its own panics to the handler.
+                let _ = writer.join();
+            }
+            shared.backend.close();
+        });
+        if let Err(error) = closed {
+            tracing::error!(%error, "the store is still open");
         }
-        self.shared.backend.close();
     }
 }

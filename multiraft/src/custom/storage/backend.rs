@@ -5,13 +5,14 @@
 //! another runtime, so a call from such a thread moves to a temporary thread.
 
 use super::store::{Change, Pair, Store};
+use super::watchdog::Watchdog;
 use crate::parts::{Cause, FatalError, FatalKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{PoisonError, RwLock};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::watch;
 
 /// The time that closing waits for blocking tasks that the store has left on the runtime.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,18 +43,27 @@ impl<S: Store> DynStore for S {
 /// A store with the runtime that its futures need.
 pub(crate) struct Backend {
     /// The store and the runtime, until the backend is closed. Every call holds the read lock.
-    open: RwLock<Option<(Box<dyn DynStore>, Runtime)>>,
-    /// The first fatal error. Once it is set, all calls fail, including those in flight.
-    failure: watch::Sender<Option<FatalError>>,
+    open: RwLock<Option<OpenBackend>>,
+    pub(super) watchdog: Arc<Watchdog>,
 }
 
+/// The store, its runtime, and the sender that keeps the watchdog's thread running.
+type OpenBackend = (Box<dyn DynStore>, Runtime, Sender<()>);
+
 impl Backend {
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn new(store: impl Store) -> std::io::Result<Backend> {
+        Backend::with_step(store, super::watchdog::STEP)
+    }
+
+    /// Creates a backend whose watchdog counts steps of the length `step`.
+    pub(super) fn with_step(store: impl Store, step: Duration) -> std::io::Result<Backend> {
+        let (watchdog, alive) = Watchdog::start(step)?;
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("multiraft-store-io");
         Ok(Backend {
-            open: RwLock::new(Some((Box::new(store), builder.enable_all().build()?))),
-            failure: watch::Sender::new(None),
+            open: RwLock::new(Some((Box::new(store), builder.enable_all().build()?, alive))),
+            watchdog,
         })
     }
 
@@ -71,22 +81,18 @@ impl Backend {
 
     /// Makes all calls fail with `error`. Returns `false` if an earlier error has done so already.
     pub(super) fn fail(&self, error: &FatalError) -> bool {
-        self.failure.send_if_modified(|failure| {
-            let is_first = failure.is_none();
-            failure.get_or_insert_with(|| error.clone());
-            is_first
-        })
+        self.watchdog.fail(error)
     }
 
     /// Returns the first fatal error, if there was one.
     pub(super) fn check(&self) -> Result<(), FatalError> {
-        self.failure.borrow().clone().map_or(Ok(()), Err)
+        self.watchdog.failure.borrow().clone().map_or(Ok(()), Err)
     }
 
     /// Waits for the calls in flight, and then drops the store and the runtime.
     pub(super) fn close(&self) {
         let open = self.open.write().unwrap_or_else(PoisonError::into_inner).take();
-        let Some((store, runtime)) = open else {
+        let Some((store, runtime, _)) = open else {
             return;
         };
         let closed = outside_runtime(move || {
@@ -102,16 +108,16 @@ impl Backend {
 
     fn call<T: Send>(
         &self,
-        action: &str,
+        action: &'static str,
         method: impl AsyncFnOnce(&dyn DynStore) -> Result<T, Cause> + Send,
     ) -> Result<T, FatalError> {
         let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
         self.check()?;
-        let Some((store, runtime)) = &*open else {
+        let Some((store, runtime, _)) = &*open else {
             return Err(FatalError::new(FatalKind::Disk, "the store is closed"));
         };
-        let mut failure = self.failure.subscribe();
-        let outcome = outside_runtime(|| {
+        let mut failure = self.watchdog.failure.subscribe();
+        let poll = || {
             runtime.block_on(async {
                 tokio::select! {
                     biased;
@@ -119,7 +125,8 @@ impl Backend {
                     outcome = method(&**store) => outcome,
                 }
             })
-        })?;
+        };
+        let outcome = self.watchdog.watch(action, || outside_runtime(poll))?;
         self.check()?;
         outcome.map_err(|why| {
             let message =

@@ -76,11 +76,12 @@ impl Shared {
         let _ = self.jobs.send(job);
     }
 
-    /// Queues a job and waits for its reply. Returns the reason if the writer stops before it replies.
+    /// Queues a job and waits for its reply. Returns the reason if the writer stops or hangs instead.
     pub(super) fn ask<T>(&self, job: impl FnOnce(Sender<T>) -> Job) -> Result<T, String> {
         let (reply, answer) = channel();
         self.send(job(reply));
-        answer.recv().map_err(|_| match self.backend.check() {
+        let answer = self.backend.watchdog.receive(&answer);
+        answer.ok_or_else(|| match self.backend.check() {
             Ok(()) => "the store is closed".to_owned(),
             Err(error) => error.message,
         })

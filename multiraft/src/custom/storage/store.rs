@@ -38,7 +38,8 @@ pub enum Change {
 /// * At most one `write` runs at a time. Reads may run on other threads meanwhile. They may or may not see
 ///   that write, but they must see every write that has returned.
 /// * The store belongs to one node, and **must prevent two processes from using it at once**.
-/// * Every error stops the node, so retry temporary failures inside the methods.
+/// * Every error stops the node, so retry temporary failures inside the methods. A call that does not return
+///   within a minute counts as an error.
 ///
 /// The futures are polled on threads of the node, in the context of a Tokio runtime that the node owns. They
 /// may block, and they may use Tokio's I/O and timers. A connection that was created on another runtime works
@@ -46,7 +47,7 @@ pub enum Change {
 /// if it is the only thread of that runtime. Connect on first use to avoid this.
 ///
 /// A future is dropped before it completes only after a fatal error. The store itself is dropped when the
-/// node stops.
+/// node stops, or later if a hung call still blocks its thread.
 pub trait Store: Send + Sync + 'static {
     /// Returns the value of `key`, or `None` if the key does not exist.
     ///

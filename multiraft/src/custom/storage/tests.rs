@@ -3,6 +3,7 @@
 mod cluster;
 mod crashes;
 mod faults;
+mod hangs;
 mod slices;
 
 use super::*;

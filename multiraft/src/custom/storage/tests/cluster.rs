@@ -7,7 +7,7 @@ use crate::testing::MemNetwork;
 
 /// A machine whose command sets a numbered row to a pattern of the given size.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Blobs;
+pub(super) struct Blobs;
 
 impl Machine for Blobs {
     type Command = (u8, usize);
