@@ -11,6 +11,8 @@
 mod network;
 mod storage;
 
+/// The type of a [`Transport`]'s requests and responses, from the crate `bytes`.
+pub use bytes::Bytes;
 #[cfg(feature = "fuzzing")]
 pub use network::fuzzing as network_fuzzing;
 pub use network::{CustomNetwork, Endpoint, REQUEST_BYTES_MAX, Transport};
