@@ -1,8 +1,12 @@
 //! Maintains a link to each peer. One task per peer shakes hands, runs the link until it fails, and starts
 //! again after a pause.
+//!
+//! A peer that has moved dials this node, and advertises its new address in that handshake. The configured
+//! address has a head start, and is dialed for as long as there is no link, because the advertised one may be
+//! unreachable from here. The two are dialed concurrently, because a request to either may hang.
 
 use super::gate::{Admission, Gate};
-use super::limits::{BACKOFF_MAX, BACKOFF_MIN};
+use super::limits::{BACKOFF_MAX, BACKOFF_MIN, LINK_TIMEOUT, PROBE_DELAY};
 use super::link::Link;
 use super::lock;
 use super::route::Route;
@@ -12,7 +16,9 @@ use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
@@ -22,7 +28,7 @@ pub(super) struct Dialer {
     transport: AnyTransport,
     runtime: Handle,
     peers: Mutex<BTreeMap<NodeId, (Arc<Peer>, AbortHandle)>>,
-    /// The number of handshakes that this process has started.
+    /// The number of links that this process has tried to establish.
     attempts: Arc<AtomicU64>,
 }
 
@@ -73,12 +79,14 @@ impl Dialer {
             attempts: Arc::clone(&self.attempts),
             link: Mutex::new(Err("it has not responded yet".to_owned())),
         });
+        // Abort the old task first, so that its attempt cannot supersede that of the new task.
+        if let Some((_, task)) = peers.get(&node) {
+            task.abort();
+        }
         let task = self.runtime.spawn(Arc::clone(&peer).maintain());
         let replaced = peers.insert(node, (peer, task.abort_handle()));
         drop(peers);
-        if let Some((_, task)) = replaced {
-            task.abort();
-        }
+        drop(replaced);
     }
 
     pub(super) fn remove_peer(&self, node: NodeId) {
@@ -90,36 +98,85 @@ impl Dialer {
     }
 }
 
+/// The growing pause between two handshakes, which ends early if a new process is admitted.
+struct DialBackoff {
+    pause: Duration,
+    newcomers: watch::Receiver<()>,
+}
+
+impl DialBackoff {
+    /// Waits after the failure of a handshake or a link that started at `began`.
+    async fn wait(&mut self, began: Instant) {
+        // A link that fails at once must not reset the backoff, or it would be dialed in a tight loop.
+        if began.elapsed() > BACKOFF_MAX {
+            self.pause = BACKOFF_MIN;
+        }
+        let _ = timeout(self.pause, self.newcomers.changed()).await;
+        self.pause = BACKOFF_MAX.min(self.pause * 2);
+    }
+}
+
 impl Peer {
     async fn maintain(self: Arc<Self>) {
-        let mut newcomers = self.gate.newcomers.subscribe();
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = DialBackoff {
+            pause: BACKOFF_MIN,
+            newcomers: self.gate.newcomers.subscribe(),
+        };
+        loop {
+            // All handshakes for one link share a number. If both addresses reach the peer, it therefore
+            // treats the later handshake as a copy, and keeps the session.
+            let attempt = self.attempts.fetch_add(1, Ordering::Relaxed);
+            let (route, (session, admission)) = tokio::select! {
+                biased;
+                welcome = self.dial_configured(attempt, &mut backoff) => (Arc::clone(&self.route), welcome),
+                (route, welcome) = self.dial_advertised(attempt) => (Arc::new(route), welcome),
+            };
+            let began = Instant::now();
+            let why = self.run_link(&route, session, admission).await;
+            self.record_failure(&route, why);
+            backoff.wait(began).await;
+        }
+    }
+
+    /// Dials the address from `set_peer` until a handshake succeeds, and returns its result.
+    async fn dial_configured(&self, attempt: u64, backoff: &mut DialBackoff) -> (u64, Admission) {
         loop {
             let began = Instant::now();
-            let why = match self.shake_hands().await {
-                Ok((session, admission)) => self.run_link(session, admission).await,
-                Err(why) => why,
-            };
-            self.record_failure(why);
-            // A link that fails at once must not reset the backoff, or it would be dialed in a tight loop.
-            if began.elapsed() > BACKOFF_MAX {
-                backoff = BACKOFF_MIN;
+            match self.shake_hands(&self.route, attempt).await {
+                Ok(welcome) => return welcome,
+                Err(why) => self.record_failure(&self.route, why),
             }
-            let _ = timeout(backoff, newcomers.changed()).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            backoff.wait(began).await;
+        }
+    }
+
+    /// Dials the advertised address whenever it differs from the configured one. Returns the route and the
+    /// result of the first handshake that succeeds.
+    async fn dial_advertised(&self, attempt: u64) -> (Route, (u64, Admission)) {
+        loop {
+            // pace: This is the head start of the configured address, and the pause between handshakes.
+            tokio::time::sleep(PROBE_DELAY).await;
+            let advertised = self.gate.advertised(self.route.to);
+            if let Some(address) = advertised.filter(|address| **address != *self.route.address) {
+                let route = self.route.with_address(&address);
+                // The handshake needs a timeout, because the peer may move again.
+                if let Ok(Ok(welcome)) = timeout(LINK_TIMEOUT, self.shake_hands(&route, attempt)).await {
+                    return (route, welcome);
+                }
+            }
         }
     }
 
     /// Returns the token of a new session once both sides have admitted each other.
-    async fn shake_hands(&self) -> Result<(u64, Admission), String> {
-        let (gate, to) = (&self.gate, self.route.to);
+    async fn shake_hands(&self, route: &Route, attempt: u64) -> Result<(u64, Admission), String> {
+        let (gate, to) = (&self.gate, route.to);
         let hello = Hello {
             cluster: gate.cluster.clone(),
             to,
-            attempt: self.attempts.fetch_add(1, Ordering::Relaxed),
+            attempt,
             process: gate.process.clone(),
         };
-        let (session, process) = match self.route.exchange(0, Body::Hello(hello)).await? {
+        let (session, process) = match route.exchange(0, Body::Hello(hello)).await? {
             Response::Welcome(session, process) => (session, process),
             Response::Refused(rejection) if rejection.is_final => {
                 gate.report_rejection(to, &rejection.words).await;
@@ -133,20 +190,18 @@ impl Peer {
         };
         if rejection.is_final {
             // If this request is lost, the next handshake repeats it.
-            let reject = self
-                .route
-                .exchange(session, Body::Reject(rejection.words.clone()));
+            let reject = route.exchange(session, Body::Reject(rejection.words.clone()));
             let _ = timeout(BACKOFF_MAX, reject).await;
         }
         Err(rejection.words)
     }
 
-    async fn run_link(&self, session: u64, admission: Admission) -> String {
-        let link = Arc::new(Link::new(Arc::clone(&self.route), session));
+    async fn run_link(&self, route: &Arc<Route>, session: u64, admission: Admission) -> String {
+        let link = Arc::new(Link::new(Arc::clone(route), session));
         *lock(&self.link) = Ok(Arc::clone(&link));
         tracing::info!(
             peer = self.route.to.0,
-            address = &*self.route.address,
+            address = &*route.address,
             "the link is up"
         );
         self.gate.arrivals.linked(self.route.to);
@@ -154,10 +209,10 @@ impl Peer {
     }
 
     /// Marks the link as down, and logs the reason if it has changed.
-    fn record_failure(&self, why: String) {
+    fn record_failure(&self, route: &Route, why: String) {
         let before = std::mem::replace(&mut *lock(&self.link), Err(why.clone()));
         if before.err().as_ref() != Some(&why) {
-            tracing::warn!(peer = self.route.to.0, address = &*self.route.address, %why, "the link is down");
+            tracing::warn!(peer = self.route.to.0, address = &*route.address, %why, "the link is down");
         }
     }
 }

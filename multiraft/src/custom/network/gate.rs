@@ -21,11 +21,24 @@ pub(super) struct Gate {
     pub(super) arrivals: Arc<dyn Arrivals>,
     /// Changes when a new process is admitted, so that its node is dialed without further backoff.
     pub(super) newcomers: watch::Sender<()>,
-    /// The admitted process of each node. Dropping the sender revokes the admission.
-    admitted: Mutex<BTreeMap<NodeId, (u64, watch::Sender<()>)>>,
+    /// The admitted process of each node.
+    admitted: Mutex<BTreeMap<NodeId, AdmittedProcess>>,
     /// Held during an admission, so that `admitted` changes in the order of the node's decisions.
     deciding: Mutex<()>,
     is_rejected: AtomicBool,
+}
+
+struct AdmittedProcess {
+    process: Process,
+    /// Dropping this sender revokes the admission.
+    admission: watch::Sender<()>,
+}
+
+/// The field of the builder's introduction that the network reads. The handshake has no address of its own,
+/// and released nodes would reject a further field.
+#[derive(serde::Deserialize)]
+struct Advertisement {
+    address: String,
 }
 
 /// The permission to exchange traffic with one process.
@@ -74,11 +87,22 @@ impl Gate {
         self.arrivals.banned(node).map_or(Ok(()), Err)?;
         self.arrivals.admit(node, &process.introduction)?;
         let mut admitted = lock(&self.admitted);
-        if admitted.get(&node).is_none_or(|(id, _)| *id != process.id) {
-            admitted.insert(node, (process.id, watch::Sender::default()));
+        if admitted
+            .get(&node)
+            .is_none_or(|known| known.process.id != process.id)
+        {
+            let (process, admission) = (process.clone(), watch::Sender::default());
+            admitted.insert(node, AdmittedProcess { process, admission });
             self.newcomers.send_replace(());
         }
-        Ok(Admission(admitted[&node].1.subscribe()))
+        Ok(Admission(admitted[&node].admission.subscribe()))
+    }
+
+    /// Returns the address that the admitted process of `node` advertises, if there is one.
+    pub(super) fn advertised(&self, node: NodeId) -> Option<String> {
+        let introduction = lock(&self.admitted).get(&node)?.process.introduction.clone();
+        let Advertisement { address } = rmp_serde::from_slice(&introduction).ok()?;
+        Some(address)
     }
 
     pub(super) fn revoke(&self, node: NodeId) {

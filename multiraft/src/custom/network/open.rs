@@ -58,7 +58,7 @@ impl CustomNetwork {
     /// Adds the addresses of other nodes. An entry for this node itself is ignored.
     ///
     /// One node of the cluster is enough, because this node learns the other addresses from it and stores
-    /// them.
+    /// them. If a node does not respond at the address given here, the one that it advertises is tried too.
     pub fn peers<A: ToString>(mut self, peers: impl IntoIterator<Item = (NodeId, A)>) -> CustomNetwork {
         let peers = peers
             .into_iter()

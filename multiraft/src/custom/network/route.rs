@@ -46,6 +46,11 @@ impl Route {
         }
     }
 
+    /// Returns a route to the same peer at another address.
+    pub(super) fn with_address(&self, address: &str) -> Route {
+        Route::new(Arc::clone(&self.transport), self.from, self.to, address)
+    }
+
     /// Sends `body` until a response arrives, and returns it. Returns the last error after [`FAILURES_MAX`]
     /// errors. There is no timeout.
     pub(super) async fn exchange(&self, session: u64, body: Body) -> Result<Response, String> {

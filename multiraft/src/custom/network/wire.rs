@@ -51,7 +51,7 @@ pub(super) enum Body {
 pub(super) struct Hello {
     pub(super) cluster: String,
     pub(super) to: NodeId,
-    /// The number of this handshake in its process, which reveals a delayed copy of an earlier one.
+    /// The number of the dialed link in its process, which reveals a delayed handshake of an earlier link.
     pub(super) attempt: u64,
     pub(super) process: Process,
 }

@@ -1,7 +1,9 @@
 //! Runs whole nodes on a faulty transport. They are started and dropped inside a current-thread runtime.
 
 use super::{ONE, WAIT_TIMEOUT, faulty};
+use crate::custom::{Bytes, CustomNetwork, Transport};
 use crate::node::{Builder, Context, Error, Machine, Node, Options};
+use crate::parts::Cause;
 use crate::testing::{MemDisk, MemTransport};
 use crate::types::{GroupId, NodeId};
 use raft_core::ReadPolicy;
@@ -111,4 +113,58 @@ async fn a_cluster_survives_faults_a_snapshot_a_restart_and_a_wiped_disk() {
     assert_eq!(wiped.groups(), []);
     write(&two, 1..=GROUPS, "third", 1).await;
     assert!(transport.faults_injected() > 0);
+}
+
+/// A transport on which every request to the address `silent` hangs.
+struct SilentAddress(MemTransport);
+
+impl Transport for SilentAddress {
+    async fn send(&self, to: NodeId, address: &str, request: Bytes) -> Result<Bytes, Cause> {
+        match address {
+            "silent" => std::future::pending().await,
+            _ => self.0.send(to, address, request).await,
+        }
+    }
+}
+
+/// Starts node 2 with each of the `advertised` addresses in turn, and checks that it serves requests. Node 1
+/// lists it at `configured`. The address `proxy` always reaches it.
+async fn assert_reached(configured: &str, advertised: &[&str]) {
+    let (transport, disk, two) = (MemTransport::new(), MemDisk::default(), NodeId(2));
+    let start = |id, address: &str, disk| {
+        let network = CustomNetwork::new(SilentAddress(transport.clone()), "test", address);
+        transport.serve(address, network.endpoint());
+        transport.serve("proxy", network.endpoint());
+        let network = network.peers([(ONE, "one"), (two, configured)]);
+        Builder::new(id, disk, network, |_| Blobs::default())
+            .start()
+            .unwrap()
+    };
+    let one = start(ONE, "one", MemDisk::default());
+    let raft = |node: &Node<Blobs>| node.raft(GroupId(1)).with_timeout(WAIT_TIMEOUT / 2);
+    for (moves, address) in advertised.iter().enumerate() {
+        let moved = start(two, address, disk.clone());
+        if moves == 0 {
+            raft(&one).found([ONE, two]).await.unwrap();
+        }
+        raft(&moved).read_as((), ReadPolicy::Here).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_moved_node_is_reached_although_its_old_address_is_configured() {
+    assert_reached("old", &["old", "new", "newer", "old"]).await;
+}
+
+#[tokio::test]
+async fn a_moved_node_is_reached_if_its_old_address_hangs_or_belongs_to_another_node() {
+    tokio::join!(
+        assert_reached("silent", &["new"]),
+        assert_reached("one", &["new"])
+    );
+}
+
+#[tokio::test]
+async fn the_configured_address_is_used_if_the_advertised_one_hangs() {
+    assert_reached("proxy", &["silent", "silent"]).await;
 }
