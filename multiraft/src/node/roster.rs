@@ -44,6 +44,13 @@ pub(super) struct Introduction {
     /// The node's feature level, which is 0 in release 0.1.1.
     #[serde(default)]
     pub(super) level: u16,
+    /// The last start in which the node met a peer and the first ones after it, once they have left `starts`.
+    /// They have their own field, because release 0.1.2 takes any gap in `starts` as proof of a copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<(u64, u32)>,
+    /// The value of [`Known::last_meeting`] when the node started. Release 0.1.2 does not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_meeting: Option<u64>,
 }
 
 /// The durable content of the roster. It is also sent to peers, which learn from it the known nodes
@@ -96,7 +103,26 @@ impl Introduction {
             starts: vec![(incarnation, RandomState::new().hash_one(incarnation) as u32)],
             records: [(incarnation, record)].into(),
             level: LEVEL,
+            earlier: Vec::new(),
+            last_meeting: None,
         }
+    }
+
+    /// Adds the starts of the previous introduction. It keeps those that follow the last meeting with a peer,
+    /// because a copy of the disk differs from its original there, however often it is started.
+    fn continue_from(&mut self, before: &Introduction, last_meeting: u64) {
+        let recent = before.starts.len().saturating_sub(STARTS_MAX - 1);
+        let (old, recent) = before.starts.split_at(recent);
+        let old = before.earlier.iter().chain(old).copied();
+        self.earlier = old
+            .filter(|start| start.0 >= last_meeting)
+            .take(STARTS_MAX)
+            .collect();
+        self.starts.splice(..0, recent.iter().copied());
+        self.last_meeting = Some(last_meeting);
+        let record = |start: &(u64, u32)| Some((start.0, *before.records.get(&start.0)?));
+        self.records
+            .extend(self.earlier.iter().chain(recent).filter_map(record));
     }
 
     /// Returns the node's starts. `unknown` stands in for a log position that was not recorded.
@@ -106,7 +132,7 @@ impl Introduction {
             process: process.into(),
             record: self.records.get(&incarnation).copied().unwrap_or(unknown),
         };
-        self.starts.iter().map(start).collect()
+        self.earlier.iter().chain(&self.starts).map(start).collect()
     }
 }
 
@@ -120,15 +146,18 @@ impl Known {
         if seen.disk != told.disk {
             return Err("is known with another disk: this one was emptied or replaced".to_owned());
         }
-        let (Some(last), Some(oldest)) = (seen.starts.last(), told.starts.first()) else {
+        let (Some(last), Some(oldest)) = (seen.starts.last(), told.earlier.first().or(told.starts.first()))
+        else {
             return Ok(());
         };
         let heard = self.heard.get(&node).copied().unwrap_or(0);
         let compared = disk_history::compare(&seen.history(NOT_TOLD), last.0, heard, &told.history(NOT_TOLD));
         compared.map_err(|why| format!("was started with an older copy of its disk: it {why}"))?;
-        // A node always lists the last start in which it met a peer (see `Roster::begin`), so a list that
-        // skips the start that was seen here comes from a copy.
-        match oldest.0 <= last.0 && !told.starts.contains(last) {
+        // A list that skips the start that was seen here begins with the disk's last meeting. The gap alone
+        // proves nothing, because that process may have ended before it recorded this node. A later meeting
+        // does prove a copy. Release 0.1.1 has no log positions to compare, so its gaps are not accepted.
+        let is_skipped = oldest.0 <= last.0 && !told.starts.contains(last) && !told.earlier.contains(last);
+        match is_skipped && (seen.last_meeting > Some(oldest.0) || told.records.is_empty()) {
             true => Err("was started with an older copy of its disk".to_owned()),
             false => Ok(()),
         }
@@ -189,14 +218,7 @@ impl Roster {
                 storage.keep_roster(&encode_plain(&known))?;
                 return Err(why.into());
             }
-            // Keep the last process start that a peer has seen in this node's list of starts, even if later
-            // starts that no peer has seen would push it out.
-            let recent = before.starts.len().saturating_sub(STARTS_MAX - 1);
-            let (old, recent) = before.starts.split_at(recent);
-            let seen = old.iter().filter(|start| start.0 == known.last_meeting);
-            own.starts.splice(..0, seen.chain(recent).copied());
-            let record = |start: &(u64, u32)| Some((start.0, *before.records.get(&start.0)?));
-            own.records.extend(own.starts.iter().filter_map(record));
+            own.continue_from(before, known.last_meeting);
         }
         known.met.insert(node, own);
         storage.keep_roster(&encode_plain(&known))?;
