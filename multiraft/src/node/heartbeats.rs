@@ -3,6 +3,7 @@
 
 use super::calls::{Request, pack, unpack_attempt};
 use super::codec::decode;
+use super::roster::Roster;
 use super::shared::Shared;
 use crate::parts::CallFault;
 use crate::types::NodeId;
@@ -26,8 +27,7 @@ impl Shared {
                     .into_keys()
                     .for_each(|node| self.send_heartbeat(node));
             }
-            let roster = Arc::clone(&self.roster);
-            self.background.blocking(move || roster.persist_positions()).await;
+            self.write_roster(Roster::persist_positions).await;
         }
     }
 

@@ -103,11 +103,10 @@ impl Shared {
         }
         // The links stay up until the node is dropped. Tell callers that their request had no effect, so that
         // they try another node.
+        let stopped = pack_attempt(&Err(Miss::Unreachable(format!("{} has stopped", self.id))));
         drop(self);
         while let Some((_, reply)) = calls.recv().await {
-            reply(pack_attempt(&Err(Miss::Unreachable(
-                "the node has stopped".to_owned(),
-            ))));
+            reply(stopped.clone());
         }
     }
 
@@ -127,14 +126,19 @@ impl Shared {
         }
     }
 
-    pub(super) fn learn(&self, known: Known) -> Result<(), Miss> {
-        if self.roster.learn(known).map_err(Miss::Later)? {
-            self.signals.news.notify_one();
-        }
-        if let Some(rejection) = self.roster.banned(self.id) {
-            self.roster.reject(&rejection.words);
-            self.signals.end(rejection.words);
-        }
-        Ok(())
+    /// Durably merges `known` into the roster, and stops this node if the cluster has forgotten it.
+    pub(super) async fn learn(&self, known: Known) -> Result<(), String> {
+        let (id, signals) = (self.id, Arc::clone(&self.signals));
+        let learn = move |roster: &Roster| {
+            if roster.learn(known)? {
+                signals.news.notify_one();
+            }
+            if let Some(rejection) = roster.banned(id) {
+                roster.reject(&rejection.words);
+                signals.end(rejection.words);
+            }
+            Ok(())
+        };
+        self.write_roster(learn).await
     }
 }

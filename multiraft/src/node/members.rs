@@ -264,17 +264,16 @@ impl Shared {
             }
             // Fail if this node has stopped. Stopped workers report no groups, so the check above would prove
             // nothing.
-            self.runs()
+            self.runs()?;
+            obstacle = format!("{} has not finished writing its roster", self.id);
+            let news = Known {
+                forgotten: [node].into(),
+                ..Known::default()
+            };
+            self.learn(news).await.map_err(Error::Unavailable)
         };
         let outcome = self.within(self.options.timeout, attempts).await;
-        outcome.unwrap_or_else(|| Err(self.timed_out(obstacle)))?;
-        let news = Known {
-            forgotten: [node].into(),
-            ..Known::default()
-        };
-        self.roster.learn(news).map_err(Error::Unavailable)?;
-        self.signals.news.notify_one();
-        Ok(())
+        outcome.unwrap_or_else(|| Err(self.timed_out(obstacle)))
     }
 
     /// Asks all nodes whether `node` is still a member of one of their groups. Returns a reason to retry, or

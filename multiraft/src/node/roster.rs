@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 /// The feature level of this version. Level 1 adds the log entries of sessions and imports.
 const LEVEL: u16 = 1;
@@ -84,6 +84,8 @@ pub(super) struct Roster {
     payload_bytes_max: AtomicUsize,
     /// A lock that is held for the whole of a change, which serializes changes.
     changing: Mutex<()>,
+    /// The queue of the tasks that want to change the roster, so that a hung disk blocks only one thread.
+    pub(super) writers: Arc<tokio::sync::Mutex<()>>,
     /// The storage, or `None` once the node has been dropped.
     storage: RwLock<Option<Box<dyn OpenStorage>>>,
 }
@@ -229,6 +231,7 @@ impl Roster {
             payload_bytes_max: known.payload_bytes_max().into(),
             known: Mutex::new(known),
             changing: Mutex::default(),
+            writers: Arc::default(),
             storage: RwLock::new(Some(storage)),
         })
     }
@@ -295,9 +298,13 @@ impl Roster {
         }
     }
 
-    /// Returns the newest durable record of this node's own log.
+    /// Returns the newest durable record of this node's own log, or 0 once the storage is being closed. It
+    /// does not wait for the lock, because `close` may be queued behind a write that hangs.
     pub(super) fn last_record(&self) -> u64 {
-        self.storage().as_ref().map_or(0, |storage| storage.last_record())
+        let Ok(storage) = self.storage.try_read() else {
+            return 0;
+        };
+        storage.as_ref().map_or(0, |storage| storage.last_record())
     }
 
     pub(super) fn banned(&self, node: NodeId) -> Option<Rejection> {
@@ -316,6 +323,8 @@ impl Roster {
         if node == self.node {
             return Err(rejection(format!("{node} is already running"), false));
         }
+        // Reject a forgotten node without waiting for a write in progress.
+        self.banned(node).map_or(Ok(()), Err)?;
         let mut verdict = Ok(());
         let changed = self.change(|known| {
             let wrong = known.check(node, &told).err();
@@ -389,7 +398,7 @@ impl Roster {
         let storage = self.storage();
         let kept = storage
             .as_ref()
-            .ok_or("the node has stopped")?
+            .ok_or_else(|| format!("{} has stopped", self.node))?
             .keep_roster(&encode_plain(&next));
         kept.map_err(|why| format!("{} cannot write its roster: {why}", self.node))?;
         self.payload_bytes_max

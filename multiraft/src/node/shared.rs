@@ -75,6 +75,21 @@ impl Shared {
         self.databases.as_ref()?.upgrade()
     }
 
+    /// Runs `write` on a thread that may block, and returns its result. Once it has begun, it completes even
+    /// if the future is dropped.
+    pub(super) async fn write_roster<T: Send + 'static>(
+        &self,
+        write: impl FnOnce(&Roster) -> T + Send + 'static,
+    ) -> T {
+        let roster = Arc::clone(&self.roster);
+        let turn = Arc::clone(&roster.writers).lock_owned().await;
+        let write = move || {
+            let _turn = turn;
+            write(&roster)
+        };
+        self.background.blocking(write).await
+    }
+
     /// Returns `true` shortly after the start, while an unreachable node may be running but not connected
     /// yet.
     pub(super) fn is_starting(&self) -> bool {
@@ -140,7 +155,7 @@ impl Shared {
             Request::Promise(group, founders) => self.promise(*group, founders),
             Request::Bear(group, founders) => self.create_founder(*group, founders),
             Request::Release(node) => self.release(*node).await,
-            Request::Learn(known) => self.learn(known.clone()),
+            Request::Learn(known) => self.learn(known.clone()).await.map_err(Miss::Later),
         };
         done.map(|()| Bytes::new())
     }

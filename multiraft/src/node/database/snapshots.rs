@@ -198,7 +198,10 @@ impl SnapshotStaging for DatabaseStaging {
     }
 
     fn stage_for(&self, group: GroupId) -> Result<Box<dyn SnapshotWriter>, String> {
-        let databases = self.databases.upgrade().ok_or("the node has stopped")?;
+        let databases = self
+            .databases
+            .upgrade()
+            .ok_or("the receiver of the snapshot has stopped")?;
         Ok(Box::new(Writer {
             transfer: Transfer::begin(databases, group, Direction::In)?,
             copy: None,
