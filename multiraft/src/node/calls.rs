@@ -55,6 +55,8 @@ pub(super) enum Request {
     Force(GroupId, ForcedEntry),
     /// Asks for the newest durable record of the receiver's log.
     LastRecord,
+    /// Makes a founder's promise durable and permanent. Release 0.1.2 does not know this request.
+    Bind(GroupId, BTreeSet<NodeId>),
 }
 
 /// A node's part of a group, as it reports it for a forced removal.

@@ -3,7 +3,10 @@
 //! 1. Each node that does not have the group yet promises that only the listed nodes may found it. The nodes
 //!    are asked in the order of their IDs, so if two different lists compete, one fails before any replica is
 //!    created. Normally only the founders must respond. Shortly after a start, all nodes must.
-//! 2. Each founder creates its replica. The caller does so last, so that if it crashes, it still lacks the
+//!    A node that was removed from the group, or is being added to it, refuses.
+//! 2. Each founder binds itself to the list in its roster. A majority can run the group without the other
+//!    founders, so those must refuse another list even if they never get to the next step.
+//! 3. Each founder creates its replica. The caller does so last, so that if it crashes, it still lacks the
 //!    group after the restart and repeats the procedure.
 //!
 //! A node responds only to nodes that it has admitted (`roster.rs`). A founder whose disk was wiped therefore
@@ -15,8 +18,10 @@
 //! peers, cannot prevent the bootstrap.
 
 use super::Error;
-use super::calls::{Miss, Request};
+use super::calls::{Attempt, Miss, Request};
 use super::codec::{decode, encode_plain};
+use super::locks::lock;
+use super::roster::Roster;
 use super::routing::Pauses;
 use super::shared::Shared;
 use crate::event::Control;
@@ -34,6 +39,8 @@ const PROMISE_TIME: Duration = Duration::from_secs(10);
 /// How long a bootstrap waits for the promise of a node that is not a founder, when it may continue without
 /// that node's response.
 const BYSTANDER_TIME: Duration = Duration::from_millis(500);
+/// The response to a request for a promise from a node that has the group from the same founders.
+const EXISTS: &[u8] = b"exists";
 
 impl Shared {
     /// Bootstraps `group` with `founders` as its voters, retrying until `timeout`. Returns `false` without
@@ -45,7 +52,7 @@ impl Shared {
         timeout: Duration,
     ) -> Result<bool, Error> {
         self.runs()?;
-        if self.has_or_had(group) {
+        if self.has_or_had(group, timeout).await? {
             return Ok(false);
         }
         self.check_founders(group, founders)?;
@@ -82,24 +89,54 @@ impl Shared {
         Err(Error::Invalid(fault))
     }
 
-    async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        let began = Instant::now();
+    /// Asks all nodes for their promises. Returns `false` if a node refuses although these founders have
+    /// founded the group. This node is then a late founder, and the membership has changed meanwhile.
+    async fn collect_promises(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<bool, Miss> {
         let needs_all = self.living.lock().is_empty() || self.is_starting();
         let (promise, nothing) = (Request::Promise(group, founders.clone()), Bytes::new());
         let nodes = self.roster.peers().into_keys().chain(founders.iter().copied());
+        let (mut refusal, mut exists) = (None, false);
         for node in nodes.collect::<BTreeSet<_>>() {
             let asked = self.ask(node, &promise, &nothing);
-            if needs_all || founders.contains(&node) {
-                asked.await?;
-            } else if let Some(Err(miss @ (Miss::Later(_) | Miss::Failed(Error::Invalid(_))))) =
-                self.within(BYSTANDER_TIME, asked).await
-            {
-                return Err(miss);
+            let is_needed = needs_all || founders.contains(&node);
+            let reply = match is_needed {
+                true => Some(asked.await),
+                false => self.within(BYSTANDER_TIME, asked).await,
+            };
+            match reply {
+                Some(Ok(body)) => exists |= body == EXISTS,
+                Some(Err(miss @ Miss::Failed(Error::Invalid(_)))) => refusal = refusal.or(Some(miss)),
+                Some(Err(miss)) if is_needed || matches!(miss, Miss::Later(_)) => {
+                    return Err(refusal.filter(|_| !exists).unwrap_or(miss));
+                }
+                _ => {}
             }
         }
-        if began.elapsed() > PROMISE_TIME / 2 {
-            return Err(Miss::Later("the founders responded too slowly".to_owned()));
+        match refusal {
+            Some(refusal) if !exists => Err(refusal),
+            refusal => Ok(refusal.is_none()),
         }
+    }
+
+    async fn try_to_found(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
+        let (began, nothing) = (Instant::now(), Bytes::new());
+        if !self.collect_promises(group, founders).await? {
+            return self.create_founder(group, founders).await;
+        }
+        let bind = Request::Bind(group, founders.clone());
+        let check_time = || match began.elapsed() > PROMISE_TIME / 2 {
+            true => Err(Miss::Later("the founders responded too slowly".to_owned())),
+            false => Ok(()),
+        };
+        for node in founders.iter().filter(|_| founders.len() > 1) {
+            check_time()?;
+            match self.ask(*node, &bind, &nothing).await {
+                // A node of release 0.1.2 cannot decode the request, and keeps its promise only in memory.
+                Ok(_) | Err(Miss::Failed(Error::Encoding(_))) => {}
+                Err(miss) => return Err(miss),
+            }
+        }
+        check_time()?;
         let bear = Request::Bear(group, founders.clone());
         for node in founders.iter().filter(|node| **node != self.id).chain([&self.id]) {
             self.ask(*node, &bear, &nothing).await?;
@@ -110,25 +147,64 @@ impl Shared {
         Ok(())
     }
 
-    pub(super) fn promise(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        let descriptor = self.living.lock().get(&group).cloned();
-        if let Some(descriptor) = descriptor {
+    /// Fails if this node has a trace of an earlier bootstrap of `group`, other than a replica with state.
+    async fn check_no_trace(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
+        let id = self.id;
+        let bound = lock(&self.roster.bindings).get(&group).cloned();
+        if let Some(others) = bound.filter(|others| others != founders) {
+            return Err(self.bound_to(group, &others));
+        }
+        // Only founders have replica IDs up to `MEMBERS_MAX`.
+        let status = self.rafts.of(group).status().await;
+        if status.is_some_and(|status| status.id.0 > MEMBERS_MAX as u64) || self.has_tombstone(group).await {
+            return Err(Error::Invalid(format!(
+                "{group} exists, and {id} is or was a member: join it instead, or use another group ID"
+            )));
+        }
+        if let Some(databases) = self.databases().filter(|_| founders.contains(&id)) {
+            let unused = self
+                .background
+                .blocking(move || databases.check_unused(group))
+                .await;
+            unused.map_err(|why| Error::Invalid(format!("{id} cannot found {group}: {why}")))?;
+        }
+        Ok(())
+    }
+
+    fn bound_to(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Error {
+        Error::Invalid(format!(
+            "{} has begun to found {group} with {}: use that list, or another group ID",
+            self.id,
+            list(founders)
+        ))
+    }
+
+    /// Promises that only `founders` may bootstrap `group`. Returns [`EXISTS`] if they already have.
+    pub(super) async fn promise(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Attempt {
+        // Look for the replica before and after the traces, because it may be created or removed meanwhile.
+        let descriptor = || self.living.lock().get(&group).cloned();
+        let before = descriptor();
+        let no_trace = match before {
+            Some(_) => Ok(()),
+            None => self.check_no_trace(group, founders).await,
+        };
+        if let Some(descriptor) = before.or_else(descriptor) {
             let theirs: BTreeSet<NodeId> = decode(&descriptor)?;
             let fault = format!("{group} exists, founded by {}: join it instead", list(&theirs));
             return (theirs == *founders)
-                .then_some(())
+                .then_some(Bytes::from_static(EXISTS))
                 .ok_or(Error::Invalid(fault).into());
         }
+        no_trace?;
+        // A closed storage reports no tombstones.
+        self.runs()
+            .map_err(|_| Miss::Unreachable(format!("{} has stopped", self.id)))?;
         let now = Instant::now();
         if founders.contains(&self.id) && self.living.lock().is_empty() && self.is_starting() {
             return Err(Miss::Later(format!(
                 "{} has just started and is waiting for known peers to connect",
                 self.id
             )));
-        }
-        if let Some(databases) = self.databases().filter(|_| founders.contains(&self.id)) {
-            let unused = databases.check_unused(group);
-            unused.map_err(|why| Error::Invalid(format!("{} cannot found {group}: {why}", self.id)))?;
         }
         let mut given = self.promises.lock().expect("nothing panics while it holds them");
         given.retain(|_, (_, until)| *until > now);
@@ -140,15 +216,52 @@ impl Shared {
             ))),
             _ => {
                 given.insert(group, (founders.clone(), now + PROMISE_TIME));
-                Ok(())
+                Ok(Bytes::new())
             }
         }
     }
 
+    /// Records durably that this node founds `group` only with `founders`.
+    pub(super) async fn bind(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
+        if self.promise(group, founders).await? == EXISTS {
+            return Ok(());
+        }
+        let bound = lock(&self.roster.bindings)
+            .entry(group)
+            .or_insert_with(|| founders.clone())
+            .clone();
+        if bound != *founders {
+            return Err(self.bound_to(group, &bound).into());
+        }
+        self.write_roster(Roster::persist_bindings)
+            .await
+            .map_err(Miss::Later)
+    }
+
+    /// Deletes the bindings of the groups that have a durable replica or a tombstone on this disk.
+    pub(super) async fn prune_bindings(&self) {
+        let groups: Vec<GroupId> = lock(&self.roster.bindings).keys().copied().collect();
+        for group in groups {
+            let is_durable = self
+                .status(group)
+                .await
+                .is_some_and(|status| status.durable.0 > 0);
+            if is_durable || self.has_tombstone(group).await {
+                lock(&self.roster.bindings).remove(&group);
+            }
+        }
+        // A binding that stays on the disk does no harm, and the next call retries the write.
+        let _ = self.write_roster(Roster::persist_bindings).await;
+    }
+
     /// Creates this node's founding replica of `group`. The worker ignores the request if the replica exists
     /// or was removed.
-    pub(super) fn create_founder(&self, group: GroupId, founders: &BTreeSet<NodeId>) -> Result<(), Miss> {
-        self.promise(group, founders)?;
+    pub(super) async fn create_founder(
+        &self,
+        group: GroupId,
+        founders: &BTreeSet<NodeId>,
+    ) -> Result<(), Miss> {
+        self.promise(group, founders).await?;
         let voters = || (1..).map(ReplicaId).zip(founders.iter().copied());
         let own = voters().find(|(_, node)| *node == self.id);
         let (replica, _) = own.ok_or_else(|| Error::Invalid(format!("{} is not a founder", self.id)))?;

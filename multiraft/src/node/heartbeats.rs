@@ -28,6 +28,7 @@ impl Shared {
                     .for_each(|node| self.send_heartbeat(node));
             }
             self.write_roster(Roster::persist_positions).await;
+            self.prune_bindings().await;
         }
     }
 

@@ -113,7 +113,9 @@ impl Shared {
     /// Updates the network's peers from the roster, and sends the roster to every peer. A peer that misses it
     /// receives it when its link comes up.
     fn spread(&self) {
-        let known = self.roster.known().clone();
+        let mut known = self.roster.known().clone();
+        // Leave out the records that concern only this disk.
+        known.bindings.clear();
         for node in &known.forgotten {
             self.network.remove_peer(*node);
         }

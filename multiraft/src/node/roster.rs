@@ -69,6 +69,9 @@ pub(super) struct Known {
     /// The highest feature level whose entries a leader may have written.
     #[serde(default)]
     pub(super) level_in_use: u16,
+    /// The founders to which this node is bound, for each group whose replica here may not be durable yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) bindings: BTreeMap<GroupId, BTreeSet<NodeId>>,
 }
 
 /// A node's record of the other nodes, together with the storage that persists it.
@@ -80,6 +83,8 @@ pub(super) struct Roster {
     known: Mutex<Known>,
     /// The log positions that peers have reported since the start. Every change of the roster stores them.
     heard: Mutex<BTreeMap<NodeId, u64>>,
+    /// The next value of [`Known::bindings`]. Concurrent bootstraps share one write through it.
+    pub(super) bindings: Mutex<BTreeMap<GroupId, BTreeSet<NodeId>>>,
     /// The smallest `payload_bytes_max` in `known`, which every write reads.
     payload_bytes_max: AtomicUsize,
     /// A lock that is held for the whole of a change, which serializes changes.
@@ -228,6 +233,7 @@ impl Roster {
             node,
             named,
             heard: Mutex::default(),
+            bindings: Mutex::new(known.bindings.clone()),
             payload_bytes_max: known.payload_bytes_max().into(),
             known: Mutex::new(known),
             changing: Mutex::default(),
@@ -296,6 +302,12 @@ impl Roster {
         if is_new && let Err(why) = self.keep(next) {
             tracing::debug!(%why, "cannot record the log positions of the other nodes");
         }
+    }
+
+    /// Writes the bindings to the disk, if they have changed.
+    pub(super) fn persist_bindings(&self) -> Result<(), String> {
+        self.change(|known| known.bindings.clone_from(&lock(&self.bindings)))
+            .map(drop)
     }
 
     /// Returns the newest durable record of this node's own log, or 0 once the storage is being closed. It

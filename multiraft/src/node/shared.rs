@@ -152,8 +152,9 @@ impl Shared {
             Request::SetVoters(group, voters, others) => self.set_voters(*group, voters, *others).await,
             Request::Force(group, entry) => self.append_forced(*group, entry.clone()).await,
             Request::Transfer(group, node) => self.transfer(*group, *node).await,
-            Request::Promise(group, founders) => self.promise(*group, founders),
-            Request::Bear(group, founders) => self.create_founder(*group, founders),
+            Request::Promise(group, founders) => return self.promise(*group, founders).await,
+            Request::Bind(group, founders) => self.bind(*group, founders).await,
+            Request::Bear(group, founders) => self.create_founder(*group, founders).await,
             Request::Release(node) => self.release(*node).await,
             Request::Learn(known) => self.learn(known.clone()).await.map_err(Miss::Later),
         };
@@ -178,9 +179,18 @@ impl Shared {
 
     /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,
     /// because a group is removed from `living` only after its tombstone is durable.
-    pub(super) fn has_or_had(&self, group: GroupId) -> bool {
-        let is_living = self.living.lock().contains_key(&group);
-        is_living || self.roster.has_buried(group)
+    pub(super) async fn has_or_had(&self, group: GroupId, timeout: Duration) -> Result<bool, Error> {
+        if self.living.lock().contains_key(&group) {
+            return Ok(true);
+        }
+        let had = self.within(timeout, self.has_tombstone(group)).await;
+        had.ok_or_else(|| self.timed_out(format!("the storage of {} does not respond", self.id)))
+    }
+
+    /// Returns `true` if a replica of `group` was removed from this disk.
+    pub(super) async fn has_tombstone(&self, group: GroupId) -> bool {
+        let roster = Arc::clone(&self.roster);
+        self.background.blocking(move || roster.has_buried(group)).await
     }
 
     /// Returns the current status of the local replica. Returns `None` if there is no replica, or if it is
