@@ -59,13 +59,23 @@ pub(super) enum Request {
     Bind(GroupId, BTreeSet<NodeId>),
 }
 
-/// A node's part of a group, as it reports it for a forced removal.
-#[derive(Debug, Serialize, Deserialize)]
+/// A node's part of a group, as it reports it for a forced removal. Release 0.1.2 sends only the first two
+/// fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ReplicaReport {
     /// The status of the replica, or `None` if the node has no state of the group.
     pub(super) status: Option<Status>,
     /// The index up to which the program's database reflects the log, or 0 without a database.
     pub(super) database: u64,
+    /// The index up to which the database may come from a snapshot instead of the node's log.
+    #[serde(default)]
+    pub(super) imported: u64,
+    /// Whether a snapshot is arriving, which may still change the replica or the database.
+    #[serde(default)]
+    pub(super) is_receiving: bool,
+    /// The node's [`Known::forced_term`], or 0.
+    #[serde(default)]
+    pub(super) forced_term: u64,
 }
 
 /// The membership entry that a replica appends in a forced removal (`force.rs`).

@@ -1,12 +1,14 @@
 //! Forces a group that has lost its majority to continue with the surviving members.
 //!
-//! 1. Every surviving node reports the status of its replica. The one with the newest log is chosen, so
-//!    the group keeps every entry that was committed on any survivor.
-//! 2. All survivors forget the lost nodes. A lost node that returns is rejected and stops.
+//! 1. Every surviving node reports the status of its replica. The newest log that provably contains all that
+//!    any survivor has committed or applied is chosen. That need not be the newest log of all, because the
+//!    survivors are not a majority (Figure 8 of the Raft paper).
+//! 2. All survivors forget the lost nodes, and record the new term. A lost node that returns is rejected and
+//!    stops. The survivors then report again, because messages of the lost nodes may have arrived meanwhile.
 //! 3. The chosen replica appends a membership without the lost nodes. It receives that entry like an append
 //!    from a lost node that leads a new term, so raft-core needs no special rule.
 //! 4. Raft uses the last membership in a log, committed or not. The chosen replica therefore campaigns among
-//!    the survivors, and wins because its log is the newest.
+//!    the survivors, and wins because that entry makes its log the newest.
 //!
 //! The other survivors keep their old membership until the new leader replaces it, and cannot win an election
 //! with it. If a node crashes between two steps, a second call chooses the same replica and continues.
@@ -21,7 +23,7 @@ use super::shared::Shared;
 use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Term};
 use crate::wire::{Contents, GroupMessage};
 use bytes::Bytes;
-use raft_core::{Envelope, Message, Status};
+use raft_core::{Envelope, Message, RoleKind, Status};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,15 +49,69 @@ pub struct Forced {
 }
 
 /// The report of each node that responded.
-type Survey = BTreeMap<NodeId, ReplicaReport>;
+pub(super) type Survey = BTreeMap<NodeId, ReplicaReport>;
 
-/// Returns `true` if the voters of `membership` that are not `lost` can elect a leader.
-fn has_majority(membership: &Membership, lost: &BTreeSet<NodeId>) -> bool {
-    let survives = |id: &&ReplicaId| membership.nodes.get(id).is_some_and(|node| !lost.contains(node));
+/// Returns `true` if the voters of `membership` for which `counts` holds can elect a leader.
+fn has_majority(membership: &Membership, counts: impl Fn(&ReplicaId) -> bool) -> bool {
     let halves = [&membership.voters, &membership.outgoing];
     halves
         .iter()
-        .all(|half| half.is_empty() || 2 * half.iter().filter(survives).count() > half.len())
+        .all(|half| half.is_empty() || 2 * half.iter().filter(|id| counts(id)).count() > half.len())
+}
+
+/// Returns `true` if the group can elect a leader without the `lost` nodes. That includes an older log with
+/// another membership, whose leader would commit entries beside the forced one.
+fn can_elect(replicas: &[(NodeId, &Status)], lost: &BTreeSet<NodeId>) -> bool {
+    let all = || replicas.iter().map(|(_, status)| *status);
+    let voters = || all().filter(|status| status.membership.is_voter(status.id));
+    let survives = |Status { membership, .. }: &Status| {
+        has_majority(membership, |id| {
+            membership.nodes.get(id).is_some_and(|node| !lost.contains(node))
+        })
+    };
+    let wins = |candidate: &Status| {
+        has_majority(&candidate.membership, |id| {
+            all().any(|voter| voter.id == *id && voter.last <= candidate.last)
+        })
+    };
+    voters().next().is_some_and(survives) || voters().any(wins)
+}
+
+/// Returns the index up to which `log` provably consists of committed entries.
+///
+/// A log is a prefix of the log of the leader that wrote its last entry. So two logs that end in the same
+/// term agree, and by Leader Completeness a log agrees with all that was committed up to its last term.
+fn proven_prefix(log: &Status, survey: &Survey) -> u64 {
+    let proven_by = |report: &ReplicaReport| {
+        let witness = report.status.as_ref()?;
+        if log.last.term < witness.hard_state.term {
+            return (log.last.term == witness.last.term).then_some(witness.commit.0);
+        }
+        // After a restart, a database is usually ahead of the stored commit index. The witness's term covers
+        // the entries that it has applied from its log, but an imported copy may be from a later term.
+        let is_from_log = report.imported < report.database;
+        Some(
+            witness
+                .commit
+                .0
+                .max(if is_from_log { report.database } else { 0 }),
+        )
+    };
+    survey
+        .values()
+        .filter_map(proven_by)
+        .max()
+        .unwrap_or(0)
+        .min(log.last.index.0)
+}
+
+/// Returns the highest index that a survivor knows to be committed, or has in its database.
+fn committed(survey: &Survey) -> u64 {
+    let known = |it: &ReplicaReport| {
+        it.database
+            .max(it.status.as_ref().map_or(0, |status| status.commit.0))
+    };
+    survey.values().map(known).max().unwrap_or(0)
 }
 
 /// Returns the replicas of the survey, ordered from the newest log to the oldest.
@@ -69,25 +125,30 @@ fn replicas(survey: &Survey) -> Vec<(NodeId, &Status)> {
 }
 
 /// Decides how the group continues. Returns `None` if it has a majority without the `lost` nodes.
-fn plan(survey: &Survey, lost: &BTreeSet<NodeId>) -> Result<Option<(Forced, ForcedEntry)>, Miss> {
+pub(super) fn plan(survey: &Survey, lost: &BTreeSet<NodeId>) -> Result<Option<(Forced, ForcedEntry)>, Miss> {
     let replicas = replicas(survey);
-    let newest_voter = replicas
-        .iter()
-        .find(|(_, status)| status.membership.is_voter(status.id));
-    if newest_voter.is_some_and(|(_, status)| has_majority(&status.membership, lost)) {
+    if can_elect(&replicas, lost) {
         return Ok(None);
     }
     let none = || Miss::Later("no node that responds has the group".to_owned());
-    let &(node, chosen) = replicas.first().ok_or_else(none)?;
+    // Of equally complete logs, this takes the first, which is the newest.
+    let complete = replicas
+        .iter()
+        .min_by_key(|(_, log)| Reverse(proven_prefix(log, survey)));
+    let &(node, chosen) = complete.ok_or_else(none)?;
     let mut nodes = chosen.membership.nodes.clone();
     nodes.retain(|_, node| !lost.contains(node));
     let has_state = |id: &ReplicaId| replicas.iter().any(|(_, status)| status.id == *id);
     let votes = |id: &ReplicaId| *id == chosen.id || chosen.membership.is_voter(*id) && has_state(id);
     let (voters, learners) = nodes.keys().copied().partition(votes);
-    let highest = |of: fn(&Status) -> u64| replicas.iter().map(|(_, status)| of(status)).max().unwrap_or(0);
+    // The term of an earlier forced removal counts even if it has reached no surviving replica.
+    let terms = replicas.iter().map(|(_, status)| status.hard_state.term.0);
+    let highest = terms
+        .chain(survey.values().map(|report| report.forced_term))
+        .max();
     let entry = ForcedEntry {
         previous: chosen.last,
-        term: Term(highest(|status| status.hard_state.term.0) + TERM_GAP),
+        term: Term(highest.unwrap_or(0).saturating_add(TERM_GAP)),
         sender: *lost.first().expect("a node is lost"),
         membership: Membership {
             voters,
@@ -99,30 +160,40 @@ fn plan(survey: &Survey, lost: &BTreeSet<NodeId>) -> Result<Option<(Forced, Forc
     let forced = Forced {
         node,
         last: chosen.last.index.0,
-        committed: highest(|status| status.commit.0),
+        committed: committed(survey),
     };
     Ok(Some((forced, entry)))
 }
 
-/// Fails in the two rare cases in which the group cannot continue with the newest surviving log.
-fn check_plan(survey: &Survey, forced: &Forced, entry: &ForcedEntry) -> Result<(), Error> {
-    let Forced { node, last, .. } = forced;
+/// Fails if a survivor may still commit entries, or if the group cannot continue with the chosen log.
+pub(super) fn check_plan(survey: &Survey, forced: &Forced, entry: &ForcedEntry) -> Result<(), Miss> {
+    let leads_beyond = |status: &Status| status.role == RoleKind::Leader && status.last > entry.previous;
+    for (node, report) in survey {
+        if report.is_receiving {
+            return Err(Miss::Later(format!("{node} is still receiving a snapshot")));
+        } else if report.status.as_ref().is_some_and(leads_beyond) {
+            return Err(Miss::Later(format!("{node} has not stepped down as the leader")));
+        }
+    }
+    let node = &forced.node;
     // The replica would delete itself when it applies its own removal.
     if !entry.membership.nodes.values().any(|member| member == node) {
         return Err(Error::Invalid(format!(
             "{node} has the newest log, but that log removes it: call `export_local` on it, and found a new group"
-        )));
+        )).into());
     }
-    // The database would skip the new commands that reuse those indexes.
-    match survey
-        .iter()
-        .filter(|(_, report)| report.database > *last)
-        .max_by_key(|(_, report)| report.database)
-    {
-        Some((ahead, _)) => Err(Error::Invalid(format!(
-            "the database of {ahead} is ahead of every surviving log: found a new group from that database"
-        ))),
-        None => Ok(()),
+    // The database would skip the commands that the chosen log has, or will have, at those indexes.
+    let proven = survey[node]
+        .status
+        .as_ref()
+        .map_or(0, |log| proven_prefix(log, survey));
+    match survey.iter().map(|(node, report)| (report.database, node)).max() {
+        Some((index, ahead)) if index > proven => Err(Error::Invalid(format!(
+            "the database of {ahead} has applied entry {index}, which no surviving log is known to contain: \
+             found a new group from that database"
+        ))
+        .into()),
+        _ => Ok(()),
     }
 }
 
@@ -192,11 +263,19 @@ impl Shared {
         check_plan(&survey, &forced, &entry)?;
         let news = Request::Learn(Known {
             forgotten: lost.clone(),
+            forced_term: Some(entry.term.0),
             ..Known::default()
         });
         for node in survey.keys() {
             self.ask(*node, &news, &Bytes::new()).await?;
         }
+        let again = self.survey(group, lost).await?;
+        if !again.keys().eq(survey.keys()) || plan(&again, lost)?.map(|(forced, _)| forced) != Some(forced) {
+            return Err(Miss::Later(
+                "the survivors changed during the forced removal".to_owned(),
+            ));
+        }
+        check_plan(&again, &forced, &entry)?;
         tracing::warn!(
             group = group.0,
             ?lost,
@@ -233,11 +312,26 @@ impl Shared {
     }
 
     pub(super) async fn report(&self, group: GroupId) -> Attempt {
-        let (status, databases) = (self.status(group).await, self.databases());
-        // Reading the position waits for an import that is in progress.
+        let is_receiving = || lock(&self.signals.receiving).contains(&group);
+        let was_receiving = is_receiving();
+        // Reading the position would wait for an import that is in progress.
+        let databases = self.databases().filter(|_| !was_receiving);
         let position = move || databases.and_then(|databases| *lock(&databases.position(group)));
         let database = self.background.blocking(position).await.unwrap_or(0);
-        Ok(encode_plain(&ReplicaReport { status, database }).into())
+        // The status is read after the position, so that its term covers what the database has applied.
+        let status = self.status(group).await;
+        // A stopped worker reports no replica, although the disk may have the newest one.
+        self.runs()
+            .map_err(|_| Miss::Unreachable(format!("{} has stopped", self.id)))?;
+        let known = self.roster.known();
+        let report = ReplicaReport {
+            status,
+            database,
+            imported: known.imported.get(&group).copied().unwrap_or(0),
+            is_receiving: was_receiving || is_receiving(),
+            forced_term: known.forced_term.unwrap_or(0),
+        };
+        Ok(encode_plain(&report).into())
     }
 
     /// Appends a forced membership to the local replica's log, and waits until it is durable.
@@ -273,7 +367,7 @@ impl Shared {
 }
 
 impl ForcedEntry {
-    fn into_append(self, group: GroupId, receiver: &Status) -> GroupMessage {
+    pub(super) fn into_append(self, group: GroupId, receiver: &Status) -> GroupMessage {
         let (term, index) = (self.term, self.previous.index.next());
         let entry = Entry {
             id: EntryId { term, index },

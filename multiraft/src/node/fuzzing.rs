@@ -2,7 +2,7 @@
 //! if it finds a bug.
 
 use super::adapter::sessions::Session;
-use super::calls::{Goal, Miss, Request, pack, pack_attempt, unpack, unpack_attempt};
+use super::calls::{Goal, Miss, ReplicaReport, Request, pack, pack_attempt, unpack, unpack_attempt};
 use super::codec::{decode, encode_plain};
 use super::database::snapshots::Preamble;
 use super::entry::{self, Sequence, import_entry};
@@ -20,10 +20,13 @@ use std::ops::Bound;
 
 const GROUP: GroupId = GroupId(1);
 
-/// Decodes `data` as a call between nodes, and as the reply to one.
+/// Decodes `data` as a call between nodes, as the reply to one, and as the report in such a reply.
 pub fn call(data: &[u8]) -> bool {
     let data = Bytes::copy_from_slice(data);
     let reply = unpack_attempt(&data);
+    if let Ok(body) = &reply {
+        let _ = decode::<ReplicaReport>(body);
+    }
     let Ok((request, body)) = unpack::<Request>(&data) else {
         return !matches!(reply, Err(Miss::Failed(Error::Unknown)));
     };

@@ -2,14 +2,15 @@
 //! rosters in sync.
 
 use super::calls::{Miss, Request, pack, pack_attempt};
+use super::locks::lock;
 use super::roster::{Known, Roster};
 use super::shared::Shared;
 use super::signals::Signals;
 use crate::bulk::{BulkReceiver, BulkSink};
 use crate::host::Intake;
 use crate::parts::{Arrivals, Rejection};
-use crate::receiving::Snapshots;
-use crate::types::NodeId;
+use crate::receiving::{Incoming, Snapshots};
+use crate::types::{GroupId, NodeId};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -29,7 +30,37 @@ pub(super) struct ArrivalHandler {
 
 impl BulkSink for ArrivalHandler {
     fn begin(&self, from: NodeId, header: Bytes) -> Result<Box<dyn BulkReceiver>, String> {
-        self.snapshots.begin(from, header)
+        let incoming = Box::new(self.snapshots.admit(from, &header)?);
+        lock(&self.signals.receiving).push(incoming.group());
+        let _guard = ReceivingGuard(Arc::clone(&self.signals), incoming.group());
+        Ok(Box::new(ListedSnapshot { incoming, _guard }))
+    }
+}
+
+/// An incoming snapshot that is listed in [`Signals::receiving`] until it is installed or discarded.
+struct ListedSnapshot {
+    incoming: Box<Incoming>,
+    _guard: ReceivingGuard,
+}
+
+impl BulkReceiver for ListedSnapshot {
+    fn piece(&mut self, piece: Bytes) -> Result<(), String> {
+        self.incoming.piece(piece)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Bytes, String> {
+        self.incoming.finish()
+    }
+}
+
+struct ReceivingGuard(Arc<Signals>, GroupId);
+
+impl Drop for ReceivingGuard {
+    fn drop(&mut self) {
+        let mut groups = lock(&self.0.receiving);
+        if let Some(at) = groups.iter().position(|group| *group == self.1) {
+            groups.swap_remove(at);
+        }
     }
 }
 
@@ -116,6 +147,7 @@ impl Shared {
         let mut known = self.roster.known().clone();
         // Leave out the records that concern only this disk.
         known.bindings.clear();
+        known.imported.clear();
         for node in &known.forgotten {
             self.network.remove_peer(*node);
         }

@@ -72,6 +72,12 @@ pub(super) struct Known {
     /// The founders to which this node is bound, for each group whose replica here may not be durable yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) bindings: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    /// The highest term that a forced removal in this cluster may have used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) forced_term: Option<u64>,
+    /// For each group, the index up to which this node's database may come from a snapshot instead of its log.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) imported: BTreeMap<GroupId, u64>,
 }
 
 /// A node's record of the other nodes, together with the storage that persists it.
@@ -304,6 +310,12 @@ impl Roster {
         }
     }
 
+    /// Records durably that the database of `group` may come from a snapshot up to `index`.
+    pub(super) fn record_import(&self, group: GroupId, index: u64) -> Result<(), String> {
+        self.change(|known| known.imported.extend([(group, index)]))
+            .map(drop)
+    }
+
     /// Writes the bindings to the disk, if they have changed.
     pub(super) fn persist_bindings(&self) -> Result<(), String> {
         self.change(|known| known.bindings.clone_from(&lock(&self.bindings)))
@@ -363,6 +375,7 @@ impl Roster {
     pub(super) fn learn(&self, theirs: Known) -> Result<bool, String> {
         self.change(|known| {
             known.forgotten.extend(theirs.forgotten);
+            known.forced_term = known.forced_term.max(theirs.forced_term);
             known.level_in_use = known.level_in_use.max(theirs.level_in_use);
             for (node, told) in theirs.met.into_iter().filter(|(node, _)| *node != self.node) {
                 if known.is_newer(node, &told) {
@@ -441,6 +454,20 @@ impl Roster {
         if let Some(storage) = storage {
             storage.close();
         }
+    }
+}
+
+/// Returns the stored roster `kept` without its record of a rejection. The roster of a forgotten `node` and
+/// a damaged one stay as they are, so that [`Roster::begin`] fails.
+pub(super) fn without_rejection(node: NodeId, kept: Vec<u8>) -> Vec<u8> {
+    match decode::<Known>(&kept) {
+        Ok(mut known) if !known.forgotten.contains(&node) => {
+            if let Some(why) = known.rejected.take() {
+                tracing::warn!(%why, "overriding the rejection of this disk");
+            }
+            encode_plain(&known)
+        }
+        _ => kept,
     }
 }
 

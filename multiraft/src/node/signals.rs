@@ -4,9 +4,10 @@ use super::Error;
 use super::deadlines::{Deadlines, now};
 use crate::host::Intake;
 use crate::parts::FatalError;
+use crate::types::GroupId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -21,6 +22,8 @@ pub(super) struct Signals {
     /// Notified when the roster should be sent to the peers, because it changed or a link came up.
     pub(super) news: Notify,
     pub(super) deadlines: Deadlines,
+    /// The group of each snapshot that is being received.
+    pub(super) receiving: Mutex<Vec<GroupId>>,
     /// The reason why the node has stopped.
     reason: OnceLock<String>,
     is_stopped: watch::Sender<bool>,
@@ -33,6 +36,7 @@ impl Signals {
             intake,
             news: Notify::new(),
             deadlines: Deadlines::default(),
+            receiving: Mutex::default(),
             reason: OnceLock::new(),
             is_stopped: watch::Sender::new(false),
             fatal: OnceLock::new(),

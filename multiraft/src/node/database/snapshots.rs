@@ -5,6 +5,8 @@
 
 use super::{Databases, Direction, TemporaryFile, Transfer};
 use crate::bulk::BULK_PIECE_BYTES_MAX;
+use crate::node::locks::lock;
+use crate::node::roster::Roster;
 use crate::parts::Cause;
 use crate::room::Room;
 use crate::snapshot::{SnapshotHead, SnapshotReader, SnapshotStaging, SnapshotWriter, Staged};
@@ -17,6 +19,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+const STOPPED: &str = "the receiver of the snapshot has stopped";
 const MAGIC: &[u8] = b"multiraft database 1";
 /// A piece that only shows that the sender is alive.
 const WAITING: &[u8] = b"waiting";
@@ -190,6 +193,7 @@ pub(in crate::node) struct DatabaseStaging {
     pub(in crate::node) staging: Arc<dyn SnapshotStaging>,
     /// The reference is weak, because a closed network may still hold the staging area.
     pub(in crate::node) databases: Weak<Databases>,
+    pub(in crate::node) roster: Weak<Roster>,
 }
 
 impl SnapshotStaging for DatabaseStaging {
@@ -198,12 +202,10 @@ impl SnapshotStaging for DatabaseStaging {
     }
 
     fn stage_for(&self, group: GroupId) -> Result<Box<dyn SnapshotWriter>, String> {
-        let databases = self
-            .databases
-            .upgrade()
-            .ok_or("the receiver of the snapshot has stopped")?;
+        let databases = self.databases.upgrade().ok_or(STOPPED)?;
         Ok(Box::new(Writer {
             transfer: Transfer::begin(databases, group, Direction::In)?,
+            roster: Weak::clone(&self.roster),
             copy: None,
             stored: self.staging.stage_for(group)?,
         }))
@@ -212,6 +214,7 @@ impl SnapshotStaging for DatabaseStaging {
 
 struct Writer {
     transfer: Transfer,
+    roster: Weak<Roster>,
     /// The copy, once its preamble has arrived.
     copy: Option<IncomingCopy>,
     stored: Box<dyn SnapshotWriter>,
@@ -258,11 +261,15 @@ impl SnapshotWriter for Writer {
         let copy = self.copy.filter(|copy| copy.missing == 0);
         let copy = copy.ok_or("the copy of the database is incomplete")?;
         let staged = self.stored.finish()?;
-        let imported = self
-            .transfer
-            .databases
-            .import(self.transfer.group, &copy.path, copy.index);
-        imported.map_err(|why| failure("import", self.transfer.group, &why))?;
+        let (databases, group) = (&self.transfer.databases, self.transfer.group);
+        // A forced removal must know that the database may not match this node's log, even after a crash. The
+        // exact index of the copy is known only after the import.
+        let record = |index| self.roster.upgrade().ok_or(STOPPED)?.record_import(group, index);
+        record(u64::MAX)?;
+        let imported = databases.import(group, &copy.path, copy.index);
+        let position = lock(&databases.position(group)).unwrap_or(0);
+        record(position)?;
+        imported.map_err(|why| failure("import", group, &why))?;
         Ok(staged)
     }
 }

@@ -196,7 +196,7 @@ async fn a_group_is_not_forced_to_reuse_indexes_that_a_database_has_applied() {
     let node = sites[0].start(&network).unwrap();
     assert_error(
         raft(&node).force_remove(ids([2])).await,
-        "ahead of every surviving log",
+        "the database of n1 has applied entry 100",
     );
 }
 
@@ -214,6 +214,7 @@ fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
     let staging = DatabaseStaging {
         staging: Arc::new(stored),
         databases: Arc::downgrade(&receiving),
+        roster: Default::default(),
     };
     let (mut reader, mut writer) = (log.snapshot(GROUP), staging.stage_for(GROUP).unwrap());
     assert!(staging.stage_for(GROUP).is_err());
