@@ -8,7 +8,7 @@ use super::database::{Database, DatabaseLog, DatabaseStaging, Databases};
 use super::links::{ArrivalHandler, Call};
 use super::metrics::Tallies;
 use super::options::Options;
-use super::roster::{Introduction, Roster};
+use super::roster::{Introduction, Roster, without_rejection};
 use super::shared::{CheckState, Shared};
 use super::signals::Signals;
 use super::{Machine, Node, StartError};
@@ -34,6 +34,7 @@ pub struct Builder<S, N, M> {
     make: MachineFactory<M>,
     options: Options,
     stops_on_fatal_error: bool,
+    overrides_rejection: bool,
     /// The program's database, and the directory for its copies.
     database: Option<(Box<dyn Database>, PathBuf)>,
 }
@@ -56,6 +57,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             make: Arc::new(machine),
             options: Options::default(),
             stops_on_fatal_error: false,
+            overrides_rejection: false,
             database: None,
         }
     }
@@ -75,6 +77,17 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     pub fn stop_on_fatal_error(self) -> Builder<S, N, M> {
         Builder {
             stops_on_fatal_error: true,
+            ..self
+        }
+    }
+
+    /// Lets the node start on a disk that was rejected before. Its peers still check the disk.
+    ///
+    /// Use this for one start, and only if the disk is the node's newest one and the peer that rejected it is
+    /// gone. **An older copy of a disk can lose acknowledged writes.**
+    pub fn override_rejection(self) -> Builder<S, N, M> {
+        Builder {
+            overrides_rejection: true,
             ..self
         }
     }
@@ -114,7 +127,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             FatalHandler::new(move |error| signals.fail(error))
         });
         fatal.iter().for_each(|fatal| storage.on_fatal(fatal.clone()));
-        let mut disk = Disk::open(id, options.workers, storage, &network)?;
+        let mut disk = Disk::open(id, options.workers, storage, &network, self.overrides_rejection)?;
         let common = common(fatal.clone().unwrap_or_default(), self.database)?;
         let parts = match disk.load(&self.make, &common, &signals) {
             Err(StartError::Fatal(error)) if fatal.is_none() => panic!("{error}"),
@@ -219,10 +232,11 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
         workers: usize,
         storage: impl Storage<Log = L>,
         network: &impl Network,
+        overrides_rejection: bool,
     ) -> Result<Disk<L>, StartError> {
         let address = network.address(node).map_err(StartError::Network)?;
         let cluster = network.cluster();
-        let opened = storage
+        let mut opened = storage
             .open(Owner {
                 cluster,
                 node,
@@ -233,6 +247,9 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
         let start = (opened.incarnation, opened.storage.last_record());
         let own = Introduction::new(opened.disk, start, address, logs.fold(BODY_BYTES_MAX, usize::min));
         let staging = opened.storage.staging();
+        if overrides_rejection {
+            opened.roster = without_rejection(node, opened.roster);
+        }
         let roster = Roster::begin(node, own, network.peers(), &opened.roster, opened.storage);
         Ok(Disk {
             workers: opened.workers,
@@ -252,7 +269,11 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
     ) -> Result<Parts<L, M>, StartError> {
         if let Some(databases) = common.databases.as_ref().map(Arc::downgrade) {
             let staging = Arc::clone(&self.staging);
-            self.staging = Arc::new(DatabaseStaging { staging, databases });
+            self.staging = Arc::new(DatabaseStaging {
+                staging,
+                databases,
+                roster: Arc::downgrade(&self.roster),
+            });
         }
         let of_worker = |(log, rows)| WorkerParts {
             storage: DatabaseLog {

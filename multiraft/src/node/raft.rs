@@ -146,7 +146,12 @@ impl<M: Machine> Raft<M> {
         if status.is_some_and(|status| status.membership.is_voter(status.id)) {
             return Ok(());
         }
-        if !self.route.shared.has_or_had(self.route.group) {
+        if !self
+            .route
+            .shared
+            .has_or_had(self.route.group, self.route.timeout)
+            .await?
+        {
             return self.add_voter(self.route.shared.id).await;
         }
         match self.promote(self.route.shared.id).await {
