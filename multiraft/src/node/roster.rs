@@ -28,6 +28,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 /// The feature level of this version. Level 1 adds the log entries of sessions and imports.
 const LEVEL: u16 = 1;
+/// The size of the largest introduction that transport-quic accepts.
+const INTRODUCTION_BYTES_MAX: usize = 512;
 
 /// The identity that a node announces when a link is established.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,6 +138,11 @@ impl Introduction {
         let record = |start: &(u64, u32)| Some((start.0, *before.records.get(&start.0)?));
         self.records
             .extend(self.earlier.iter().chain(recent).filter_map(record));
+        while encode_plain(self).len() > INTRODUCTION_BYTES_MAX
+            && let Some((incarnation, _)) = self.earlier.pop()
+        {
+            self.records.remove(&incarnation);
+        }
     }
 
     /// Returns the node's starts. `unknown` stands in for a log position that was not recorded.
