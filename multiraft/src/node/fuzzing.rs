@@ -51,8 +51,10 @@ pub fn call_seeds() -> Vec<Vec<u8>> {
         Err(Error::NoSpace.into()),
     ];
     let calls = requests.iter().map(|request| pack(request, b"body"));
+    let report = pack_attempt(&Ok(encode_plain(&ReplicaReport::default()).into()));
     calls
         .chain(replies.iter().map(pack_attempt))
+        .chain([report, pack(&Request::Bind(GROUP, [NodeId(1)].into()), &[])])
         .map(Vec::from)
         .collect()
 }

@@ -22,7 +22,7 @@ mod network_suite;
 #[cfg(feature = "node")]
 pub(crate) mod probe;
 #[cfg(feature = "node")]
-mod simulation;
+pub(crate) mod simulation;
 mod snapshot_suite;
 mod storage_suite;
 #[cfg(feature = "node")]

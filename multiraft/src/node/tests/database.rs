@@ -178,6 +178,9 @@ async fn a_new_member_gets_a_copy_that_is_ahead_of_its_snapshot() {
     );
     assert_eq!(std::fs::read_dir(sites[1].copies.path()).unwrap().count(), 0);
 
+    let imported = nodes[1].shared.roster.known().imported[&GROUP];
+    assert!((1..1 << 40).contains(&imported), "{imported}");
+
     one.remove(NodeId(2)).await.unwrap();
     while !nodes[1].groups().is_empty() {
         one.members().await.unwrap();
@@ -226,4 +229,13 @@ fn a_slow_export_keeps_its_stream_alive_and_is_not_started_twice() {
     writer.piece(waiting.clone()).unwrap();
     let preamble = std::iter::repeat_with(|| reader.next().unwrap().unwrap()).find(|piece| *piece != waiting);
     writer.piece(preamble.unwrap()).unwrap();
+}
+
+#[test]
+fn a_hung_database_does_not_keep_a_bootstrap_from_timing_out() {
+    let site = Site::new(1);
+    let node = site.start(&MemNetwork::new()).unwrap();
+    let (raft, _hung) = (raft(&node).with_timeout(BRIEFLY), site.numbers.0.lock().unwrap());
+    let founded = disks::in_time(async move { raft.found(ids([1])).await });
+    assert!(matches!(founded, Err(Error::Unavailable(_))), "{founded:?}");
 }

@@ -1,5 +1,8 @@
 //! Tests that a group continues after the loss of its majority.
 
+mod plans;
+mod simulation;
+
 use super::*;
 
 /// Starts five voters. Node 2 lacks the word `late`, which nodes 1, 4 and 5 have.
@@ -89,4 +92,22 @@ async fn a_session_does_not_continue_after_its_writes_were_lost() {
         assert_error(session.write(note("after a gap")).await, "a forced removal");
     }
     assert_eq!(cluster.words(3).await, ["first", "kept"]);
+}
+
+#[tokio::test]
+async fn a_session_from_a_term_that_no_survivor_saw_does_not_continue() {
+    let mut cluster = Cluster::founded(4).await;
+    cluster.words(3).await;
+    cluster.isolate(3, true);
+    for id in ids([1, 2, 1, 2, 1]) {
+        cluster.raft(1).transfer_leadership(id).await.unwrap();
+    }
+    let session = cluster.raft(4).session();
+    session.write(note("debit")).await.unwrap();
+    (1..=2).for_each(|id| cluster.stop(id));
+    cluster.isolate(3, false);
+    cluster.raft(3).force_remove(ids([1, 2])).await.unwrap();
+    assert_error(session.write(note("credit")).await, "a forced removal");
+    let forced_term = cluster.nodes[&4].shared.roster.known().forced_term;
+    assert!(forced_term.is_some(), "every survivor records the term");
 }

@@ -27,7 +27,7 @@ const TICK: u64 = 50;
 const STEPS_MAX: usize = 1200;
 
 /// The simulated clock, in nanoseconds since the start of the current seed.
-struct Time(u64);
+pub(crate) struct Time(pub(crate) u64);
 
 impl Clock for Time {
     fn now(&self) -> Instant {
@@ -47,13 +47,13 @@ impl AnswerSink for OutcomeSender {
     }
 }
 
-pub(super) struct Cluster<'a, M> {
+pub(super) struct Cluster<'a, M: Machine> {
     pub(super) dice: Dice,
     /// The node that is partitioned from all others, if any.
     pub(super) cut_off: Option<usize>,
     program: &'a Program<'a, Adapter<M>>,
     referee: &'a RefCell<Referee<'a, M>>,
-    nodes: Vec<Node<'a, M>>,
+    nodes: Vec<Node<CheckedMachine<'a, M>>>,
     time: Time,
     clerk: Arc<OutcomeSender>,
     outcomes: Receiver<(u64, Outcome)>,
@@ -104,7 +104,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
         cluster
     }
 
-    fn start(&mut self, node: usize, disk: MemDisk) -> Node<'a, M> {
+    fn start(&mut self, node: usize, disk: MemDisk) -> Node<CheckedMachine<'a, M>> {
         let machine = CheckedMachine {
             machine: (self.program.machine)(Box::new(MemRows::new(disk.clone()))),
             node: id(node),
@@ -167,8 +167,9 @@ impl<'a, M: Machine> Cluster<'a, M> {
                 self.deliver(node);
             }
             let now = self.time.now();
-            let has_work =
-                |node: &Node<'_, M>| !node.inbox.is_empty() || node.deadline.is_some_and(|due| due <= now);
+            let has_work = |node: &Node<CheckedMachine<'_, M>>| {
+                !node.inbox.is_empty() || node.deadline.is_some_and(|due| due <= now)
+            };
             let busy: Vec<usize> = (0..NODES).filter(|node| has_work(&self.nodes[*node])).collect();
             if busy.is_empty() {
                 return;

@@ -1,10 +1,11 @@
 //! A deterministic simulator that tests an application's [`Machine`] under faults.
 //!
 //! This file chooses the faults at random, and `cluster.rs` runs the nodes that they affect. `referee.rs`
-//! compares each replica with a reference machine that runs without faults.
+//! compares each replica with a reference machine that runs without faults. `node/tests/recovery/simulation.rs`
+//! simulates forced removals with the same nodes.
 
-mod cluster;
-mod node;
+pub(crate) mod cluster;
+pub(crate) mod node;
 mod referee;
 #[cfg(test)]
 mod tests;
@@ -168,10 +169,10 @@ fn restart_each<M: Machine>(cluster: &mut Cluster<'_, M>) {
 }
 
 /// A SplitMix64 random number generator, which gives unrelated sequences for neighbouring seeds.
-struct Dice(u64);
+pub(crate) struct Dice(pub(crate) u64);
 
 impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,33 +1,26 @@
 //! A simulated node, which consists of a worker, an in-memory disk and queues of outgoing messages.
 
-use super::referee::CheckedMachine;
-use crate::node::Machine;
 use crate::testing::{MemDisk, MemStorage};
 use crate::{
     Bulk, BulkHandle, Completion, CompletionSink, Event, Inbox, InboxLimits, InboxSender, Instant, Outgoing,
-    RaftNetwork, SilentBell, Worker, WorkerOptions,
+    RaftNetwork, SilentBell, StateMachine, Worker, WorkerOptions,
 };
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 /// One process of a simulated node, from its start until it crashes.
-pub(super) struct Node<'a, M> {
-    pub(super) disk: MemDisk,
-    pub(super) worker: Worker<MemStorage, Wire, CheckedMachine<'a, M>>,
-    pub(super) inbox: Inbox,
-    pub(super) sender: InboxSender,
-    pub(super) frames: Receiver<Outgoing>,
-    pub(super) bulks: Receiver<Bulk>,
-    pub(super) deadline: Option<Instant>,
+pub(crate) struct Node<M: StateMachine> {
+    pub(crate) disk: MemDisk,
+    pub(crate) worker: Worker<MemStorage, Wire, M>,
+    pub(crate) inbox: Inbox,
+    pub(crate) sender: InboxSender,
+    pub(crate) frames: Receiver<Outgoing>,
+    pub(crate) bulks: Receiver<Bulk>,
+    pub(crate) deadline: Option<Instant>,
 }
 
-impl<'a, M: Machine> Node<'a, M> {
-    pub(super) fn start(
-        disk: MemDisk,
-        machine: CheckedMachine<'a, M>,
-        options: WorkerOptions,
-        now: Instant,
-    ) -> Self {
+impl<M: StateMachine> Node<M> {
+    pub(crate) fn start(disk: MemDisk, machine: M, options: WorkerOptions, now: Instant) -> Self {
         let (inbox, sender) = Inbox::new(InboxLimits::default(), Arc::new(SilentBell));
         let (frames, bulks) = (channel(), channel());
         let wire = Wire {
@@ -53,7 +46,7 @@ impl<'a, M: Machine> Node<'a, M> {
 /// The network and completion sink of a simulated node. It queues outgoing messages and passes disk
 /// completions to the node's inbox.
 #[derive(Clone)]
-pub(super) struct Wire {
+pub(crate) struct Wire {
     frames: Sender<Outgoing>,
     bulks: Sender<Bulk>,
     inbox: InboxSender,
