@@ -82,6 +82,10 @@ pub(super) struct Replica {
     /// For a replica of the meta group, the newest known generation of each range, or `None` if that range
     /// was merged away.
     pub(super) generations: BTreeMap<u64, Option<u64>>,
+    /// The last truncated entry, followed by the first entry of each later term in the log. It is empty in a
+    /// file from release 0.1.2 or older.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) terms: Vec<Place>,
     /// The left neighbour, if this range is frozen for a merge.
     #[serde(default)]
     pub(super) frozen_into: Option<u64>,
@@ -221,6 +225,12 @@ impl Replica {
         if !item.has_state {
             return Ok(item);
         }
+        let ids = restored.entries.iter().map(|entry| entry.id);
+        item.terms = std::iter::once(restored.truncated)
+            .chain(ids)
+            .map(Place::from)
+            .collect();
+        item.terms.dedup_by_key(|place| place.term);
         let replay = Replay::of(found, merge_rows(offline, found)?, Index(u64::MAX))?;
         let children = replay
             .children

@@ -1,7 +1,9 @@
 //! Combines the files of all remaining nodes, and answers for each range whether it has a majority and which replica is the best.
 //!
 //! A range has its majority if the remaining replicas could elect one of them by Raft's rules. The best replica is the one with the most
-//! recent log: the term of the last entry counts first, then its index.
+//! recent log: the term of the last entry counts first, then its index. A log that lacks an entry which another
+//! replica has committed is passed over. Without a majority, it can be the most recent (Figure 8 of the Raft
+//! paper).
 
 use super::info::{Info, MetaState, Parent, Place, Replica};
 use super::plan::{End, Survivor, TERMS};
@@ -157,10 +159,11 @@ impl<'a> Survey<'a> {
         by_node.map(|(node, found)| (*node, found))
     }
 
-    /// Returns the usable replica of a range that has the most recent log.
+    /// Returns the usable replica of a range that has the most recent log with all committed entries.
     pub(super) fn best(&self, id: u64) -> Option<(u64, &Replica)> {
-        let usable = self.replicas(id).filter(|(_, found)| found.is_usable());
-        usable.max_by_key(|(_, found)| (found.last, found.commit, Reverse(found.replica)))
+        let usable = || self.replicas(id).filter(|(_, found)| found.is_usable());
+        let complete = usable().filter(|(_, found)| !usable().any(|(_, other)| found.lacks_commit_of(other)));
+        complete.max_by_key(|(_, found)| (found.last, found.commit, Reverse(found.replica)))
     }
 
     /// Returns the state of the meta group's best replica.
@@ -322,6 +325,23 @@ impl<'a> Survey<'a> {
 }
 
 impl Replica {
+    /// Returns the term of the entry at `index`, or `None` if the log does not have that entry.
+    fn term_at(&self, index: u64) -> Option<u64> {
+        let first = self.terms.iter().rfind(|first| first.index <= index)?;
+        (index <= self.last.index).then_some(first.term)
+    }
+
+    /// Returns `true` if this log is known to lack the last entry that `other` has committed. A replica that
+    /// an earlier recovery has left behind does not count, because that recovery gave up its entries.
+    fn lacks_commit_of(&self, other: &Replica) -> bool {
+        let is_comparable = !self.terms.is_empty() && !other.terms.is_empty();
+        let was_left_behind = self.last.term.saturating_sub(other.last.term) > TERMS / 2;
+        is_comparable
+            && !was_left_behind
+            && self.commit < other.commit
+            && self.term_at(other.commit) != other.term_at(other.commit)
+    }
+
     /// Returns `true` if the replica has data that can be trusted, and its own log does not say that it was removed.
     pub(super) fn is_usable(&self) -> bool {
         self.has_state && !self.is_barred && self.members.nodes.contains_key(&self.replica)

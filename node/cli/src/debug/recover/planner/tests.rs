@@ -800,3 +800,24 @@ fn the_plan_does_not_claim_that_only_the_last_writes_are_missing() {
     assert!(text.contains("If any node remains besides 1,"), "{text}");
     assert!(text.contains("can be half done"), "{text}");
 }
+
+#[test]
+fn a_newer_log_that_lacks_a_committed_entry_is_passed_over() {
+    let five = [1, 2, 3, 4, 5];
+    let place = |term, index| Place { term, index };
+    // Node 1 has committed entry 5 of term 1. The log of node 2 continues with `term` from entry `first` on.
+    for (term, first, last, chosen) in [(2, 4, 4, 1), (2, 5, 9, 1), (2, 6, 9, 2), (TERMS, 5, 9, 2)] {
+        let one = Replica {
+            terms: vec![place(1, 1)],
+            ..replica(2, 1, &five, (1, 6))
+        };
+        let two = Replica {
+            terms: vec![place(1, 1), place(term, first)],
+            commit: 3,
+            applied: 3,
+            ..replica(2, 2, &five, (term, last))
+        };
+        let plan = plan(&[info(1, vec![one]), info(2, vec![two])], None).unwrap();
+        assert_eq!(survivor(&plan, 2).unwrap().node, chosen, "{term} {first}");
+    }
+}
