@@ -29,7 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The distance of the new term from the highest known one. It keeps the new entries distinct from any that
-/// the lost members wrote in terms that no survivor has seen.
+/// the lost members wrote in terms that no survivor has seen. A session of such a term sees a smaller jump,
+/// so it tests for half of this distance.
 pub(super) const TERM_GAP: u64 = 1_000_000;
 /// The timeout for a node's report, and for the append of the forced entry.
 const SURVEY_TIME: Duration = Duration::from_secs(3);

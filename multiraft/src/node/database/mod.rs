@@ -7,7 +7,8 @@
 //! * The adapter skips the commands that the database already reflects.
 //! * A snapshot carries a copy of the database that is made after the checkpoint (`snapshots.rs`). The copy
 //!   holds only committed commands, so the receiver can import it before it installs the snapshot. A crash
-//!   between the two steps only leaves the database further ahead.
+//!   between the two steps only leaves the database further ahead. The roster records each import, because a
+//!   forced removal must not assume that such a database matches the log (`force.rs`).
 
 pub(super) mod snapshots;
 
