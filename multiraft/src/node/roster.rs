@@ -77,7 +77,8 @@ pub(super) struct Known {
     /// The highest term that a forced removal in this cluster may have used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) forced_term: Option<u64>,
-    /// For each group, the index up to which this node's database may come from a snapshot instead of its log.
+    /// For each group, the index up to which this node's database may come from a snapshot instead of its
+    /// log.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) imported: BTreeMap<GroupId, u64>,
 }

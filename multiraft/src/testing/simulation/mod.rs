@@ -1,8 +1,8 @@
 //! A deterministic simulator that tests an application's [`Machine`] under faults.
 //!
 //! This file chooses the faults at random, and `cluster.rs` runs the nodes that they affect. `referee.rs`
-//! compares each replica with a reference machine that runs without faults. `node/tests/recovery/simulation.rs`
-//! simulates forced removals with the same nodes.
+//! compares each replica with a reference machine that runs without faults.
+//! `node/tests/recovery/simulation.rs` simulates forced removals with the same nodes.
 
 pub(crate) mod cluster;
 pub(crate) mod node;

@@ -137,7 +137,8 @@ impl World {
             seed: self.dice.below(u64::MAX),
             ..WorkerOptions::default()
         };
-        // Send one entry at a time, so that a follower can commit old entries without getting the leader's own.
+        // Send one entry at a time, so that a follower can commit old entries without getting the
+        // leader's own.
         (
             options.replica.append_bytes_max,
             options.replica.inflight_messages_max,

@@ -1,9 +1,9 @@
 //! Combines the files of all remaining nodes, and answers for each range whether it has a majority and which replica is the best.
 //!
 //! A range has its majority if the remaining replicas could elect one of them by Raft's rules. The best replica is the one with the most
-//! recent log: the term of the last entry counts first, then its index. A log that lacks an entry which another
-//! replica has committed is passed over. Without a majority, it can be the most recent (Figure 8 of the Raft
-//! paper).
+//! recent log: the term of the last entry counts first, then its index. A log that lacks an entry which
+//! another replica has committed is passed over. Without a majority, it can be the most recent (Figure 8 of
+//! the Raft paper).
 
 use super::info::{Info, MetaState, Parent, Place, Replica};
 use super::plan::{End, Survivor, TERMS};
