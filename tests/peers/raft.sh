@@ -1,51 +1,62 @@
 #!/usr/bin/env bash
-# multiraft's node API beside openraft, in one run, alternating round by round: three nodes in one process, logs in memory, a
-# network that is a function call, and the same typed command. README.md describes the method. Prints one JSON line per
-# measurement, and at the end Markdown tables with medians and the medians of the pairwise ratios (ours / the best openraft of
-# the round). The tables appear twice: first for openraft without encoding, then for openraft with encoded commands.
+# multiraft's node API beside openraft, in one run, alternating round by round, with the same typed command. Except in `real`,
+# three nodes run in one process, with logs in memory and a network that is a function call.
+# README.md describes the method. Prints one JSON line per measurement, and at the end Markdown tables with medians and the
+# medians of the pairwise ratios (ours / the best openraft of the round). The in-memory tables appear twice: first for openraft
+# without encoding, then for openraft with encoded commands.
 #   tests/peers/raft.sh [BENCH...]         default: all of
 #     writers    1, 64 and 1,024 writers of one group
 #     batches    4 writers of one group, each with 256 commands per call
 #     groups     1,000 groups: memory per replica, CPU while nothing happens, then 1,000 writers spread over them
+#     real       1, 64 and 1,024 writers of one group in three processes, with disks and loopback sockets
 # Environment, with defaults:
 #   ROUNDS=3   SECONDS_EACH=2   WRITERS="1 64 1024"   IDLE=10   HEARTBEAT=50   GROUPS_HEARTBEAT=500
 #   CPUS="0 0,1"           the CPU lists for taskset; every case runs once with each
 #   RAFT_BENCH             the directory of the binaries; NO_BUILD=1: build nothing
+#   DATA                   the directory in which `real` creates its temporary directories; default: the target directory
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}
 binaries=${RAFT_BENCH:-$target/raft/release}
 rounds=${ROUNDS:-3} seconds=${SECONDS_EACH:-2} writers=${WRITERS:-1 64 1024} idle=${IDLE:-10} heartbeat=${HEARTBEAT:-50}
-cpu_lists=${CPUS:-0 0,1}
+cpu_lists=${CPUS:-0 0,1} data=${DATA:-$target} benches=${*:-writers batches groups real}
 lines=$(mktemp); trap 'rm -f "$lines"' EXIT
 
 # Prints the systems to run on a list of CPUs. After the first hyphen, a name lists the variant's flags.
-# systems CPUS OPENRAFT_VARIANTS
+# systems CPUS OPENRAFT_VARIANTS BENCH
 systems() {
-    local variant encoding
+    local variant encoding encodings=("" -encode)
+    # With real sockets, openraft always encodes.
+    if [ "$3" = real ]; then encodings=(""); fi
     echo ours
-    for encoding in "" -encode; do
+    for encoding in "${encodings[@]}"; do
         for variant in $2; do
             echo "$variant$encoding"
-            # With several CPUs, the runtime is the multi-thread one anyway.
-            if [ "$(taskset -c "$1" nproc)" = 1 ]; then echo "$variant-multi-thread$encoding"; fi
+            # The default runtime is the current-thread one with one CPU, and the multi-thread one with several.
+            if [ "$(taskset -c "$1" nproc)" = 1 ]; then
+                echo "$variant-multi-thread$encoding"
+            elif [ "$3" = real ]; then
+                echo "$variant-current-thread"
+            fi
         done
     done
 }
 
 # contest BENCH CASE ROUND OPENRAFT_VARIANTS OPTIONS...
 contest() {
-    local cpus system command flag
+    local cpus system command flag suffix=""
+    if [ "$1" = real ]; then suffix=-real; fi
     for cpus in $cpu_lists; do
-        for system in $(systems "$cpus" "$4"); do
+        for system in $(systems "$cpus" "$4" "$1"); do
             case $system in
-                ours) command=("$binaries/bench-multiraft" --multi-thread) ;;
-                openraft*) command=("$binaries/bench-openraft") ;;
+                ours) command=("$binaries/bench-multiraft$suffix") ;;
+                openraft*) command=("$binaries/bench-openraft$suffix") ;;
             esac
             for flag in eager multi-thread encode; do
                 if [[ $system == *-$flag* ]]; then command+=("--$flag"); fi
             done
+            if [[ $system == *-current-thread ]]; then command+=(--threads 1); fi
             python3 "$here/report.py" run --bench "$1" --case "$2, CPUs $cpus" --system "$system" --round "$3" --format peers -- \
                 taskset -c "$cpus" "${command[@]}" --heartbeat "$heartbeat" --seconds "$seconds" "${@:5}" | tee -a "$lines"
         done
@@ -75,9 +86,37 @@ bench_groups() {
     done
 }
 
-[ -n "${NO_BUILD:-}" ] || CARGO_TARGET_DIR=$target/raft cargo build --release --manifest-path "$here/raft/Cargo.toml" >&2
-for name in ${*:-writers batches groups}; do "bench_$name"; done
-printf '\n## Main comparison: openraft encodes nothing\n'
-grep -Ev '"system": "[^"]*-encode"' "$lines" | python3 "$here/report.py" contest ours
-printf '\n## Second comparison: openraft encodes its commands\n'
-grep -E '"system": "(ours|[^"]*-encode)"' "$lines" | python3 "$here/report.py" contest ours
+bench_real() {
+    local round count
+    mkdir -p "$data"
+    case $(stat -f -c %T "$data") in
+        tmpfs | ramfs) echo "$data is in memory: set DATA to a directory on a disk" >&2; exit 1 ;;
+    esac
+    for round in $(seq "$rounds"); do
+        for count in $writers; do
+            contest real "$count writers" "$round" "openraft openraft-eager" --writers "$count" --dir "$data"
+        done
+    done
+}
+
+# Builds the binaries. Those of `real` take much longer, so they are built only if that bench runs.
+build() {
+    local wanted=(--bin bench-multiraft --bin bench-openraft)
+    if [[ $benches == *real* ]]; then wanted=(--bins); fi
+    CARGO_TARGET_DIR=$target/raft cargo build --release --manifest-path "$here/raft/Cargo.toml" "${wanted[@]}" >&2
+}
+
+# Prints the tables of the measurements that match an awk condition, if there are any.
+# tables TITLE CONDITION
+tables() {
+    local text
+    text=$(awk "$2" "$lines" | python3 "$here/report.py" contest ours)
+    if [ -n "$text" ]; then printf '\n## %s\n%s\n' "$1" "$text"; fi
+}
+
+[ -n "${NO_BUILD:-}" ] || build
+for name in $benches; do "bench_$name"; done
+real='/"bench": "real"/' ours='/"system": "ours"/' encodes='/"system": "[^"]*-encode"/'
+tables "Main comparison: openraft encodes nothing" "!$real && !$encodes"
+tables "Second comparison: openraft encodes its commands" "!$real && ($ours || $encodes)"
+tables "Three processes with disks and sockets" "$real"

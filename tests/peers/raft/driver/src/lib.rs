@@ -3,10 +3,15 @@
 //! [`run`] measures one system once, and prints the result as one line of JSON. Before it prints, it verifies
 //! that every replica has applied exactly the writes that were acknowledged. `tests/peers/raft.sh` runs the
 //! systems in alternation and compares them, and `tests/peers/README.md` describes the method.
+//! [`run_real`] makes the same measurement with one process for each member.
 
+mod processes;
+mod real;
 mod usage;
 mod workload;
 
+pub use processes::Layout;
+pub use real::{Replica, run_real};
 pub use workload::{Put, Totals};
 
 use serde_json::{Value, json};
@@ -79,6 +84,10 @@ pub trait Cluster: Send + Sync + 'static {
     fn write(&self, group: usize, command: Put) -> impl Future<Output = u64> + Send;
     /// Returns the current state of one replica.
     fn totals(&self, group: usize, member: usize) -> impl Future<Output = Totals> + Send;
+    /// Returns the CPU time that the members in other processes have used.
+    fn remote_cpu_time(&self) -> impl Future<Output = Duration> + Send {
+        async { Duration::ZERO }
+    }
 }
 
 /// One writer's handle to the batch API of a group.
@@ -194,9 +203,11 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan, acknowledged: &mut [Tot
     let writers: Vec<_> = (0..plan.writers).map(spawn).collect();
     // pace: The writers warm up during this sleep, which is not measured.
     tokio::time::sleep(plan.seconds / 5).await;
+    let remote_before = cluster.remote_cpu_time().await;
     let (mark, before) = (Mark::now(), progress.total());
     // pace: The write rate is measured during this sleep.
     tokio::time::sleep(plan.seconds).await;
+    let remote_cpu = cluster.remote_cpu_time().await - remote_before;
     let (writes, (cpu, wall)) = (progress.total() - before, mark.elapsed());
     progress.is_over.store(true, Ordering::Relaxed);
     for (group, writer) in writers {
@@ -206,7 +217,7 @@ async fn load<C: Cluster>(cluster: &Arc<C>, plan: &Plan, acknowledged: &mut [Tot
     assert!(writes > 0, "no write completed in {wall} s: raise --seconds");
     json!({
         "ops_per_second": writes as f64 / wall,
-        "cpu_us_per_op": cpu * 1e6 / writes as f64,
+        "cpu_us_per_op": (cpu + remote_cpu.as_secs_f64()) * 1e6 / writes as f64,
         "writes": writes,
     })
 }

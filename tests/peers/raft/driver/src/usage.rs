@@ -11,9 +11,8 @@ pub struct Mark {
 
 impl Mark {
     pub fn now() -> Mark {
-        let cpu = clock_gettime(ClockId::ProcessCPUTime);
         Mark {
-            cpu: cpu.try_into().expect("CPU time is not negative"),
+            cpu: cpu_time(),
             at: Instant::now(),
         }
     }
@@ -26,6 +25,12 @@ impl Mark {
             (now.at - self.at).as_secs_f64(),
         )
     }
+}
+
+/// Returns the CPU time that all threads of this process have used.
+pub fn cpu_time() -> Duration {
+    let cpu = clock_gettime(ClockId::ProcessCPUTime);
+    cpu.try_into().expect("CPU time is not negative")
 }
 
 /// Returns the size of the resident set in bytes.

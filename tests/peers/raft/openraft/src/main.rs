@@ -1,26 +1,20 @@
 //! Measures openraft with a log, a state machine and a network that are as lean as those for multiraft.
 //! Commands go through [`Raft::client_write`] or [`Raft::client_write_many`] on the leader.
 
-mod log;
-mod machine;
 mod network;
 
 use bench_driver::{BatchWriter, Cluster, ENTRIES_PER_CHECKPOINT, MEMBERS, Plan, Put, Totals};
+use bench_openraft::{Log, Machine, Member, config};
 use clap::Parser;
 use futures::StreamExt;
-use log::Log;
-use machine::Machine;
 use network::{Network, Peers};
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
+use openraft::raft::WriteOption;
+use openraft::{Config, EmptyNode, Raft};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-
-openraft::declare_raft_types!(pub Types: D = Put, R = u64, Node = EmptyNode);
-
-type Member = Raft<Types, Machine>;
 
 /// The pause before a rejected write is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -42,27 +36,8 @@ struct Arguments {
 
 fn main() {
     let Arguments { plan, eager, encode } = Arguments::parse();
-    let (groups, config) = (plan.groups, config(&plan, eager));
+    let (groups, config) = (plan.groups, config(&plan, eager, ENTRIES_PER_CHECKPOINT));
     bench_driver::run(plan, Nodes::start(groups, config, encode))
-}
-
-fn config(plan: &Plan, eager: bool) -> Arc<Config> {
-    let (election_min, election_max) = plan.election_timeouts();
-    let millis = |duration: Duration| duration.as_millis() as u64;
-    let config = Config {
-        heartbeat_interval: millis(plan.heartbeat()),
-        election_timeout_min: millis(election_min),
-        election_timeout_max: millis(election_max),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(ENTRIES_PER_CHECKPOINT),
-        // Keep enough of the log that a follower that lags by a few appends needs no snapshot.
-        max_in_snapshot_log_to_keep: ENTRIES_PER_CHECKPOINT,
-        // These two settings are those of openraft's own benchmark.
-        purge_batch_size: 1024,
-        max_payload_entries: 1024,
-        broadcast_submitted_on_append: eager.then_some(true),
-        ..Config::default()
-    };
-    Arc::new(config.validate().expect("the settings are valid"))
 }
 
 /// All groups of the benchmark.
@@ -116,7 +91,8 @@ struct LeaderWriter(Member);
 impl BatchWriter for LeaderWriter {
     async fn write_batch(&self, commands: Vec<Put>) -> Vec<u64> {
         let mut answers = Vec::with_capacity(commands.len());
-        let mut results = self.0.client_write_many(commands).await.expect("the leader runs");
+        let submitted = self.0.client_write_many(commands, WriteOption::default());
+        let mut results = submitted.await.expect("the leader runs");
         while let Some(result) = results.next().await {
             let written = result.expect("the leader runs").expect("the write succeeds");
             answers.push(written.response);

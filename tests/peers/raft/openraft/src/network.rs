@@ -3,13 +3,11 @@
 //! By default, nothing is encoded. With `--encode`, the follower receives commands that were encoded and
 //! decoded as in `multiraft::node`. Log IDs, votes and responses always remain Rust values.
 
-use crate::{Member, Types};
 use bench_driver::Totals;
+use bench_openraft::{Member, Types};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{AnyError, EmptyNode, EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::sync::{Arc, OnceLock};
@@ -73,7 +71,7 @@ impl RaftNetworkV2<Types> for Link {
         &mut self,
         mut request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         if let Some(buffer) = &mut self.buffer {
             encode_and_decode(&mut request, buffer);
         }

@@ -1,0 +1,111 @@
+//! Measures multiraft as its guide sets it up: three processes, each with a node from [`Builder`] on
+//! [`Directory`] and [`Quic`]. Only the heartbeat interval and the election timeouts differ from the defaults.
+
+mod certificates;
+
+use bench_driver::{Layout, MEMBERS, Plan, Put, Replica, Totals};
+use clap::Parser;
+use multiraft::node::{Builder, Context, Error, Machine, Node, Options, Raft};
+use multiraft::{GroupId, NodeId, ReadPolicy};
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::path::Path;
+use store_redb::Directory;
+use transport_quic::{Credentials, Quic};
+
+/// Measure three multiraft processes with disks and QUIC, and print the result as JSON.
+#[derive(Parser)]
+struct Arguments {
+    #[command(flatten)]
+    plan: Plan,
+    #[command(flatten)]
+    layout: Layout,
+}
+
+fn main() {
+    let Arguments { plan, layout } = Arguments::parse();
+    let options = options(&plan);
+    let start = |member, addresses| Server::start(member, addresses, options);
+    bench_driver::run_real(plan, layout, start)
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct State(Totals);
+
+impl Machine for State {
+    type Command = Put;
+    type Answer = u64;
+    type Query = ();
+    type Found = Totals;
+
+    fn apply(&mut self, command: Put, _: &mut Context<'_>) -> u64 {
+        self.0.apply(&command)
+    }
+
+    fn query(&self, (): (), _: &Context<'_>) -> Totals {
+        self.0
+    }
+}
+
+fn node_ids() -> impl Iterator<Item = NodeId> {
+    (1..=MEMBERS as u64).map(NodeId)
+}
+
+fn options(plan: &Plan) -> Options {
+    let mut options = Options::default();
+    options.raft.heartbeat_interval = plan.heartbeat();
+    (
+        options.raft.election_timeout_min,
+        options.raft.election_timeout_max,
+    ) = plan.election_timeouts();
+    options
+}
+
+/// The node of this process, and its handle to the only group.
+struct Server {
+    node: Node<State>,
+    raft: Raft<State>,
+}
+
+impl Server {
+    async fn start(member: usize, addresses: Vec<SocketAddr>, options: Options) -> Server {
+        let id = NodeId(member as u64 + 1);
+        let credentials = Credentials::load(".", id).expect("the certificates are valid");
+        let network = Quic::new(credentials, addresses[member]).peers(node_ids().zip(addresses));
+        let storage = Directory::new(format!("data-{member}"));
+        let builder = Builder::new(id, storage, network, |_| State::default());
+        let node = builder.options(options).start().expect("the node starts");
+        let raft = node.raft(GroupId(1));
+        Server { node, raft }
+    }
+}
+
+impl Replica for Server {
+    fn prepare(directory: &Path) {
+        certificates::create(directory, node_ids());
+    }
+
+    async fn lead(&self) {
+        loop {
+            match self.raft.found(node_ids()).await {
+                Err(Error::Unavailable(why)) => eprintln!("not founded yet: {why}"),
+                founded => break founded.expect("the group is bootstrapped"),
+            }
+        }
+        let transfer = self.raft.transfer_leadership(self.node.id());
+        transfer.await.expect("the leadership is transferred");
+    }
+
+    async fn is_leader(&self) -> bool {
+        self.raft.members().await.expect("the group has a leader").leader == self.node.id()
+    }
+
+    async fn write(&self, command: Put) -> u64 {
+        self.raft.write(command).await.expect("the write succeeds")
+    }
+
+    async fn totals(&self) -> Totals {
+        let read = self.raft.read_as((), ReadPolicy::Here);
+        read.await.expect("the read succeeds")
+    }
+}
