@@ -151,6 +151,8 @@ struct Sender {
     id: Option<SessionId>,
     /// The term in which the session was last opened.
     term: u64,
+    /// Whether a write was acknowledged under an earlier ID of the session.
+    has_written: bool,
     /// The jobs that are not complete. Only the first may have responses.
     jobs: VecDeque<Job>,
     /// The number of the first command without a response.
@@ -167,6 +169,7 @@ impl Sender {
             route,
             id: None,
             term: 0,
+            has_written: false,
             jobs: VecDeque::new(),
             next: 0,
             in_doubt: 0,
@@ -227,7 +230,9 @@ impl Sender {
     async fn open(&mut self) -> Result<SessionId, Error> {
         self.route.shared.check_versions()?;
         let id = decode::<Result<SessionId, Error>>(&self.route.write_repeatable(OPEN_ENTRY).await?)??;
-        if self.next > 0 && session_term(id) >= self.term + TERM_GAP {
+        self.has_written |= self.next > 0;
+        // The gap is added to the survivors' term, which may be lower than the session's.
+        if self.has_written && session_term(id) >= self.term + TERM_GAP / 2 {
             return Err(lost_writes());
         }
         (self.id, self.term, self.next, self.in_doubt) = (Some(id), session_term(id), 0, 0);
