@@ -16,7 +16,7 @@ use crate::types::{
     Entry, EntryId, GroupId, Index, Instant, Life, Membership, NodeId, Payload, Refusal, ReplicaId,
     StagingId, Stamp, Ticket,
 };
-use crate::waiters::{Answers, ReadHorizon, Waiters, refusal};
+use crate::waiters::{Answers, DueRead, ReadHorizon, Waiters, refusal};
 use crate::wire::ORDINAL_MAX;
 use bytes::Bytes;
 use raft_core::{LeadershipChange, Lease, MemberChange, ReadId, Refused, Replica, WriteId};
@@ -234,13 +234,13 @@ impl Group {
     pub(crate) fn on_applied(
         &mut self,
         entries: &[Entry],
-        results: &mut Vec<Bytes>,
+        results: impl ExactSizeIterator<Item = Bytes>,
         answers: &mut Answers,
         now: Instant,
     ) {
         assert_eq!(results.len(), entries.len(), "one answer per applied entry");
         let has_proposals = self.waiters.has_proposals();
-        for (entry, result) in entries.iter().zip(results.drain(..)) {
+        for (entry, result) in entries.iter().zip(results) {
             assert_eq!(
                 entry.id.index,
                 self.applied.index.next(),
@@ -374,6 +374,17 @@ impl Group {
         let replica = (&mut self.replica, horizon);
         self.waiters
             .serve(replica, (group, machine), now, limits, answers)
+    }
+
+    /// Takes back the reads of a job, and returns how many were answered.
+    #[cfg_attr(not(feature = "node"), allow(dead_code))]
+    pub(crate) fn settle(
+        &mut self,
+        now: Instant,
+        reads: impl Iterator<Item = DueRead>,
+        answers: &mut Answers,
+    ) -> u64 {
+        self.waiters.settle(&mut self.replica, now, reads, answers)
     }
 
     /// Returns `true` if reads are ready but were left for the next turn because this turn's budget ran out.

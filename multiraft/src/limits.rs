@@ -13,6 +13,12 @@ pub const READS_BYTES_SOFT: usize = 8 << 20;
 /// The time after which a turn stops serving reads. Each group still serves one read per turn.
 pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 
+/// The staleness from which a read accepts any local state, and therefore needs no leader.
+pub(crate) const ANY_AGE: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
+/// The time for which a follower keeps a read of any local state while its state machine is busy.
+pub(crate) const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups
 /// that were not served go first in that turn. Followers that have not caught up have a separate limit of the
 /// same length, so a turn can apply entries for twice this time.
@@ -35,6 +41,10 @@ pub(crate) const BATCH_ENTRIES_MIN: u32 = 32;
 /// The limit for a follower's committed but unapplied bytes while its entries need disk loads. Above it, the
 /// follower accepts no more appends.
 pub const UNAPPLIED_BYTES_MAX: u64 = 8 << 20;
+
+/// The limit like [`UNAPPLIED_BYTES_MAX`] for a worker that uses jobs. It applies to fast machines too, so
+/// one large entry must not reach it.
+pub(crate) const JOB_BACKLOG_BYTES_MAX: u64 = 2 * PAYLOAD_BYTES_MAX as u64;
 
 /// The number of log writes that are prefetched after a group has needed a disk load. Prefetching starts the
 /// loads for a write's entries before they are committed.

@@ -80,6 +80,12 @@ pub trait AnswerSink: Send + Sync {
         let _ = (number, term);
         true
     }
+
+    /// Returns the value through which the builder's adapter exchanges typed data with a local request.
+    #[doc(hidden)]
+    fn attachment(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
 }
 
 /// The outcome of a request.

@@ -3,7 +3,12 @@
 //! A request first waits among the arrivals of the current turn. A proposal then waits for its log position
 //! to be applied. A read waits for raft-core to grant it, and then for the granted index to be applied.
 
-use crate::limits::{LOAD_ROUNDS_MAX, READ_BYTES};
+#[cfg_attr(not(feature = "node"), allow(dead_code))]
+mod jobs;
+
+pub(crate) use jobs::DueRead;
+
+use crate::limits::{ANY_AGE, LOAD_ROUNDS_MAX, LOCAL_READ_TIMEOUT, READ_BYTES};
 use crate::machine::{LoadId, Queried, StateMachine, Unapplied};
 use crate::types::{Entry, EntryId, GroupId, Index, Instant, Outcome, Payload, Refusal, Stamp, Term, Ticket};
 use bytes::Bytes;
@@ -56,6 +61,8 @@ struct Query {
     ticket: Ticket,
     /// The number of times this read has waited for a load.
     rounds: u8,
+    /// The staleness that the read accepts.
+    age_millis: u64,
 }
 
 impl Query {
@@ -123,6 +130,16 @@ struct GrantedReads {
 }
 
 impl GrantedReads {
+    fn at_any_index(stamp: Stamp, until: Instant, queries: Vec<Query>) -> GrantedReads {
+        GrantedReads {
+            index: Index(0),
+            stamp,
+            until,
+            held_at: None,
+            queries,
+        }
+    }
+
     fn is_due(&self, ReadHorizon { applied, ahead }: ReadHorizon) -> bool {
         self.index <= applied || self.index <= ahead && self.held_at != Some(applied)
     }
@@ -172,6 +189,10 @@ impl Waiters {
                 query,
                 ticket,
                 rounds: 0,
+                age_millis: match policy {
+                    ReadPolicy::Within(age) => age.as_millis().try_into().unwrap_or(u64::MAX),
+                    _ => 0,
+                },
             },
         ));
     }
@@ -189,6 +210,14 @@ impl Waiters {
             let policy = *policy;
             let alike = self.arriving.reads.extract_if(.., |(other, _)| *other == policy);
             let queries = alike.map(|(_, query)| query).collect();
+            if matches!(policy, ReadPolicy::Within(age) if age >= ANY_AGE) {
+                self.granted.push(GrantedReads::at_any_index(
+                    Stamp(0),
+                    now + LOCAL_READ_TIMEOUT,
+                    queries,
+                ));
+                continue;
+            }
             *last += 1;
             let read = ReadId(*last);
             match replica.read_as(now, read, policy) {

@@ -30,6 +30,8 @@ mod clock;
 mod completions;
 mod control;
 mod ids;
+#[cfg_attr(not(feature = "node"), allow(dead_code))]
+mod jobs;
 mod leases;
 mod lifecycle;
 mod liveness;
@@ -47,6 +49,10 @@ mod splits;
 mod tests;
 
 pub use clock::Clock;
+#[cfg(feature = "node")]
+pub(crate) use jobs::{Job, JobMachine};
+#[cfg(test)]
+pub(crate) use jobs::{SEEDED_BUG, StandbyBug};
 pub use options::WorkerOptions;
 pub use report::Turn;
 
@@ -68,6 +74,7 @@ use checkpoints::Checkpoints;
 use clock::Moment;
 use ids::{IdHasher, Ids};
 use indexmap::IndexMap;
+use jobs::Jobs;
 use lifecycle::Lifecycle;
 use liveness::PeerLiveness;
 use node_leases::NodeLeases;
@@ -107,6 +114,8 @@ pub struct Worker<S, N, M> {
     allowance: Allowance,
     output: Output,
     applying: ApplyState,
+    /// The state of the jobs, or `None` if the turns run the state machine themselves.
+    jobs: Option<Jobs>,
     checkpoints: Checkpoints,
     shipping: SnapshotSender,
     liveness: PeerLiveness,
@@ -183,6 +192,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             allowance: Allowance::default(),
             output: Output::new(is_in_process),
             applying: ApplyState::default(),
+            jobs: None,
             checkpoints: Checkpoints::default(),
             shipping: SnapshotSender::new(snapshots_max),
             liveness: PeerLiveness::default(),
@@ -238,8 +248,15 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.begin(clock);
         let is_new_interval = self.check_liveness();
         self.adopt_all(arrivals);
+        self.resume_postponed();
         for event in events {
-            self.dispatch(event);
+            match self.standby() {
+                Some(jobs) => jobs
+                    .postpone(event)
+                    .into_iter()
+                    .for_each(|event| self.dispatch(event)),
+                None => self.dispatch(event),
+            }
         }
         if is_new_interval {
             self.review_writers();
@@ -260,15 +277,23 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
         self.send(); // Sends one frame per node and lane.
         self.submit(); // Submits one log batch, with the frames that must wait for its fsync.
-        self.apply(clock); // Applies the entries that are committed and durable here.
-        let late = clock.now() + READS_TIME_SOFT;
+        let mut late = self.moment.now;
+        if self.jobs.is_none() {
+            self.apply(clock); // Applies the entries that are committed and durable here.
+            late = clock.now() + READS_TIME_SOFT;
+        }
         for &group in &touched {
             // Serves the reads that are ready, arms the timer and checks invariants.
             self.finish_group(group, &|| clock.now() >= late);
         }
-        self.destroy_removed(); // Destroys the replicas that have applied their own removal.
-        self.answer();
-        self.checkpoint(clock);
+        if self.standby().is_some() {
+            self.answer();
+        } else {
+            self.destroy_removed(); // Destroys the replicas that have applied their own removal.
+            self.answer();
+            self.checkpoint(clock);
+        }
+        self.prepare_job(&touched);
         self.shipping.start(&mut self.storage, &self.network);
         // Check for completed disk loads again after the turn has queued its last load, so that the state
         // machine wakes the worker when that load completes.
@@ -481,7 +506,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.node_leases.note_writes(id, group);
         self.requests.waiting_bytes -= group.waiters.released_bytes();
         let (now, room) = (self.moment.now, (&mut self.requests.reads_room, is_late));
-        self.counters.reads += group.serve(id, &mut self.machine, now, room, &mut self.requests.answers);
+        if self.jobs.is_none() {
+            self.counters.reads += group.serve(id, &mut self.machine, now, room, &mut self.requests.answers);
+        }
         let has_reads_left = self.requests.reads_room == 0 && group.has_reads_left();
         if group.replica().has_ready() || has_reads_left {
             // The group has more work, so give it another turn at once. Its output cannot be emitted here,

@@ -15,11 +15,15 @@
 //! ```
 
 mod clock;
+#[cfg(feature = "node")]
+pub(crate) mod context;
 mod homes;
 mod intake;
 mod pending;
 mod raft;
 mod running;
+#[cfg(feature = "node")]
+mod standby;
 #[cfg(test)]
 mod tests;
 mod wakeup;
@@ -28,12 +32,17 @@ pub use clock::HostClock;
 pub use homes::{Homes, worker_of};
 pub use intake::Intake;
 pub use raft::{Failure, Metrics, Raft, Rafts};
+#[cfg(feature = "node")]
+pub(crate) use {
+    pending::{Attachment, SingleOutcome},
+    raft::result,
+    standby::JobRunner,
+};
 
 use crate::counters::Counters;
 use crate::machine::StateMachine;
 use crate::neighbours::Neighbours;
 use crate::network::RaftNetwork;
-use crate::parts::FatalHandler;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::GroupId;
 use crate::worker::{Clock, Turn, Worker, WorkerOptions};
@@ -106,27 +115,8 @@ impl Host {
         N: RaftNetwork + 'static,
         M: StateMachine + Send + 'static,
     {
-        Host::start_supervised(intake, network, parts, options, observer, None)
-    }
-
-    /// Starts one thread per worker. If there is a `fatal` handler, a worker that panics reports that to the
-    /// handler and exits, instead of aborting the process.
-    pub(crate) fn start_supervised<S, N, M>(
-        intake: Intake,
-        network: Arc<N>,
-        parts: Vec<WorkerParts<S, M>>,
-        options: &WorkerOptions,
-        observer: Arc<dyn Observer>,
-        fatal: Option<FatalHandler>,
-    ) -> Host
-    where
-        S: RaftStorage + Send + 'static,
-        N: RaftNetwork + 'static,
-        M: StateMachine + Send + 'static,
-    {
         let (host, workers) = Host::prepare(intake, network, parts, options, &observer);
-        for mut worker in workers {
-            worker.fatal.clone_from(&fatal);
+        for worker in workers {
             let thread = std::thread::Builder::new().name(format!("multiraft-{}", worker.number));
             let thread = thread.spawn(move || worker.run_here());
             drop(thread.expect("the system gives us a thread"));

@@ -3,11 +3,15 @@
 //! Most requests are single ones, so they have their own type, which needs only one allocation.
 
 use crate::types::{AnswerSink, Outcome, Ticket};
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{self, Poll, Waker, ready};
 use tokio::task::coop;
+
+/// The value that the tickets of a batch carry to the state machine.
+pub(crate) type Attachment = Box<dyn Any + Send + Sync>;
 
 /// A future for the outcomes of a batch of requests. Dropping it discards the outcomes but does not cancel
 /// the requests.
@@ -17,6 +21,7 @@ pub(super) struct Pending {
 
 struct Shared {
     state: Mutex<State>,
+    attachment: Attachment,
 }
 
 struct State {
@@ -27,7 +32,7 @@ struct State {
 
 impl Pending {
     /// Creates a future that waits for the outcomes of `count` requests.
-    pub(super) fn new(count: usize) -> Pending {
+    pub(super) fn new(count: usize, attachment: Attachment) -> Pending {
         let state = State {
             outcomes: std::iter::repeat_with(|| None).take(count).collect(),
             missing: count,
@@ -36,6 +41,7 @@ impl Pending {
         Pending {
             shared: Arc::new(Shared {
                 state: Mutex::new(state),
+                attachment,
             }),
         }
     }
@@ -58,6 +64,10 @@ impl Shared {
 }
 
 impl AnswerSink for Shared {
+    fn attachment(&self) -> Option<&dyn Any> {
+        Some(&*self.attachment)
+    }
+
     fn answer(&self, number: u64, outcome: Outcome) {
         let waker = {
             let mut state = self.lock();
@@ -94,11 +104,12 @@ impl Future for Pending {
 }
 
 /// A future for the outcome of one request. Dropping it discards the outcome but does not cancel the request.
-pub(super) struct SingleOutcome {
-    slot: Arc<Slot>,
+pub(crate) struct SingleOutcome<T = ()> {
+    slot: Arc<Slot<T>>,
 }
 
-struct Slot(Mutex<OutcomeSlot>);
+/// The outcome of a request, and the value of [`AnswerSink::attachment`].
+struct Slot<T>(Mutex<OutcomeSlot>, T);
 
 enum OutcomeSlot {
     Unheard(Option<Waker>),
@@ -109,12 +120,24 @@ enum OutcomeSlot {
 impl SingleOutcome {
     /// Creates a future that waits for one outcome.
     pub(super) fn new() -> SingleOutcome {
-        let slot = Arc::new(Slot(Mutex::new(OutcomeSlot::Unheard(None))));
+        SingleOutcome::with(())
+    }
+}
+
+impl<T: Any + Send + Sync> SingleOutcome<T> {
+    /// Creates a future whose ticket carries `attachment` to the state machine.
+    pub(crate) fn with(attachment: T) -> SingleOutcome<T> {
+        let slot = Arc::new(Slot(Mutex::new(OutcomeSlot::Unheard(None)), attachment));
         SingleOutcome { slot }
     }
 
+    #[cfg(feature = "node")]
+    pub(crate) fn attachment(&self) -> &T {
+        &self.slot.1
+    }
+
     /// Returns the ticket through which the request is answered. Call this only once.
-    pub(super) fn ticket(&self) -> Ticket {
+    pub(crate) fn ticket(&self) -> Ticket {
         Ticket {
             sink: Arc::clone(&self.slot) as Arc<dyn AnswerSink>,
             number: 0,
@@ -122,13 +145,17 @@ impl SingleOutcome {
     }
 }
 
-impl Slot {
+impl<T> Slot<T> {
     fn lock(&self) -> MutexGuard<'_, OutcomeSlot> {
         self.0.lock().expect("nothing panics while it holds the outcome")
     }
 }
 
-impl AnswerSink for Slot {
+impl<T: Any + Send + Sync> AnswerSink for Slot<T> {
+    fn attachment(&self) -> Option<&dyn Any> {
+        Some(&self.1)
+    }
+
     fn answer(&self, _number: u64, outcome: Outcome) {
         let before = std::mem::replace(&mut *self.lock(), OutcomeSlot::Answered(outcome));
         match before {
@@ -139,7 +166,7 @@ impl AnswerSink for Slot {
     }
 }
 
-impl Future for SingleOutcome {
+impl<T> Future for SingleOutcome<T> {
     type Output = Outcome;
 
     fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Outcome> {

@@ -2,7 +2,7 @@
 
 use super::homes::Homes;
 use super::intake::Intake;
-use super::pending::{Pending, SingleOutcome};
+use super::pending::{Attachment, Pending, SingleOutcome};
 use crate::event::{Control, Event};
 use crate::inbox::Inbox;
 use crate::machine::StateMachine;
@@ -63,19 +63,6 @@ impl Rafts {
     pub fn of(&self, group: GroupId) -> Raft {
         Raft::new(group, self.intake.clone(), Arc::clone(&self.watches))
     }
-
-    /// Replicates `command` like [`Raft::write`], without the cost of creating a handle. The command is
-    /// submitted during this call.
-    #[cfg(feature = "node")]
-    pub(crate) fn write(
-        &self,
-        group: GroupId,
-        command: Bytes,
-    ) -> impl Future<Output = Result<Bytes, Failure>> + Unpin {
-        let mut pending = SingleOutcome::new();
-        self.intake.propose(group, command, pending.ticket());
-        std::future::poll_fn(move |context| std::pin::Pin::new(&mut pending).poll(context).map(result))
-    }
 }
 
 impl Raft {
@@ -117,7 +104,15 @@ impl Raft {
     /// cheaper than separate writes. The batch is not atomic. If a command is refused, earlier ones still
     /// take effect.
     pub async fn write_many(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes, Failure>> {
-        let pending = Pending::new(commands.len());
+        self.write_many_with(commands, Box::new(())).await
+    }
+
+    pub(crate) async fn write_many_with(
+        &self,
+        commands: Vec<Bytes>,
+        attachment: Attachment,
+    ) -> Vec<Result<Bytes, Failure>> {
+        let pending = Pending::new(commands.len(), attachment);
         let group = self.group;
         let proposals = commands
             .into_iter()
@@ -316,7 +311,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-fn result(outcome: Outcome) -> Result<Bytes, Failure> {
+pub(crate) fn result(outcome: Outcome) -> Result<Bytes, Failure> {
     match outcome {
         Outcome::Answered(bytes) => Ok(bytes),
         Outcome::Refused(refusal) => Err(Failure::Refused(refusal)),

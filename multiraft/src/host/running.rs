@@ -49,61 +49,77 @@ pub(super) struct WorkerLoop<S: RaftStorage, N: RaftNetwork, M: StateMachine> {
 }
 
 /// The action that the worker's loop takes after a turn.
-enum LoopAction {
+pub(super) enum LoopAction {
     Turn,
     /// Sleeps until the worker is woken or the deadline, if any, is reached.
     Wait(Option<Instant>),
     End,
 }
 
+/// Calls `step` on the current thread until it returns `End`, and sleeps as it requests.
+pub(super) fn run_on_thread(wakeup: &Wakeup, clock: HostClock, mut step: impl FnMut() -> LoopAction) {
+    wakeup
+        .thread
+        .set(thread::current())
+        .expect("a worker has one thread");
+    loop {
+        match step() {
+            LoopAction::Turn => {}
+            LoopAction::Wait(None) => thread::park(),
+            LoopAction::Wait(Some(due)) => thread::park_timeout(due - clock.now()),
+            LoopAction::End => return,
+        }
+    }
+}
+
+/// Calls `step` in the current task until it returns `End`, and sleeps as it requests.
+pub(super) async fn run_as_task(wakeup: &Wakeup, clock: HostClock, mut step: impl FnMut() -> LoopAction) {
+    // pace: This timer wakes the worker at its deadline. It is set only when that changes, because Tokio makes a
+    // system call for each timer that becomes the runtime's earliest.
+    let (mut timer, mut armed) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
+    loop {
+        match step() {
+            // Yield between turns, because the network's tasks may run on the same thread.
+            LoopAction::Turn => tokio::task::yield_now().await,
+            LoopAction::Wait(None) => wakeup.task.notified().await,
+            LoopAction::Wait(Some(due)) => {
+                if armed.replace(due) != Some(due) || timer.is_elapsed() {
+                    timer
+                        .as_mut()
+                        .reset(tokio::time::Instant::now() + (due - clock.now()));
+                }
+                let mut woken = pin!(wakeup.task.notified());
+                poll_fn(|cx| match woken.as_mut().poll(cx) {
+                    Poll::Pending => timer.as_mut().poll(cx),
+                    ready @ Poll::Ready(()) => ready,
+                })
+                .await;
+            }
+            LoopAction::End => return,
+        }
+    }
+}
+
 impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
     /// Runs the worker on the current thread until it is stopped. It does not run inside a Tokio runtime, so
     /// that a state machine can use its own.
     pub(super) fn run_here(mut self) {
-        let first = self.wakeup.thread.set(thread::current());
-        first.expect("a worker has one thread");
-        loop {
-            match self.step() {
-                LoopAction::Turn => {}
-                LoopAction::Wait(None) => thread::park(),
-                LoopAction::Wait(Some(due)) => thread::park_timeout(due - self.clock.now()),
-                LoopAction::End => return,
-            }
-        }
+        run_on_thread(&Arc::clone(&self.wakeup), self.clock, || self.step());
     }
 
     /// Runs the worker as an async task until it is stopped.
     pub(super) async fn run(mut self) {
-        // pace: This timer wakes the worker at its deadline. It is set only when that changes, because Tokio makes a
-        // system call for each timer that becomes the runtime's earliest.
-        let (mut timer, mut armed) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
-        loop {
-            match self.step() {
-                // Yield between turns, because the network's tasks may run on the same thread.
-                LoopAction::Turn => tokio::task::yield_now().await,
-                LoopAction::Wait(None) => self.wakeup.task.notified().await,
-                LoopAction::Wait(Some(due)) => {
-                    if armed.replace(due) != Some(due) || timer.is_elapsed() {
-                        timer
-                            .as_mut()
-                            .reset(tokio::time::Instant::now() + (due - self.clock.now()));
-                    }
-                    let mut woken = pin!(self.wakeup.task.notified());
-                    poll_fn(|cx| match woken.as_mut().poll(cx) {
-                        Poll::Pending => timer.as_mut().poll(cx),
-                        ready @ Poll::Ready(()) => ready,
-                    })
-                    .await;
-                }
-                LoopAction::End => return,
-            }
-        }
+        run_as_task(&Arc::clone(&self.wakeup), self.clock, || self.step()).await;
     }
 
     fn step(&mut self) -> LoopAction {
-        let Some(Turn { now, deadline, .. }) = self.guarded_turn() else {
-            return LoopAction::End;
-        };
+        match self.guarded(Self::turn) {
+            Some(turn) => self.next_action(turn.now, turn.deadline),
+            None => LoopAction::End,
+        }
+    }
+
+    pub(super) fn next_action(&mut self, now: Instant, deadline: Option<Instant>) -> LoopAction {
         let is_due = deadline.is_some_and(|due| due <= now);
         if self.worker.is_stopped() {
             LoopAction::End
@@ -114,11 +130,14 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
         }
     }
 
-    /// Runs a turn, and returns `None` if it panicked. Without a handler, a panic aborts the process, because
-    /// a node with a broken invariant cannot be trusted.
-    fn guarded_turn(&mut self) -> Option<Turn> {
-        let panic = match catch_unwind(AssertUnwindSafe(|| self.turn())) {
-            Ok(turn) => return Some(turn),
+    /// Runs `work`, and returns `None` if it or earlier work has panicked. Without a handler, a panic aborts
+    /// the process, because a node with a broken invariant cannot be trusted.
+    pub(super) fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        if self.has_panicked {
+            return None;
+        }
+        let panic = match catch_unwind(AssertUnwindSafe(|| work(self))) {
+            Ok(result) => return Some(result),
             Err(panic) => panic,
         };
         self.has_panicked = true;
@@ -129,16 +148,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
         None
     }
 
-    fn turn(&mut self) -> Turn {
+    pub(super) fn turn(&mut self) -> Turn {
         let turn = self.worker.turn(&mut self.inbox, &self.clock);
+        self.after_turn(turn)
+    }
+
+    /// Publishes the counters, and the statuses of the groups that `turn` has touched.
+    pub(super) fn publish(&self, turn: &Turn) {
+        self.observer.on_turn(self.number, turn, self.worker.counters());
+        self.watches
+            .publish(self.number, &self.worker, &self.inbox, &turn.gone);
+    }
+
+    pub(super) fn after_turn(&mut self, turn: Turn) -> Turn {
         for &group in &turn.born {
             // Assign a group that a split has created to this worker before the group sends anything, so that
             // the replies reach this worker.
             self.intake.homes().settle(group, self.number);
         }
-        self.observer.on_turn(self.number, &turn, self.worker.counters());
-        self.watches
-            .publish(self.number, &self.worker, &self.inbox, &turn.gone);
+        self.publish(&turn);
         for relocation in self.worker.take_relocations() {
             self.intake.relocate(relocation, self.number);
         }
@@ -154,7 +182,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Drop for WorkerLoop<S, N, 
     fn drop(&mut self) {
         if !self.worker.is_stopped() && !self.has_panicked {
             self.sender.push(Event::Control(Control::Stop));
-            self.guarded_turn();
+            self.guarded(Self::turn);
         }
         self.inbox.shut();
         self.watches.close(self.number);

@@ -11,15 +11,18 @@ use tokio::time::Sleep;
 /// A handle to the node's background runtime. Dropping it stops the runtime's thread.
 pub(super) struct Background {
     pub(super) runtime: Handle,
+    /// The runtime for the tasks of sessions, which is the program's if the workers run there.
+    pub(super) sessions: Handle,
     _alive: oneshot::Sender<()>,
 }
 
 impl Background {
-    pub(super) fn start() -> std::io::Result<Background> {
+    pub(super) fn start(workers: Option<Handle>) -> std::io::Result<Background> {
         let runtime = Builder::new_current_thread().enable_time().build()?;
         let (alive, dropped) = oneshot::channel();
         let background = Background {
             runtime: runtime.handle().clone(),
+            sessions: workers.unwrap_or_else(|| runtime.handle().clone()),
             _alive: alive,
         };
         let thread = std::thread::Builder::new().name("multiraft-node".to_owned());

@@ -18,15 +18,9 @@ pub(super) const IN_DOUBT: Bytes = Bytes::from_static(&[2]);
 impl Shared {
     pub(super) async fn write_batch(&self, group: GroupId, body: &Bytes) -> Attempt {
         let payloads = framing::split(body).filter(|payloads| !payloads.is_empty());
-        let mut payloads = payloads.ok_or_else(|| Error::Encoding("the batch is malformed".to_owned()))?;
+        let payloads = payloads.ok_or_else(|| Error::Encoding("the batch is malformed".to_owned()))?;
         self.use_feature_level(group).await?;
-        // Propose only the entries before an invalid one. The sender gets its error when it comes first.
-        self.check_entry(&payloads[0])?;
-        let valid = payloads[1..]
-            .iter()
-            .take_while(|payload| self.check_entry(payload).is_ok());
-        payloads.truncate(1 + valid.count());
-        reply(self.rafts.of(group).write_many(payloads).await)
+        reply(self.propose(group, payloads).await?)
     }
 
     /// Fails unless all nodes can apply the entries of sessions and imports. The first success makes the

@@ -1,6 +1,7 @@
 //! Assembles a node from its storage, network and state machine, and starts these parts in the required
 //! order.
 
+use super::adapter::jobs::AdapterSlot;
 use super::adapter::{Adapter, AdapterShared, MachineFactory};
 use super::background::Background;
 use super::calls::BODY_BYTES_MAX;
@@ -11,8 +12,9 @@ use super::options::Options;
 use super::roster::{Introduction, Roster, without_rejection};
 use super::shared::{CheckState, Shared};
 use super::signals::Signals;
+use super::spawning::spawn;
 use super::{Machine, Node, StartError};
-use crate::host::{Host, Intake, WorkerParts, worker_of};
+use crate::host::{Host, Intake, WorkerParts, context, worker_of};
 use crate::inbox::InboxLimits;
 use crate::parts::{Caller, FatalHandler, Network, OpenNetwork, Owner, Rows, Storage};
 use crate::snapshot::SnapshotStaging;
@@ -23,6 +25,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -35,6 +38,7 @@ pub struct Builder<S, N, M> {
     options: Options,
     stops_on_fatal_error: bool,
     overrides_rejection: bool,
+    runtime: Option<Handle>,
     /// The program's database, and the directory for its copies.
     database: Option<(Box<dyn Database>, PathBuf)>,
 }
@@ -58,6 +62,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             options: Options::default(),
             stops_on_fatal_error: false,
             overrides_rejection: false,
+            runtime: None,
             database: None,
         }
     }
@@ -65,6 +70,23 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     /// Replaces the default options.
     pub fn options(self, options: Options) -> Builder<S, N, M> {
         Builder { options, ..self }
+    }
+
+    /// Runs the workers as tasks on `runtime`, which must have its timer enabled, instead of on threads of their
+    /// own. That saves two switches between threads for each request.
+    ///
+    /// Use it for a machine that does not block for long, because `apply` and `query` then occupy a thread of the
+    /// runtime, and cannot call `block_on`. Heartbeats and votes continue while the runtime is blocked, unless
+    /// the network needs it too. The node stops if the runtime shuts down.
+    ///
+    /// A node with a [`database`](Self::database) cannot use this. It has no effect together with
+    /// [`stop_on_fatal_error`](Self::stop_on_fatal_error) in a program that is built with `panic = "abort"`,
+    /// because a fatal error then blocks its thread forever.
+    pub fn runtime(self, runtime: Handle) -> Builder<S, N, M> {
+        Builder {
+            runtime: Some(runtime),
+            ..self
+        }
     }
 
     /// Makes a [`FatalError`](super::FatalError) stop the node, instead of ending the process.
@@ -117,9 +139,9 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
     ///
     /// Panics if [`Machine::load`] panics, unless [`stop_on_fatal_error`](Self::stop_on_fatal_error) is set.
     pub fn start(self) -> Result<Node<M>, StartError> {
+        let runtime = self.checked_runtime()?;
         let (id, mut storage, network, options) = (self.id, self.storage, self.network, self.options);
-        options.check(id)?;
-        let background = Background::start().map_err(StartError::Thread)?;
+        let background = Background::start(runtime.clone()).map_err(StartError::Thread)?;
         let intake = Intake::new(options.workers, InboxLimits::default());
         let signals = Arc::new(Signals::new(intake.clone()));
         let fatal = self.stops_on_fatal_error.then(|| {
@@ -129,7 +151,7 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         fatal.iter().for_each(|fatal| storage.on_fatal(fatal.clone()));
         let mut disk = Disk::open(id, options.workers, storage, &network, self.overrides_rejection)?;
         let common = common(fatal.clone().unwrap_or_default(), self.database)?;
-        let parts = match disk.load(&self.make, &common, &signals) {
+        let mut parts = match disk.load(&self.make, &common, &signals) {
             Err(StartError::Fatal(error)) if fatal.is_none() => panic!("{error}"),
             loaded => loaded?,
         };
@@ -144,18 +166,13 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             .start(sinks.collect());
         let tallies = Arc::new(Tallies::new(options.workers));
         let export_requests = parts
-            .iter()
-            .map(|parts| Arc::clone(&parts.machine.export_requests))
+            .iter_mut()
+            .map(|parts| Arc::clone(&parts.machine.adapter().export_requests))
             .collect();
         let (way_out, of_workers) = (Arc::new(network.clone()), worker_options(&options));
-        let host = Host::start_supervised(
-            intake.clone(),
-            way_out,
-            parts,
-            &of_workers,
-            tallies.clone(),
-            fatal,
-        );
+        let spawn = |number, worker| spawn(number, worker, runtime.as_ref(), &signals);
+        let observers = (tallies.clone() as _, fatal);
+        let host = Host::start_with_jobs(intake.clone(), way_out, parts, &of_workers, observers, spawn);
         let shared = Arc::new(Shared {
             id,
             options,
@@ -186,6 +203,19 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
             machine: PhantomData,
         })
     }
+
+    /// Checks the settings, and returns the runtime on which the workers will run, if any.
+    fn checked_runtime(&self) -> Result<Option<Handle>, StartError> {
+        if self.runtime.is_some() && self.database.is_some() {
+            let fault = "a database would block the runtime: remove the call of `Builder::runtime`";
+            return Err(StartError::Options(vec![fault.to_owned()]));
+        }
+        self.options.check(self.id)?;
+        Ok(self
+            .runtime
+            .clone()
+            .filter(|_| cfg!(panic = "unwind") || !self.stops_on_fatal_error))
+    }
 }
 
 impl<S, N, M> std::fmt::Debug for Builder<S, N, M> {
@@ -215,7 +245,7 @@ fn common(
 }
 
 /// The parts of each worker.
-type Parts<L, M> = Vec<WorkerParts<DatabaseLog<L>, Adapter<M>>>;
+type Parts<L, M> = Vec<WorkerParts<DatabaseLog<L>, AdapterSlot<M>>>;
 
 /// The opened storage of a node whose workers have not started yet.
 struct Disk<L> {
@@ -280,20 +310,20 @@ impl<L: RaftStorage + Send + 'static> Disk<L> {
                 log,
                 databases: common.databases.clone(),
             },
-            machine: Adapter::sharing(rows, Arc::clone(make), common.clone()),
+            machine: AdapterSlot::new(Adapter::sharing(rows, Arc::clone(make), common.clone())),
             restored: Vec::new(),
         };
         let mut parts: Parts<L, M> = self.workers.drain(..).map(of_worker).collect();
         let groups = std::mem::take(&mut self.groups);
-        let loaded = signals.supervise(move || {
+        let loaded = signals.supervise(context::inheriting(move || {
             for found in groups {
                 let (group, worker) = (found.group, worker_of(found.group, parts.len()));
-                let loaded = parts[worker].machine.load(group);
+                let loaded = parts[worker].machine.adapter().load(group);
                 loaded.map_err(|why| StartError::Load { group, why })?;
                 parts[worker].restored.push(found);
             }
             Ok(parts)
-        });
+        }));
         loaded.map_err(StartError::Fatal)?
     }
 

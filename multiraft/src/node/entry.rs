@@ -81,11 +81,13 @@ pub(super) enum Action<'a> {
 }
 
 impl Action<'_> {
+    #[inline]
     pub(super) fn parse(payload: &[u8]) -> Result<Action<'_>, Error> {
         Action::try_parse(payload)
             .ok_or_else(|| Error::Encoding("this version does not know the kind of the command".to_owned()))
     }
 
+    #[inline]
     fn try_parse(payload: &[u8]) -> Option<Action<'_>> {
         let (&kind, mut rest) = payload.split_first()?;
         match kind {
@@ -123,10 +125,16 @@ pub(super) fn import_entry(export: ExportId, number: u64, block: &[u8]) -> Bytes
         .into()
 }
 
-/// Returns `true` if applying `payload` may grow the state.
-pub(super) fn grows(payload: &[u8]) -> bool {
-    match payload.first() {
+/// Returns the first byte of the payload of a command.
+pub(super) fn command_kind(shrinks: bool) -> u8 {
+    if shrinks { SHRINKING } else { COMMAND }
+}
+
+/// Returns the bytes by which applying `payload` may grow the state.
+pub(super) fn growth(payload: &[u8]) -> u64 {
+    let grows = match payload.first() {
         Some(&SEQUENCED) => payload.get(SEQUENCE_BYTES) == Some(&COMMAND),
         kind => matches!(kind, Some(&(COMMAND | IMPORT))),
-    }
+    };
+    if grows { payload.len() as u64 } else { 0 }
 }

@@ -125,7 +125,7 @@ pub fn entries(data: &[u8]) -> bool {
     let Some(mut payloads) = framing::split(&Bytes::copy_from_slice(data)) else {
         return false;
     };
-    payloads.retain(|payload| Adapter::<Words>::check(payload).is_ok());
+    payloads.retain(|payload| Adapter::<Words>::check(&mut vec![payload.clone()]).is_ok());
     let mut adapter = Adapter::new(Box::new(MapRows::default()), |_| Words);
     adapter.open(GROUP, &Bytes::new(), EntryId::ZERO);
     for (index, payload) in (1..).zip(&payloads) {

@@ -27,8 +27,12 @@ use std::ops::ControlFlow;
 /// on a system clock, random numbers, files or the iteration order of a `HashMap`.
 ///
 /// A panic in `apply` is a [fatal error](super::Builder::stop_on_fatal_error), on every replica and again
-/// after every restart. Report failures with a `Result` as the answer instead. A panic in `query` is also
-/// fatal.
+/// after every restart. Report failures with a `Result` as the answer instead. A panic in `query` only fails
+/// its read.
+///
+/// `apply`, `query` and `save` may block, unless the node runs on the program's
+/// [runtime](super::Builder::runtime). Heartbeats, votes and replication continue meanwhile, but the commands and
+/// queries of all groups on the same worker wait.
 pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     /// The type of the commands that change the state.
     type Command: Serialize + DeserializeOwned + Send;
@@ -42,6 +46,15 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     /// Applies a committed command and returns its response. After a restart, the commands since the last
     /// checkpoint are applied again to the state of that checkpoint.
     fn apply(&mut self, command: Self::Command, context: &mut Context<'_>) -> Self::Answer;
+
+    /// Applies consecutive commands. Implement this to put them into one transaction of a
+    /// [`Database`](super::Database). No answer is sent, and no query runs, before this method returns.
+    ///
+    /// It must call [`Batch::apply_each`]. Each replica divides the log into other batches, so the state and
+    /// the answers must not depend on where a batch ends. The default calls [`apply`](Self::apply) for each command.
+    fn apply_batch(&mut self, batch: &mut Batch<'_, Self>) {
+        batch.apply_each(|command, context| self.apply(command, context));
+    }
 
     /// Evaluates a read-only query and returns its response.
     fn query(&self, query: Self::Query, context: &Context<'_>) -> Self::Found;
@@ -76,6 +89,43 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     fn shrinks(command: &Self::Command) -> bool {
         let _ = command;
         false
+    }
+}
+
+/// A function that applies one command of the machine `M`.
+pub(super) type ApplyCommand<'a, M> =
+    dyn FnMut(<M as Machine>::Command, &mut Context<'_>) -> <M as Machine>::Answer + 'a;
+
+/// The adapter's side of a [`Batch`].
+pub(super) trait BatchSource<M: Machine> {
+    fn apply_each(&mut self, apply: &mut ApplyCommand<'_, M>);
+    fn context(&mut self) -> Context<'_>;
+}
+
+/// Consecutive committed commands, which [`Machine::apply_batch`] applies together.
+pub struct Batch<'a, M> {
+    pub(super) source: &'a mut dyn BatchSource<M>,
+}
+
+impl<M: Machine> Batch<'_, M> {
+    /// Calls `apply` for each command, in the order of the log.
+    ///
+    /// The batch ends when no further command is committed, or after about 25 ms. It has no commands at all
+    /// if its entries only repeat commands of a session.
+    pub fn apply_each(&mut self, mut apply: impl FnMut(M::Command, &mut Context<'_>) -> M::Answer) {
+        self.source.apply_each(&mut apply);
+    }
+
+    /// Returns the context of the last applied entry. After [`apply_each`](Self::apply_each), its
+    /// [index](Context::index) is the one that a database must store in the batch's transaction.
+    pub fn context(&mut self) -> Context<'_> {
+        self.source.context()
+    }
+}
+
+impl<M> std::fmt::Debug for Batch<'_, M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Batch").finish_non_exhaustive()
     }
 }
 
@@ -115,8 +165,9 @@ impl Context<'_> {
 
     /// Returns the group clock in milliseconds since 1970, as assigned by the group's leaders.
     ///
-    /// The value is equal on every replica and never decreases. A query that calls this method may cost a log
-    /// entry and be evaluated twice.
+    /// The value is equal on every replica and never decreases. Only log entries advance it. So if a
+    /// query calls this method and the clock is older than its read allows, the read writes an entry, and the query
+    /// is evaluated again. That is the case for nearly every linearizable read.
     pub fn clock(&self) -> u64 {
         self.is_timed.set(true);
         self.clock.0

@@ -101,7 +101,7 @@ impl Shared {
         // Commit a no-op entry, for two reasons. First, a membership that is unchanged before and after a
         // committed entry is itself committed. Second, the entry's index is unique, so it yields a replica ID
         // that is higher than all earlier ones. The founders' IDs are at most `MEMBERS_MAX`.
-        let index = decode::<Result<u64, Error>>(&self.rafts.write(group, MARK_ENTRY).await?)??;
+        let index = decode::<Result<u64, Error>>(&self.rafts.of(group).write(MARK_ENTRY).await?)??;
         let status = self.leading(group).await?;
         match before.is_joint() || status.membership != before {
             true => Err(in_progress()),

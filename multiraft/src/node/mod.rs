@@ -40,7 +40,7 @@
 //! | topic | source files |
 //! |---|---|
 //! | writing a command | `raft.rs`, `routing.rs`, `shared.rs`, then `host` and `adapter/` |
-//! | starting a node | `builder.rs`, `roster.rs`, `links.rs` |
+//! | starting a node | `builder.rs`, `spawning.rs`, `roster.rs`, `links.rs` |
 //! | bootstrapping a group and changing its members | `founding.rs`, `members.rs` |
 //! | sessions | `session.rs`, `batches.rs`, `adapter/sessions.rs` |
 //! | state in the program's database | `database/` |
@@ -78,18 +78,21 @@ mod routing;
 mod session;
 mod shared;
 mod signals;
+mod spawning;
 #[cfg(test)]
 mod tests;
 
 pub use crate::parts::{Cause, FatalError, FatalKind};
 pub use adapter::Adapter;
+#[cfg(any(test, feature = "testing"))]
+pub(crate) use adapter::jobs::AdapterSlot;
 pub use builder::Builder;
 pub use codec::{decode, encode};
 pub use database::Database;
 pub use error::{Error, StartError};
 pub use export::ExportWriter;
 pub use force::Forced;
-pub use machine::{Context, Machine};
+pub use machine::{Batch, Context, Machine};
 pub use members::{Members, Removed};
 pub use options::Options;
 pub use raft::Raft;

@@ -62,9 +62,7 @@ impl<M: Machine> Raft<M> {
     /// means that it had no effect, for example [`Error::Unavailable`] after a timeout, [`Error::TooLarge`]
     /// or [`Error::NoSpace`].
     pub async fn write(&self, command: M::Command) -> Result<M::Answer, Error> {
-        let payload = Adapter::<M>::command(&command)?;
-        let response = self.route.write(payload).await?;
-        Adapter::<M>::command_answer(self.route.group, &response)
+        self.route.write::<M>(Adapter::<M>::command(&command)?).await
     }
 
     /// Creates a session, whose writes apply in order and exactly once, even across a change of the leader.
@@ -81,7 +79,8 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     ///
     /// Returns [`Error::Unavailable`] if no leader responds before the timeout. Also fails if the query or
-    /// its response is too large or cannot be encoded, or if this node has stopped.
+    /// its response is too large or cannot be encoded, or if this node has stopped. Returns [`Error::Invalid`]
+    /// if the query panics.
     pub async fn read(&self, query: M::Query) -> Result<M::Found, Error> {
         self.read_as(query, ReadPolicy::Confirmed).await
     }
@@ -103,6 +102,19 @@ impl<M: Machine> Raft<M> {
                 .send(Request::Read(self.route.group, policy), query)
                 .await?,
         )
+    }
+
+    /// Evaluates `query` against the state that this node has applied, without contacting another node.
+    ///
+    /// The read needs no leader, so the state and its clock may be of any age. After a restart, they may be
+    /// older than in an earlier read.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if this node has no replica of the group, and [`Error::Unavailable`] if the
+    /// machine stays busy until the timeout. Also returns the errors of [`read`](Self::read) for the query itself.
+    pub async fn read_local(&self, query: M::Query) -> Result<M::Found, Error> {
+        Adapter::<M>::answer(&self.route.read_local(Adapter::<M>::query(&query)?).await?)
     }
 
     /// Bootstraps the group with `founders` as its voters, and waits for its first leader.
@@ -409,13 +421,14 @@ impl<M: Machine> Raft<M> {
     ///
     /// If the other voters are a majority, this is an ordinary removal, which loses nothing and returns
     /// `None`. Otherwise all other nodes of the cluster must be running. The group then continues with the
-    /// newest of their logs, and the cluster [forgets](super::Node::forget) the lost nodes, which must never be
-    /// started again. If an earlier call has already forced the group, this one also returns `None`.
+    /// newest log that holds everything that any of them knows to be committed. The cluster
+    /// [forgets](super::Node::forget) the lost nodes, which must never be started again.
+    /// If an earlier call has already forced the group, this one also returns `None`.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if `lost` is empty or includes a node that responds, or if the newest log
-    /// cannot be used, in which case the error says what to do. Returns [`Error::Unavailable`] if another node
+    /// Returns [`Error::Invalid`] if `lost` is empty or includes a node that responds, or if no log
+    /// can be used, in which case the error says what to do. Returns [`Error::Unavailable`] if another node
     /// does not respond before the timeout. The call is safe to
     /// repeat.
     pub async fn force_remove(

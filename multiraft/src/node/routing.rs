@@ -1,20 +1,26 @@
 //! Routes a request to a node that can serve it, and retries until the timeout.
 //!
 //! A plain write is retried only after a definite refusal, so it takes effect at most once. All other requests
-//! are safe to repeat.
+//! are safe to repeat, except for reads in a program that aborts at a panic.
 
-use super::Error;
+use super::adapter::Adapter;
+use super::adapter::batch::Exchange;
 use super::calls::{Attempt, Miss, Request};
+use super::codec::decode;
 use super::deadlines::{deadline, now};
 use super::framing;
+use super::locks::lock;
 use super::shared::Shared;
-use crate::types::{GroupId, NodeId};
+use super::{Error, Machine};
+use crate::host::{Failure, SingleOutcome, result};
+use crate::limits::ANY_AGE;
+use crate::types::{GroupId, NodeId, Refusal};
 use bytes::Bytes;
-use raft_core::Status;
+use raft_core::{ReadPolicy, Status};
 use std::borrow::Cow;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -23,7 +29,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// instead.
 const LAST_ATTEMPT_TIME: Duration = Duration::from_secs(1);
 
-const NO_RESPONSE: &str = "no response: is a majority of the voters up?";
+const NO_RESPONSE: &str =
+    "no response: is a majority of the voters up, or is a disk or the state machine slow?";
+/// In a program whose panics cannot be caught, the retries of one query could end a majority of the nodes.
+const READ_NOT_REPEATED: &str = "the leader failed during the read, possibly because the query panicked";
 
 /// Exponential backoff between attempts. It holds the next delay, which doubles up to `PAUSE_MAX`.
 pub(super) struct Pauses(Duration);
@@ -67,24 +76,56 @@ impl Route {
     ///
     /// The first attempt goes straight to the local worker. On the leader, a write thus needs none of the
     /// state for routing and retrying.
-    pub(super) async fn write(&self, payload: Bytes) -> Result<Bytes, Error> {
+    pub(super) async fn write<M: Machine>(&self, payload: Bytes) -> Result<M::Answer, Error> {
         let (shared, began) = (&*self.shared, now());
         shared.runs()?;
-        shared.check_entry(&payload)?;
-        let written = shared.rafts.write(self.group, payload.clone());
-        let miss = match shared
+        shared.check_size(payload.len())?;
+        // A command that cannot be decoded would stop every replica, so it is decoded before it is proposed.
+        let mut written = SingleOutcome::with(Mutex::new(Exchange::<M> {
+            command: Some(decode(&payload[1..])?),
+            answer: None,
+        }));
+        shared
+            .intake
+            .propose(self.group, payload.clone(), written.ticket());
+        let outcome = shared
             .signals
             .deadlines
-            .until(deadline(began, self.timeout), written)
-            .await
-        {
-            Some(Ok(response)) => return Ok(response),
-            Some(Err(failure)) => Miss::from(failure),
-            None => return Err(Error::Unknown),
+            .until(deadline(began, self.timeout), &mut written)
+            .await;
+        let response = match result(outcome.ok_or(Error::Unknown)?) {
+            Ok(response) => match lock(written.attachment()).answer.take() {
+                Some(answer) => return Ok(answer),
+                None => response,
+            },
+            Err(failure) => {
+                let request = Request::Write(self.group);
+                Box::pin(self.travel(request, payload, began, Some(failure.into())))
+                    .await
+                    .0?
+            }
         };
-        Box::pin(self.travel(Request::Write(self.group), payload, began, Some(miss)))
-            .await
-            .0
+        Adapter::<M>::command_answer(self.group, &response)
+    }
+
+    /// Evaluates a query on the local replica, whatever the age of its state.
+    pub(super) async fn read_local(&self, query: Bytes) -> Result<Bytes, Error> {
+        let (shared, raft) = (&self.shared, self.shared.rafts.of(self.group));
+        let attempts = async {
+            let mut pauses = Pauses::new();
+            loop {
+                match raft.read_as(query.clone(), ReadPolicy::Within(ANY_AGE)).await {
+                    Ok(response) => return Ok(response),
+                    Err(Failure::Refused(Refusal::NoSuchGroup)) => {
+                        let why = format!("{} has no replica of {}: use `read`", shared.id, self.group);
+                        return Err(Error::Invalid(why));
+                    }
+                    Err(_) => pauses.wait(shared).await?,
+                }
+            }
+        };
+        let outcome = shared.within(self.timeout, attempts).await;
+        outcome.unwrap_or_else(|| Err(shared.timed_out("the state machine is busy".to_owned())))
     }
 
     pub(super) async fn send(&self, request: Request, body: Bytes) -> Result<Bytes, Error> {
@@ -184,6 +225,11 @@ impl RoutedRequest<'_> {
             standing.is_open = false;
             standing.obstacle = match attempt {
                 Ok(answer) => return Ok(answer),
+                Err(Miss::Failed(Error::Unknown))
+                    if cfg!(panic = "abort") && matches!(self.request, Request::Read(..)) =>
+                {
+                    return Err(Error::Unavailable(READ_NOT_REPEATED.to_owned()));
+                }
                 Err(Miss::Failed(Error::Unknown)) if is_repeatable => {
                     standing.was_unknown = true;
                     NO_RESPONSE.into()

@@ -1,15 +1,17 @@
 //! Defines [`Session`], whose writes apply in order and exactly once.
 //!
-//! A task on the node's background thread numbers the session's commands, and sends all that are waiting as
-//! one batch. It repeats the batch until it has the responses. The group's table of sessions
+//! A task numbers the session's commands, and sends all that are waiting as one batch.
+//! It repeats the batch until it has the responses. The group's table of sessions
 //! (`adapter/sessions.rs`) recognises the commands that it has already applied.
 
 use super::adapter::Adapter;
 use super::adapter::sessions::{NO_SESSION, OUT_OF_ORDER};
 use super::batches::IN_DOUBT;
 use super::calls::Request;
-use super::codec::decode;
-use super::entry::{OPEN_ENTRY, SEQUENCE_BYTES, Sequence, SessionId, close_entry, session_term};
+use super::codec::{decode, encode_into};
+use super::entry::{
+    OPEN_ENTRY, SEQUENCE_BYTES, Sequence, SessionId, close_entry, command_kind, session_term,
+};
 use super::force::TERM_GAP;
 use super::framing::{self, LENGTH_BYTES};
 use super::routing::Route;
@@ -18,6 +20,7 @@ use crate::types::GroupId;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::marker::PhantomData;
+use std::ops::Range;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most commands and bytes in one batch. A larger command is sent alone.
@@ -44,8 +47,9 @@ type Responses = Vec<Result<Bytes, Error>>;
 
 /// The commands of one call, with the responses that have arrived so far.
 struct Job {
-    /// The payload of each command, or the reason why it cannot be encoded.
-    payloads: Vec<Result<Bytes, Error>>,
+    /// The place of each command's payload in `encoded`, or the reason why it cannot be encoded.
+    payloads: Vec<Result<Range<usize>, Error>>,
+    encoded: Vec<u8>,
     responses: Responses,
     done: oneshot::Sender<Responses>,
 }
@@ -53,7 +57,7 @@ struct Job {
 impl<M: Machine> Session<M> {
     pub(super) fn start(route: Route) -> Session<M> {
         let (queue, jobs) = mpsc::unbounded_channel();
-        let (group, runtime) = (route.group, route.shared.background.runtime.clone());
+        let (group, runtime) = (route.group, route.shared.background.sessions.clone());
         runtime.spawn(Sender::new(route).run(jobs));
         Session {
             group,
@@ -87,15 +91,21 @@ impl<M: Machine> Session<M> {
     /// The commands share a message and an fsync as far as their size allows. The batch is not atomic: a read
     /// may see only its first commands, and an error leaves the earlier ones in effect.
     pub fn write_batch<I: IntoIterator<Item = M::Command>>(&self, commands: I) -> BatchFuture<M> {
-        let encode = |command| Adapter::<M>::command(&command);
+        let mut encoded = Vec::with_capacity(128);
+        let encode = |command| {
+            let start = encoded.len();
+            encoded.push(command_kind(M::shrinks(&command)));
+            encode_into(&mut encoded, &command).map(|()| start..encoded.len())
+        };
         let payloads: Vec<_> = commands.into_iter().map(encode).collect();
         let (count, (done, responses)) = (payloads.len(), oneshot::channel());
         let job = Job {
             payloads,
+            encoded,
             responses: Vec::with_capacity(count),
             done,
         };
-        // Sending fails only if the session's task has panicked. The future then reports `Unknown`.
+        // Sending fails only if the session's task has ended with its runtime. The future then reports `Unknown`.
         let _ = self.queue.send(job);
         BatchFuture {
             group: self.group,
@@ -242,10 +252,10 @@ impl Sender {
     /// Returns the body of the next batch and the number of its commands. The batch ends before a command
     /// that cannot be sent, and fails if that command is the first.
     fn batch(&self, session: SessionId) -> Result<(Bytes, u64), Error> {
-        let waiting = self
-            .jobs
-            .iter()
-            .flat_map(|job| &job.payloads[job.responses.len()..]);
+        let waiting = self.jobs.iter().flat_map(|job| {
+            let places = job.payloads[job.responses.len()..].iter();
+            places.map(|place| place.as_ref().map(|place| &job.encoded[place.clone()]))
+        });
         let (mut body, mut number, oldest) = (Vec::new(), self.next, self.next);
         // Resend the commands in doubt without newer ones. If the leader refused an old command that it had
         // already applied, a new one behind it would take effect, although the reply reports only the refusal.
@@ -254,10 +264,10 @@ impl Sender {
             in_doubt => in_doubt as usize,
         };
         for payload in waiting.take(count) {
-            let fits = |payload: &&Bytes| body.is_empty() || body.len() + payload.len() <= BATCH_BYTES_MAX;
-            let payload = match payload.as_ref().ok().filter(fits) {
+            let fits = |payload: &&[u8]| body.is_empty() || body.len() + payload.len() <= BATCH_BYTES_MAX;
+            let payload = match payload.ok().filter(fits) {
                 Some(payload) => payload,
-                None if body.is_empty() => return Err(payload.clone().expect_err("the first always fits")),
+                None if body.is_empty() => return Err(payload.expect_err("the first always fits").clone()),
                 None => break,
             };
             if body.is_empty() {

@@ -10,7 +10,7 @@ use super::database::Databases;
 use super::options::Options;
 use super::roster::Roster;
 use super::signals::Signals;
-use crate::host::{Failure, Intake, Rafts};
+use crate::host::{Attachment, Failure, Intake, Rafts};
 use crate::parts::{CallFault, Cause, OpenNetwork};
 use crate::types::{GroupId, NodeId, Refusal};
 use bytes::Bytes;
@@ -49,8 +49,8 @@ pub(super) struct Shared {
     pub(super) called_by: Instant,
     pub(super) background: Background,
     pub(super) signals: Arc<Signals>,
-    /// A function that checks whether this node's application can decode a command's payload.
-    pub(super) check: fn(&[u8]) -> Result<(), Error>,
+    /// A function that decodes payloads with this node's application (`Adapter::check`).
+    pub(super) check: fn(&mut Vec<Bytes>) -> Result<Attachment, Error>,
     pub(super) check_state: CheckState,
 }
 
@@ -131,10 +131,7 @@ impl Shared {
     /// Serves a request with the local replica.
     pub(super) async fn answer(&self, request: &Request, body: &Bytes) -> Attempt {
         match request {
-            Request::Write(group) => {
-                self.check_entry(body)?;
-                Ok(self.rafts.write(*group, body.clone()).await?)
-            }
+            Request::Write(group) => Ok(self.propose(*group, vec![body.clone()]).await?.remove(0)?),
             Request::Read(group, policy) => Ok(self.rafts.of(*group).read_as(body.clone(), *policy).await?),
             // The other requests are boxed, because they would make the future of every read large.
             _ => Box::pin(self.answer_other(request, body)).await,
@@ -171,10 +168,20 @@ impl Shared {
         }
     }
 
-    /// Fails if an entry is too large or cannot be decoded. Committing it would stop every replica.
-    pub(super) fn check_entry(&self, payload: &[u8]) -> Result<(), Error> {
-        self.check_size(payload.len())?;
-        (self.check)(payload)
+    /// Proposes the `payloads` up to the first one that is too large or cannot be decoded, because committing it
+    /// would stop every replica. Returns their outcomes, or fails if the very first is invalid.
+    pub(super) async fn propose(
+        &self,
+        group: GroupId,
+        mut payloads: Vec<Bytes>,
+    ) -> Result<Vec<Result<Bytes, Failure>>, Error> {
+        self.check_size(payloads[0].len())?;
+        let fitting = payloads[1..]
+            .iter()
+            .take_while(|payload| self.check_size(payload.len()).is_ok());
+        payloads.truncate(1 + fitting.count());
+        let commands = (self.check)(&mut payloads)?;
+        Ok(self.rafts.of(group).write_many_with(payloads, commands).await)
     }
 
     /// Returns `true` if this disk has or had state for `group`. There is no gap between the two checks,
@@ -214,9 +221,9 @@ impl From<Failure> for Miss {
         };
         match refusal {
             Refusal::NotLeader(Some(node)) => Miss::Leader(node),
-            Refusal::NotLeader(None) => {
-                Miss::Later("no leader is known: is a majority of the voters up?".to_owned())
-            }
+            Refusal::NotLeader(None) => Miss::Later(
+                "no leader is known: is a majority of the voters up, or are their disks slow?".to_owned(),
+            ),
             Refusal::NoSuchGroup => Miss::NoReplica,
             Refusal::NoSpace => Error::NoSpace.into(),
             Refusal::TooLarge | Refusal::NotVoter | Refusal::Change(NoVoters | TooMany) => {

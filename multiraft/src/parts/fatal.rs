@@ -42,11 +42,16 @@ impl FatalError {
         if let Some(error) = payload.downcast_ref::<FatalError>() {
             return error.clone();
         }
-        let text = payload.downcast_ref::<&str>().copied();
-        let text = text.or_else(|| Some(payload.downcast_ref::<String>()?));
-        let message = format!("a thread panicked: {}", text.unwrap_or("no message"));
+        let message = format!("a thread panicked: {}", panic_text(payload));
         FatalError::new(FatalKind::Panic, message)
     }
+}
+
+/// Returns the message with which a thread has panicked.
+pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> &str {
+    let text = payload.downcast_ref::<&str>().copied();
+    text.or_else(|| Some(payload.downcast_ref::<String>()?))
+        .unwrap_or("no message")
 }
 
 impl fmt::Display for FatalError {

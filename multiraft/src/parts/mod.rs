@@ -8,6 +8,8 @@ mod fatal;
 mod network;
 mod storage;
 
+#[cfg(feature = "node")]
+pub(crate) use fatal::panic_text;
 pub use fatal::{FatalError, FatalHandler, FatalKind};
 pub use network::{Answer, Arrivals, CallFault, Caller, Network, OpenNetwork, Rejection};
 pub use storage::{OpenStorage, Opened, Owner, Rows, Storage, Visit};

@@ -57,6 +57,16 @@ struct ApplyQueue {
     postponed: Option<GroupId>,
 }
 
+impl ApplyQueue {
+    /// Moves the postponed group to the front.
+    fn rotate(&mut self) {
+        if let Some(first) = self.postponed.take() {
+            let earlier = self.committed.partition_point(|(id, _)| *id < first);
+            self.committed.rotate_left(earlier);
+        }
+    }
+}
+
 /// The entries to apply in this turn, and the groups that wait for disk loads or for time to apply.
 #[derive(Debug, Default)]
 pub(super) struct ApplyState {
@@ -76,6 +86,27 @@ impl ApplyState {
     pub(super) fn on_committed(&mut self, id: GroupId, group: &Group, entries: Entries) {
         let queue = &mut self.queues[usize::from(group.is_catching_up())];
         queue.committed.push((id, entries));
+    }
+
+    /// Removes the committed entries in the order in which they should be applied, each with its queue's number.
+    pub(super) fn take_committed(&mut self) -> impl Iterator<Item = (usize, GroupId, Entries)> {
+        self.queues.iter_mut().enumerate().flat_map(|(number, queue)| {
+            queue.rotate();
+            queue
+                .committed
+                .drain(..)
+                .map(move |(id, entries)| (number, id, entries))
+        })
+    }
+
+    pub(super) fn discard_committed(&mut self) {
+        self.queues.iter_mut().for_each(|queue| queue.committed.clear());
+    }
+
+    /// Lets `group` go first in its queue, unless another group has been postponed before it.
+    #[cfg_attr(not(feature = "node"), allow(dead_code))]
+    pub(super) fn postpone(&mut self, queue: usize, group: GroupId) {
+        self.queues[queue].postponed.get_or_insert(group);
     }
 
     /// Schedules a visit to `group` for when `load` completes. Does nothing if `load` is `None`.
@@ -114,12 +145,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         clock: &impl Clock,
         born: &mut Vec<(GroupId, SplitChild)>,
     ) {
-        let (first, committed) = (queue.postponed.take(), &mut queue.committed);
+        queue.rotate();
+        let committed = &mut queue.committed;
         if committed.is_empty() {
             return;
         }
-        let earlier = committed.partition_point(|(id, _)| Some(*id) < first);
-        committed.rotate_left(earlier);
         let is_one_batch = matches!(&committed[..], [(id, entries)]
             if entries.len() <= BATCH_ENTRIES_MIN as usize && self.groups[id].loads.rounds < LOAD_ROUNDS_MAX);
         let late = (!is_one_batch).then(|| clock.now() + APPLY_TIME_SOFT);
@@ -143,22 +173,20 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         is_late: &impl Fn() -> bool,
         born: &mut Vec<(GroupId, SplitChild)>,
     ) {
-        let group = self.groups.get_mut(&id).expect("touched groups exist");
         loop {
+            let group = &mut self.groups[&id];
             let (batch, results) = (group.loads.batch(committed), &mut self.applying.results);
             let load = apply_batch(&mut self.machine, id, batch, group.loads.rounds, results);
             let entries = &batch[..results.len()];
             if !entries.is_empty() {
                 let children = self.machine.split_off();
                 born.extend(children.into_iter().map(|child| (id, child)));
-                group.on_applied(entries, results, &mut self.requests.answers, self.moment.now);
-                self.checkpoints.mark_dirty(id, group);
-                if group.is_removed {
-                    self.lifecycle.removed.push(id);
-                }
-                self.counters.applied += entries.len() as u64;
+                let mut results = std::mem::take(results);
+                self.on_applied(id, entries, results.drain(..));
+                self.applying.results = results;
             }
             if let Some(load) = load {
+                let group = &mut self.groups[&id];
                 group.loads.defer(batch, load);
                 take_back(touch(&mut self.busy, id, group));
                 return self.applying.wait(id, Some(load));
@@ -167,14 +195,30 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             if committed.is_empty() {
                 return;
             }
-            if group.is_removed || is_late() {
+            if self.groups[&id].is_removed || is_late() {
                 return self.hand_back(id);
             }
         }
     }
 
+    /// Records that `entries` were applied with the given `results`, and queues the answers to their proposals.
+    pub(super) fn on_applied(
+        &mut self,
+        id: GroupId,
+        entries: &[Entry],
+        results: impl ExactSizeIterator<Item = Bytes>,
+    ) {
+        let group = &mut self.groups[&id];
+        group.on_applied(entries, results, &mut self.requests.answers, self.moment.now);
+        self.checkpoints.mark_dirty(id, group);
+        if group.is_removed {
+            self.lifecycle.removed.push(id);
+        }
+        self.counters.applied += entries.len() as u64;
+    }
+
     /// Gives a group's unapplied entries back to its replica, which hands them out again in the next turn.
-    fn hand_back(&mut self, id: GroupId) {
+    pub(super) fn hand_back(&mut self, id: GroupId) {
         let group = self.groups.get_mut(&id).expect("touched groups exist");
         let replica = touch(&mut self.busy, id, group);
         take_back(replica);

@@ -48,6 +48,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let cut = self.storage.cut_wanted();
         self.release_strays(cut.is_some(), clock);
         let Some(cut) = cut else { return };
+        if self.jobs.as_mut().is_some_and(|jobs| !jobs.may_freeze()) {
+            return;
+        }
         self.machine.freeze(cut);
         let mut dirty = std::mem::take(&mut self.checkpoints.dirty);
         dirty.sort_unstable();

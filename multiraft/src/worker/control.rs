@@ -47,7 +47,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    fn transfer(&mut self, group: GroupId, target: ReplicaId) -> Outcome {
+    pub(super) fn transfer(&mut self, group: GroupId, target: ReplicaId) -> Outcome {
         let now = self.moment.now;
         let Some(found) = self.groups.get_mut(&group) else {
             return Outcome::Refused(Refusal::NoSuchGroup);
@@ -75,7 +75,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    fn stop(&mut self) {
+    pub(super) fn stop(&mut self) {
         self.stopped = true;
         self.answer_checkpoint_requests();
         for (id, group) in &mut self.groups {

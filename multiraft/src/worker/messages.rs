@@ -1,6 +1,7 @@
 //! Checks incoming Raft messages and passes them to their replicas.
 
 use super::{Worker, touch};
+use crate::limits::JOB_BACKLOG_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
 use crate::storage::RaftStorage;
@@ -53,7 +54,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         if let Message::Append { entries, .. } = &mut envelope.message
             && !entries.is_empty()
         {
-            if found.loads.is_backlogged(found.replica()) {
+            let lags = self.jobs.is_some() && found.replica().unapplied_bytes() > JOB_BACKLOG_BYTES_MAX;
+            if lags || found.loads.is_backlogged(found.replica()) {
                 // Drop the append, because this replica is too far behind in applying. The leader will
                 // send the entries again.
                 return;

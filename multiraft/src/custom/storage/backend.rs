@@ -6,6 +6,7 @@
 
 use super::store::{Change, Pair, Store};
 use super::watchdog::Watchdog;
+use crate::host::context;
 use crate::parts::{Cause, FatalError, FatalKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -145,6 +146,8 @@ impl Drop for Backend {
 /// Runs `work` on a thread that is not inside a Tokio runtime, and returns a panic as an error.
 fn outside_runtime<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, FatalError> {
     let outcome = catch_unwind(AssertUnwindSafe(|| match Handle::try_current() {
+        // The machine may have read a row inside its own `block_on`, which `block_in_place` leaves.
+        Ok(current) if context::is_borrowed(&current) => Ok(tokio::task::block_in_place(work)),
         Ok(_) => std::thread::scope(|scope| scope.spawn(work).join()),
         Err(_) => Ok(work()),
     }));

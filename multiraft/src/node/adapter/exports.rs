@@ -1,6 +1,6 @@
 //! Reads a group's rows as of one entry, page by page, while later entries change them.
 //!
-//! Each turn of the worker reads at most one page for an export. Before an entry overwrites a row that the
+//! Each job of the worker reads at most one page for an export. Before an entry overwrites a row that the
 //! export has not reached yet, the old value is saved, and replaces the new one when that page is read.
 
 use crate::node::export_format::Head;
@@ -48,8 +48,12 @@ impl ExportRequests {
         self.is_any.store(true, Ordering::Release);
     }
 
+    pub(super) fn is_any(&self) -> bool {
+        self.is_any.load(Ordering::Relaxed)
+    }
+
     pub(super) fn take(&self) -> Vec<(GroupId, Sender<Page>)> {
-        match self.is_any.load(Ordering::Relaxed) && self.is_any.swap(false, Ordering::Acquire) {
+        match self.is_any() && self.is_any.swap(false, Ordering::Acquire) {
             true => std::mem::take(&mut lock(&self.waiting)),
             false => Vec::new(),
         }
@@ -90,6 +94,13 @@ impl ExportedRows {
             saved_bytes: 0,
             failure: None,
         });
+    }
+
+    /// Returns `true` if [`advance`](Self::advance) has work.
+    pub(super) fn can_advance(&self) -> bool {
+        self.exports
+            .iter()
+            .any(|export| export.pages.capacity() > 0 || export.pages.is_closed())
     }
 
     /// Sends one page to each export whose channel has room, and drops the exports that have ended.

@@ -2,27 +2,33 @@
 //!
 //! The adapter keeps one machine per group (`group.rs`). At each checkpoint it saves the machine into the
 //! group's rows, so that the machine and the rows stay consistent. `entry.rs` defines the entries that it
-//! applies.
+//! applies, and `batch.rs` applies them. The builder runs the adapter outside its worker's turns (`jobs.rs`).
 
+pub(super) mod batch;
 pub(super) mod exports;
 pub(super) mod group;
+pub(super) mod jobs;
 pub(super) mod sessions;
+mod state;
 
 use super::Error;
-use super::codec::{decode, encode_bytes};
+use super::codec::{OK_PREFIX, decode, encode_bytes};
 use super::database::Databases;
 use super::entry::{self, Action};
 use super::export_format::Head;
 use super::locks::lock;
 use super::machine::Machine;
+use crate::host::Attachment;
 use crate::machine::{Queried, StateMachine};
 use crate::parts::{Cause, FatalError, FatalHandler, FatalKind, Rows};
 use crate::storage::CutId;
-use crate::types::{Entry, EntryId, GroupId, Instant, NodeId, Payload, ReplicaId, Stamp};
+use crate::types::{Entry, EntryId, GroupId, NodeId, ReplicaId, Stamp};
+use batch::{Cursor, DecodedCommands};
 use bytes::Bytes;
 use exports::{ExportRequests, ExportedRows, Page};
-use group::{Group, GroupContext};
+use group::Group;
 use serde::de::DeserializeOwned;
+use state::GroupContext;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::mpsc::Sender;
@@ -59,6 +65,12 @@ pub(super) struct AdapterShared {
     pub(super) databases: Option<Arc<Databases>>,
 }
 
+impl AdapterShared {
+    fn descriptor(&self, group: GroupId) -> Bytes {
+        self.living.lock().get(&group).cloned().unwrap_or_default()
+    }
+}
+
 /// A [`StateMachine`] that runs one [`Machine`] for each of a worker's groups.
 ///
 /// The builder creates adapters itself. The type is public for applications that assemble their own workers.
@@ -66,8 +78,10 @@ pub struct Adapter<M> {
     rows: ExportedRows,
     make: MachineFactory<M>,
     groups: BTreeMap<GroupId, Group<M>>,
-    /// The groups that have applied entries since the last checkpoint cut.
+    /// The groups that have applied entries since they were last saved for a checkpoint.
     changed: BTreeSet<GroupId>,
+    /// The groups that were saved since the last checkpoint cut, with their last applied entries.
+    saved: BTreeMap<GroupId, EntryId>,
     common: AdapterShared,
     pub(super) export_requests: Arc<ExportRequests>,
 }
@@ -85,6 +99,7 @@ impl<M: Machine> Adapter<M> {
             make,
             groups: BTreeMap::new(),
             changed: BTreeSet::new(),
+            saved: BTreeMap::new(),
             common,
             export_requests: Arc::default(),
         }
@@ -105,11 +120,7 @@ impl<M: Machine> Adapter<M> {
     ///
     /// Returns [`Error::Encoding`] if the command cannot be encoded.
     pub fn command(command: &M::Command) -> Result<Bytes, Error> {
-        let kind = match M::shrinks(command) {
-            true => entry::SHRINKING,
-            false => entry::COMMAND,
-        };
-        encode_bytes(&[kind], command)
+        encode_bytes(&[entry::command_kind(M::shrinks(command))], command)
     }
 
     /// Encodes `query` as the payload of a read.
@@ -134,20 +145,28 @@ impl<M: Machine> Adapter<M> {
     /// Decodes the response to a command. A response that cannot be decoded becomes [`Error::Unknown`],
     /// because the command has taken effect.
     pub(super) fn command_answer(group: GroupId, response: &[u8]) -> Result<M::Answer, Error> {
-        decode(response).unwrap_or_else(|why| {
+        let decoded = match response.strip_prefix(OK_PREFIX) {
+            Some(answer) => decode(answer).map(Ok),
+            None => decode(response),
+        };
+        decoded.unwrap_or_else(|why| {
             tracing::error!(group = group.0, %why, "a command was applied, but its answer is lost");
             Err(Error::Unknown)
         })
     }
 
-    /// Checks that this program could apply an entry with `payload`.
-    pub(super) fn check(payload: &[u8]) -> Result<(), Error> {
-        match Action::parse(payload)? {
-            Action::Command(command) | Action::Sequenced(_, command) => {
-                decode::<M::Command>(command).map(drop)
-            }
-            _ => Ok(()),
-        }
+    /// Decodes the commands in `payloads` for their proposals, and drops the payloads from the first one that
+    /// this program could not apply. Fails if none remains.
+    pub(super) fn check(payloads: &mut Vec<Bytes>) -> Result<Attachment, Error> {
+        let command = |payload: &Bytes| match Action::parse(payload)? {
+            Action::Command(command) | Action::Sequenced(_, command) => decode(command).map(Some),
+            _ => Ok(None),
+        };
+        let mut commands = Vec::with_capacity(payloads.len());
+        commands.push(command(&payloads[0])?);
+        commands.extend(payloads[1..].iter().map_while(|payload| command(payload).ok()));
+        payloads.truncate(commands.len());
+        Ok(Box::new(DecodedCommands::<M>::new(commands)))
     }
 
     /// Loads a group from its rows. Startup calls this before it opens the group, while it can still return
@@ -156,6 +175,38 @@ impl<M: Machine> Adapter<M> {
         let group = Group::load(id, (self.make)(id), &self.rows, self.common.databases.as_deref())?;
         self.groups.insert(id, group);
         Ok(())
+    }
+
+    fn apply_from(&mut self, id: GroupId, cursor: Cursor<'_>) {
+        let group = self
+            .groups
+            .get_mut(&id)
+            .expect("opened before anything is applied");
+        self.changed.insert(id);
+        // Hold the lock while the entries are applied, so that no snapshot replaces the database meanwhile.
+        let position = self
+            .common
+            .databases
+            .as_ref()
+            .map(|databases| databases.position(id));
+        let mut position = position.as_deref().map(lock);
+        let mut around = GroupContext {
+            rows: &mut self.rows,
+            fatal: &self.common.fatal,
+            database: position.as_deref().copied().flatten(),
+        };
+        group.apply(cursor, &mut around);
+        if let Some(position) = &mut position {
+            **position = position.max(Some(group.state.applied.index.0));
+        }
+    }
+
+    /// Saves the groups that have changed since they were last saved.
+    fn save_changed(&mut self) {
+        for id in std::mem::take(&mut self.changed) {
+            let applied = self.save(id);
+            self.saved.insert(id, applied);
+        }
     }
 
     /// Brings the rows of a group up to date with its state in memory, and returns its last applied entry.
@@ -170,15 +221,24 @@ impl<M: Machine> Adapter<M> {
                 "the state of {id} does not survive `save` and `load`: {why}; no data is lost: fix the program and restart it"
             )));
         }
-        group.applied
+        group.state.applied
+    }
+
+    fn serve_exports(&mut self) {
+        for (group, pages) in self.export_requests.take() {
+            self.begin_export(group, pages);
+        }
+        self.rows.advance();
     }
 
     fn begin_export(&mut self, id: GroupId, pages: Sender<Page>) {
         let first = match self.groups.get(&id) {
             None => Page::Failed("this node has no replica of the group"),
-            Some(group) if group.is_importing() => Page::Failed("the import of the group is not complete"),
+            Some(group) if group.state.is_importing() => {
+                Page::Failed("the import of the group is not complete")
+            }
             Some(group) => {
-                let head = Head::new(group.index(), group.clock.0);
+                let head = Head::new(group.state.index(), group.state.clock.0);
                 if self.changed.contains(&id) {
                     self.save(id);
                 }
@@ -197,42 +257,7 @@ fn machine_error(message: String) -> FatalError {
 
 impl<M: Machine> StateMachine for Adapter<M> {
     fn apply(&mut self, id: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        let group = self
-            .groups
-            .get_mut(&id)
-            .expect("opened before anything is applied");
-        self.changed.insert(id);
-        // Hold the lock while the entries are applied, so that no snapshot replaces the database meanwhile.
-        let position = self
-            .common
-            .databases
-            .as_ref()
-            .map(|databases| databases.position(id));
-        let mut position = position.as_deref().map(lock);
-        let mut around = GroupContext {
-            rows: &mut self.rows,
-            fatal: &self.common.fatal,
-            database: position.as_deref().copied().flatten(),
-        };
-        for entry in entries {
-            group.applied = entry.id;
-            if let Payload::Noop(stamp) | Payload::Command(stamp, _) = entry.payload {
-                group.clock = group.clock.max(stamp);
-            }
-            let Payload::Command(_, payload) = &entry.payload else {
-                answers.push(Bytes::new());
-                continue;
-            };
-            answers.push(group.apply(payload, &mut around).unwrap_or_else(|why| {
-                self.common.fatal.fail(machine_error(format!(
-                    "cannot apply committed entry {} of {id}: {why}; no data is lost: start a version of the program that knows the command",
-                    entry.id
-                )))
-            }));
-        }
-        if let Some(position) = &mut position {
-            **position = position.max(Some(group.applied.index.0));
-        }
+        self.apply_from(id, Cursor::new(entries, None, answers, &mut || false));
     }
 
     /// Evaluates a query on the group's machine. An empty query skips the machine, and is used only to
@@ -248,39 +273,29 @@ impl<M: Machine> StateMachine for Adapter<M> {
             database: None,
         };
         match group.query(query, around) {
-            (_, true) if group.clock < stamp => Queried::AdvanceClock,
+            (_, true) if group.state.clock < stamp => Queried::AdvanceClock,
             (response, _) => Queried::Answer(response),
         }
     }
 
     fn clock(&self, group: GroupId) -> Stamp {
-        self.groups.get(&group).map_or(Stamp(0), |group| group.clock)
-    }
-
-    /// Serves the exports, because the worker calls this method once in every turn.
-    fn tell_time(&mut self, _now: Instant) {
-        for (group, pages) in self.export_requests.take() {
-            self.begin_export(group, pages);
-        }
-        self.rows.advance();
+        self.groups
+            .get(&group)
+            .map_or(Stamp(0), |group| group.state.clock)
     }
 
     fn freeze(&mut self, cut: CutId) {
-        let changed = std::mem::take(&mut self.changed).into_iter();
-        let applied: Vec<_> = changed.map(|group| (group, self.save(group))).collect();
+        self.save_changed();
+        let applied = Vec::from_iter(std::mem::take(&mut self.saved));
         self.rows.freeze(cut, &applied);
     }
 
     fn descriptor(&self, group: GroupId) -> Bytes {
-        self.common.living.lock().get(&group).cloned().unwrap_or_default()
+        self.common.descriptor(group)
     }
 
     fn growth(&self, command: &[u8]) -> u64 {
-        if entry::grows(command) {
-            command.len() as u64
-        } else {
-            0
-        }
+        entry::growth(command)
     }
 
     fn may_create(&self, _group: GroupId, _descriptor: &Bytes) -> bool {
@@ -295,6 +310,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
         self.rows.forget(group);
         self.groups.remove(&group);
         self.changed.remove(&group);
+        self.saved.remove(&group);
         if let Some(databases) = &self.common.databases {
             databases.delete(group);
         }
@@ -310,7 +326,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
             )));
         }
         let group = self.groups.get_mut(&id).expect("it is loaded");
-        group.applied = applied;
+        group.state.applied = applied;
         if let Some(databases) = &self.common.databases {
             databases.opened(id, group.database.max(applied.index.0));
         }
@@ -321,6 +337,7 @@ impl<M: Machine> StateMachine for Adapter<M> {
         self.rows.install(group);
         self.groups.remove(&group);
         self.changed.remove(&group);
+        self.saved.remove(&group);
         self.open(group, descriptor, snapshot);
     }
 }

@@ -11,7 +11,7 @@ use crate::node::framing;
 use crate::parts::{Cause, Rows};
 use crate::types::GroupId;
 use bytes::{Buf, BufMut, Bytes};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 /// The number of sessions that a group keeps. Opening another one closes the least recently used.
@@ -39,10 +39,10 @@ pub(in crate::node) struct Session {
     next: u64,
     /// The index of the last entry that used the session.
     used: u64,
-    /// The answers to the commands just before `next`. An answer is empty if it was not kept.
-    answers: VecDeque<Bytes>,
-    /// The total size of `answers`.
-    bytes: usize,
+    /// The end in `bytes` of the answer to each command just before `next`. An answer is empty if it was not kept.
+    ends: Vec<usize>,
+    /// The answers, which share one buffer so that recording one needs no allocation.
+    bytes: Vec<u8>,
 }
 
 /// The decision about a command of a session.
@@ -84,24 +84,26 @@ impl Sessions {
             None => Admission::Respond(OUT_OF_ORDER),
             Some(0) => Admission::Apply,
             Some(age) => {
-                let at = (session.answers.len() as u64).checked_sub(age);
-                let answer = at.map(|at| &session.answers[at as usize]);
+                let at = (session.ends.len() as u64).checked_sub(age);
+                let answer = at.map(|at| session.answer(at as usize));
                 let answer = answer.filter(|answer| !answer.is_empty());
-                answer.cloned().map_or(Admission::AnswerLost, Admission::Respond)
+                answer
+                    .map(Bytes::copy_from_slice)
+                    .map_or(Admission::AnswerLost, Admission::Respond)
             }
         }
     }
 
     /// Records that the entry at `index` has applied the next command of a session.
-    pub(super) fn record(&mut self, sequence: Sequence, index: u64, answer: &Bytes) {
+    pub(super) fn record(&mut self, sequence: Sequence, index: u64, answer: &[u8]) {
         let session = self.open.get_mut(&sequence.session).expect("it was admitted");
-        while session.answers.len() as u64 > session.next.saturating_sub(sequence.oldest) {
-            session.bytes -= session.answers.pop_front().map_or(0, |answer| answer.len());
-        }
-        let fits = session.bytes + answer.len() <= ANSWER_BYTES_MAX;
-        session.push(if fits { answer.clone() } else { Bytes::new() });
+        session.keep_last(session.next.saturating_sub(sequence.oldest));
+        let fits = session.bytes.len() + answer.len() <= ANSWER_BYTES_MAX;
+        session.push(if fits { answer } else { &[] });
         (session.next, session.used) = (session.next + 1, index);
-        self.changed.insert(sequence.session);
+        if !self.changed.contains(&sequence.session) {
+            self.changed.insert(sequence.session);
+        }
     }
 
     /// Writes the sessions that have changed to the rows of `group`.
@@ -132,18 +134,30 @@ impl Sessions {
 }
 
 impl Session {
-    fn push(&mut self, answer: Bytes) {
-        self.bytes += answer.len();
-        self.answers.push_back(answer);
+    fn push(&mut self, answer: &[u8]) {
+        self.bytes.extend_from_slice(answer);
+        self.ends.push(self.bytes.len());
+    }
+
+    fn answer(&self, at: usize) -> &[u8] {
+        &self.bytes[at.checked_sub(1).map_or(0, |previous| self.ends[previous])..self.ends[at]]
+    }
+
+    /// Discards all but the last `count` answers.
+    fn keep_last(&mut self, count: u64) {
+        let surplus = (self.ends.len() as u64).saturating_sub(count) as usize;
+        if surplus > 0 {
+            let start = self.ends[surplus - 1];
+            self.bytes = self.bytes[start..].to_vec();
+            self.ends = self.ends[surplus..].iter().map(|end| end - start).collect();
+        }
     }
 
     pub(in crate::node) fn encode(&self) -> Bytes {
         let mut row = Vec::new();
         row.put_u64(self.next);
         row.put_u64(self.used);
-        self.answers
-            .iter()
-            .for_each(|answer| framing::push(&mut row, answer));
+        (0..self.ends.len()).for_each(|at| framing::push(&mut row, self.answer(at)));
         row.into()
     }
 
@@ -155,7 +169,7 @@ impl Session {
         };
         framing::split(&row)?
             .into_iter()
-            .for_each(|answer| session.push(answer));
+            .for_each(|answer| session.push(&answer));
         Some(session)
     }
 }
@@ -202,7 +216,7 @@ mod tests {
     fn the_least_recently_used_session_makes_room() {
         let (mut sessions, mut rows) = (Sessions::default(), MemRows::new(MemDisk::default()));
         (0..SESSIONS_MAX as u64).for_each(|id| sessions.open(id.into(), id));
-        sessions.record(sequence(0, 0, 0), 9000, &"ok".into());
+        sessions.record(sequence(0, 0, 0), 9000, b"ok");
         sessions.save(&mut rows, GroupId(1));
         sessions.open(9001, 9001);
         sessions.save(&mut rows, GroupId(1));

@@ -1,0 +1,274 @@
+//! Runs a worker that uses [jobs](crate::worker::Job), together with the thread that takes its standby turns.
+//!
+//! The worker is behind a mutex, which its own thread or task releases during each job. The standby thread
+//! looks at it four times per heartbeat interval, and takes over if it has work but has made no progress. That
+//! also covers a task whose runtime is blocked. A fast machine therefore costs no switch between threads.
+//! After a slow job, the standby thread takes over at once, so that replication runs beside the next one.
+
+use super::clock::HostClock;
+use super::running::{LoopAction, WorkerLoop, run_as_task, run_on_thread};
+use super::wakeup::Wakeup;
+use super::{Host, Intake, Observer, WorkerParts};
+use crate::network::RaftNetwork;
+use crate::parts::FatalHandler;
+use crate::storage::RaftStorage;
+use crate::types::Instant;
+use crate::worker::{Clock, JobMachine, Turn, WorkerOptions};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+/// The duration from which a job counts as slow.
+const SLOW_JOB: Duration = Duration::from_millis(2);
+/// The number of heartbeat intervals without an ordinary turn after which other nodes should lead.
+const HUNG_INTERVALS: u32 = 300;
+/// The number of heartbeat intervals between two attempts to transfer the groups of a hung worker.
+const TRANSFER_INTERVALS: u32 = 10;
+/// The most turns that a task takes before it yields, which costs a system call.
+const TURNS_PER_STEP: usize = 4;
+
+/// The thread's or task's handle to a worker with a standby thread. Dropping it stops the worker.
+pub(crate) struct JobRunner<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
+    shared: Arc<SharedWorker<S, N, M>>,
+    was_slow: bool,
+}
+
+struct SharedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
+    /// The worker, until it has stopped.
+    slot: Mutex<Option<WatchedWorker<S, N, M>>>,
+    wakeup: Arc<Wakeup>,
+    clock: HostClock,
+}
+
+struct WatchedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
+    inner: WorkerLoop<S, N, M>,
+    is_in_job: bool,
+    /// While only standby turns run, the time of the next transfer, and the number of earlier ones.
+    transfer: Option<(Instant, u64)>,
+    /// The deadline of the last turn.
+    due: Option<Instant>,
+    /// Whether an ordinary turn has run since the standby thread last looked.
+    has_turned: bool,
+}
+
+impl Host {
+    /// Creates a host whose workers use jobs, and passes each worker with its number to `spawn`. If there is a
+    /// `fatal` handler, a worker that panics reports that to the handler, instead of aborting the process.
+    pub(crate) fn start_with_jobs<S, N, M>(
+        intake: Intake,
+        network: Arc<N>,
+        parts: Vec<WorkerParts<S, M>>,
+        options: &WorkerOptions,
+        (observer, fatal): (Arc<dyn Observer>, Option<FatalHandler>),
+        spawn: impl Fn(usize, JobRunner<S, Arc<N>, M>),
+    ) -> Host
+    where
+        S: RaftStorage + Send + 'static,
+        N: RaftNetwork + 'static,
+        M: JobMachine + Send + 'static,
+    {
+        let (host, workers) = Host::prepare(intake, network, parts, options, &observer);
+        for mut worker in workers {
+            worker.fatal.clone_from(&fatal);
+            spawn(
+                worker.number,
+                JobRunner::new(worker, options.replica.heartbeat_interval),
+            );
+        }
+        host
+    }
+}
+
+impl<S, N, M> JobRunner<S, N, M>
+where
+    S: RaftStorage + Send + 'static,
+    N: RaftNetwork + 'static,
+    M: JobMachine + Send + 'static,
+{
+    /// Starts the standby thread of a worker with the given heartbeat `interval`.
+    fn new(mut inner: WorkerLoop<S, N, M>, interval: Duration) -> JobRunner<S, N, M> {
+        inner.worker.use_jobs();
+        let thread = thread::Builder::new().name(format!("multiraft-standby-{}", inner.number));
+        let shared = Arc::new(SharedWorker {
+            wakeup: Arc::clone(&inner.wakeup),
+            clock: inner.clock,
+            slot: Mutex::new(Some(WatchedWorker {
+                inner,
+                is_in_job: false,
+                transfer: None,
+                due: Some(Instant(0)),
+                has_turned: false,
+            })),
+        });
+        let standby = Arc::clone(&shared);
+        let thread = thread.spawn(move || standby.stand_by(interval));
+        let thread = thread.expect("the system gives us a thread");
+        shared.wakeup.standby.get_or_init(|| thread.thread().clone());
+        JobRunner {
+            shared,
+            was_slow: false,
+        }
+    }
+
+    /// Runs the worker on the current thread until it is stopped.
+    pub(crate) fn run_here(mut self) {
+        run_on_thread(&Arc::clone(&self.shared.wakeup), self.shared.clock, || {
+            self.step()
+        });
+    }
+
+    /// Runs the worker as an async task until it is stopped.
+    pub(crate) async fn run(mut self) {
+        run_as_task(&Arc::clone(&self.shared.wakeup), self.shared.clock, || {
+            self.step()
+        })
+        .await;
+    }
+
+    fn step(&mut self) -> LoopAction {
+        for _ in 0..TURNS_PER_STEP {
+            match self.turn_and_job().unwrap_or(LoopAction::End) {
+                LoopAction::Turn if !self.was_slow => {}
+                action => return action,
+            }
+        }
+        LoopAction::Turn
+    }
+
+    /// Runs a turn and its job. Returns `None` if the worker has ended or panicked.
+    fn turn_and_job(&mut self) -> Option<LoopAction> {
+        let shared = &*self.shared;
+        let mut slot = shared.reclaim();
+        let watched = slot.as_mut()?;
+        let turn = watched.inner.guarded(WorkerLoop::turn)?;
+        (watched.due, watched.has_turned, watched.transfer) = (turn.deadline, true, None);
+        let Some((mut job, mut state)) = watched.inner.worker.take_job() else {
+            return Some(watched.inner.next_action(turn.now, turn.deadline));
+        };
+        let began = turn.now + turn.took;
+        watched.is_in_job = true;
+        drop(slot);
+
+        if self.was_slow {
+            shared.wakeup.start_standby();
+        }
+        let result = catch_unwind(AssertUnwindSafe(|| M::run(&mut state, &mut job, &shared.clock)));
+
+        let (mut slot, now) = (shared.reclaim(), shared.clock.now());
+        let watched = slot.as_mut()?;
+        (watched.is_in_job, self.was_slow) = (false, now - began >= SLOW_JOB);
+        let needs_turn = watched.inner.guarded(|inner| {
+            result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            let needs_turn = inner.worker.finish_job(job, state, now);
+            inner.publish(&Turn::default());
+            needs_turn
+        })?;
+        Some(
+            watched
+                .inner
+                .next_action(now, if needs_turn { Some(now) } else { watched.due }),
+        )
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Drop for JobRunner<S, N, M> {
+    fn drop(&mut self) {
+        self.shared.reclaim().take();
+        self.shared.wakeup.start_standby(); // The thread finds no worker, and exits.
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
+    fn lock(&self) -> MutexGuard<'_, Option<WatchedWorker<S, N, M>>> {
+        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the standby turns, and locks the worker.
+    fn reclaim(&self) -> MutexGuard<'_, Option<WatchedWorker<S, N, M>>> {
+        self.wakeup.end_standby();
+        self.lock()
+    }
+
+    /// Runs the standby thread until the worker has ended.
+    fn stand_by(&self, interval: Duration) {
+        let mut look_at = self.clock.now() + interval / 4;
+        loop {
+            let now = self.clock.now();
+            if now >= look_at {
+                look_at = now + interval / 4;
+                // A worker that is locked is in a turn, and waiting for it would only slow it down.
+                if self
+                    .slot
+                    .try_lock()
+                    .is_ok_and(|mut slot| slot.as_mut().is_some_and(|it| it.is_stalled(now)))
+                {
+                    self.wakeup.start_standby();
+                }
+            }
+            let action = match self.wakeup.is_standby_on() {
+                true => self.standby_step(now, interval),
+                false => LoopAction::Wait(None),
+            };
+            match action {
+                LoopAction::Turn => {}
+                LoopAction::Wait(due) => {
+                    thread::park_timeout(due.unwrap_or(look_at).min(look_at) - self.clock.now())
+                }
+                LoopAction::End => return,
+            }
+        }
+    }
+
+    fn standby_step(&self, now: Instant, interval: Duration) -> LoopAction {
+        let mut slot = self.lock();
+        let Some(watched) = slot.as_mut() else {
+            return LoopAction::End;
+        };
+        let is_hung = watched.is_transfer_due(now, interval);
+        let turn = watched.inner.guarded(|inner| {
+            if is_hung {
+                inner.worker.transfer_all();
+            }
+            let turn = inner.worker.standby_turn(&mut inner.inbox, &inner.clock);
+            inner.after_turn(turn)
+        });
+        let action = turn.map_or(LoopAction::End, |turn| {
+            watched.due = turn.deadline;
+            watched.inner.next_action(turn.now, turn.deadline)
+        });
+        // The thread that waits for the worker to stop may be the only one of the worker's runtime.
+        if matches!(action, LoopAction::End) && !watched.is_in_job {
+            *slot = None;
+        }
+        drop(slot);
+        self.wakeup.wake_worker();
+        action
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> WatchedWorker<S, N, M> {
+    /// Returns `true` if a standby turn should transfer the worker's groups, because their requests make no
+    /// progress. That repeats, because a replica here can win another election.
+    fn is_transfer_due(&mut self, now: Instant, interval: Duration) -> bool {
+        let timeout = interval * HUNG_INTERVALS;
+        let (due, count) = self.transfer.get_or_insert((now + timeout, 0));
+        if now < *due {
+            return false;
+        }
+        (*due, *count) = (now + interval * TRANSFER_INTERVALS, *count + 1);
+        if count.is_power_of_two() {
+            tracing::warn!(
+                ?timeout,
+                "the state machine or its runtime is blocked; transferring its groups"
+            );
+        }
+        true
+    }
+
+    /// Returns `true` if the worker has work, but has taken no ordinary turn since the last call.
+    fn is_stalled(&mut self, now: Instant) -> bool {
+        !std::mem::take(&mut self.has_turned)
+            && (self.is_in_job || self.due.is_some_and(|due| due <= now) || !self.inner.inbox.is_empty())
+    }
+}

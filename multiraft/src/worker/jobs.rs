@@ -1,0 +1,286 @@
+//! Separates the state machine's work from the turn, so that a slow machine cannot delay heartbeats and votes.
+//!
+//! After [`Worker::use_jobs`], a turn neither applies entries nor evaluates reads. It collects them in a
+//! [`Job`], which the host runs without the worker, usually right after the turn and on the same thread. If
+//! the job takes long, another thread takes *standby turns* meanwhile.
+//!
+//! ```text
+//!   worker's thread:  turn | job .......................... | finish_job | turn | job | ...
+//!   standby thread:                 | standby turn | standby turn |
+//! ```
+//!
+//! A standby turn votes, replicates, commits and grants reads like any other. It leaves everything that
+//! needs the state, or replaces it, to the next ordinary turn:
+//!
+//! * Committed entries and due reads stay with their replica, so only one job exists at a time.
+//! * It creates and destroys no replica, and accepts no snapshot. The groups of a job therefore still exist
+//!   when it ends, and its entries still follow their applied state.
+//! * It takes no checkpoint, because the state may be ahead of the applied indexes.
+
+use super::{Clock, Turn, Worker, touch};
+use crate::event::{Control, Event};
+use crate::inbox::Inbox;
+use crate::machine::StateMachine;
+use crate::network::RaftNetwork;
+use crate::storage::RaftStorage;
+use crate::types::{Entries, EntryId, GroupId, Instant, Ticket};
+use crate::waiters::DueRead;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// The number of postponed events from which notices are dropped. Their senders repeat them.
+const POSTPONED_SOFT: usize = 1024;
+
+/// A bug in standby turns that the library's simulator must find.
+#[cfg(test)]
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum StandbyBug {
+    AcceptsSnapshots,
+    LosesEntries,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub(crate) static SEEDED_BUG: std::cell::Cell<Option<StandbyBug>> = const { std::cell::Cell::new(None) };
+}
+
+/// A state machine whose work can run while another thread uses its worker.
+pub(crate) trait JobMachine: StateMachine {
+    /// The part of the machine that a job needs.
+    type State;
+
+    /// Returns `true` if the machine needs a job for work of its own.
+    fn has_work(&self) -> bool {
+        false
+    }
+    /// Removes the state. Until it is put back, the worker calls no method that needs it, except that
+    /// `install` and `forget` may complete what an earlier turn began.
+    fn take_state(&mut self) -> Self::State;
+    /// Does as much of `job` as fits into a short time, and records the results in it.
+    fn run(state: &mut Self::State, job: &mut Job, clock: &impl Clock);
+    /// Puts the state back.
+    fn put_state(&mut self, state: Self::State);
+}
+
+/// The work that one turn has for the state machine.
+#[derive(Debug, Default)]
+pub(crate) struct Job {
+    /// Whether the machine must prepare a checkpoint, and do nothing else. The next turn then freezes it.
+    pub(crate) saves: bool,
+    pub(crate) reads: Vec<DueRead>,
+    pub(crate) writes: Vec<JobEntries>,
+    /// The proposals that wait on this node for the indexes in `writes`.
+    pub(crate) tickets: Vec<(EntryId, Ticket)>,
+    /// One answer for each applied entry, in the order of `writes`.
+    pub(crate) answers: Vec<Bytes>,
+}
+
+/// The committed entries of one group in a [`Job`].
+#[derive(Debug)]
+pub(crate) struct JobEntries {
+    pub(crate) group: GroupId,
+    pub(crate) entries: Entries,
+    /// The number of the group's queue (see `applying.rs`). Each queue has its own time limit.
+    pub(crate) queue: usize,
+    /// The group's part of [`Job::tickets`].
+    pub(crate) tickets: Range<usize>,
+    /// The number of entries that the job has applied.
+    pub(crate) applied: usize,
+}
+
+/// The state of a worker that uses jobs.
+#[derive(Debug, Default)]
+pub(super) struct Jobs {
+    next: Job,
+    is_standby: bool,
+    /// Whether the last job has prepared a checkpoint.
+    has_saved: bool,
+    /// The groups that standby turns have visited, and that may have entries to apply or reads to serve.
+    skipped: BTreeSet<GroupId>,
+    /// The events that wait for an ordinary turn.
+    postponed: Vec<Event>,
+}
+
+impl Jobs {
+    /// Returns `true` if a job has just prepared a checkpoint. Otherwise the next job will.
+    pub(super) fn may_freeze(&mut self) -> bool {
+        self.next.saves = !self.has_saved;
+        std::mem::take(&mut self.has_saved)
+    }
+
+    /// Returns `event`, unless it must wait for an ordinary turn.
+    pub(super) fn postpone(&mut self, event: Event) -> Option<Event> {
+        match event {
+            #[cfg(test)]
+            Event::Snapshot(_) if SEEDED_BUG.get() == Some(StandbyBug::AcceptsSnapshots) => {
+                return Some(event);
+            }
+            Event::Notices { .. } if self.postponed.len() >= POSTPONED_SOFT => {}
+            Event::Notices { .. }
+            | Event::Snapshot(_)
+            | Event::Control(
+                Control::Create(_) | Control::Campaign(_) | Control::Remove { .. } | Control::Bar(_),
+            ) => self.postponed.push(event),
+            event => return Some(event),
+        }
+        None
+    }
+}
+
+impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
+    /// Returns the state of the jobs if the current turn is a standby turn.
+    pub(super) fn standby(&mut self) -> Option<&mut Jobs> {
+        self.jobs.as_mut().filter(|jobs| jobs.is_standby)
+    }
+
+    /// Resumes the work that standby turns have left, unless this is another one.
+    pub(super) fn resume_postponed(&mut self) {
+        let Some(jobs) = self.jobs.as_mut().filter(|jobs| !jobs.is_standby) else {
+            return;
+        };
+        if jobs.skipped.is_empty() && jobs.postponed.is_empty() {
+            return;
+        }
+        #[cfg(test)]
+        jobs.skipped
+            .retain(|_| SEEDED_BUG.get() != Some(StandbyBug::LosesEntries));
+        let events = std::mem::take(&mut jobs.postponed);
+        for id in std::mem::take(&mut jobs.skipped) {
+            if self.groups.contains_key(&id) {
+                self.hand_back(id);
+            }
+        }
+        events.into_iter().for_each(|event| self.dispatch(event));
+    }
+
+    /// Collects the committed entries and the due reads of the `touched` groups at the end of a turn.
+    pub(super) fn prepare_job(&mut self, touched: &[GroupId]) {
+        let Some(jobs) = &mut self.jobs else { return };
+        if jobs.is_standby || self.stopped {
+            self.applying.discard_committed();
+            return jobs.skipped.extend(touched);
+        }
+        let job = &mut jobs.next;
+        for (queue, id, entries) in self.applying.take_committed() {
+            if let (Some(group), Some(last)) = (self.groups.get(&id), entries.last()) {
+                let first = job.tickets.len();
+                job.tickets.extend(group.waiters.tickets(last.id.index));
+                let tickets = first..job.tickets.len();
+                job.writes.push(JobEntries {
+                    group: id,
+                    entries,
+                    queue,
+                    tickets,
+                    applied: 0,
+                });
+            }
+        }
+        for id in touched {
+            // The store may delete the old rows as soon as a snapshot is installed, even during a job.
+            if let Some(group) = self.groups.get_mut(id).filter(|group| group.installing.is_none()) {
+                group.waiters.take_due(*id, group.applied.index, &mut job.reads);
+            }
+        }
+    }
+}
+
+#[expect(private_bounds, reason = "the methods are private too")]
+impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
+    /// Makes the worker use jobs. The host must then call [`take_job`](Self::take_job) after each ordinary turn.
+    pub(crate) fn use_jobs(&mut self) {
+        self.jobs = Some(Jobs::default());
+    }
+
+    fn jobs(&mut self) -> &mut Jobs {
+        self.jobs.as_mut().expect("the worker uses jobs")
+    }
+
+    /// Returns the last turn's job, if it has one. Only standby turns may run until the job is finished.
+    pub(crate) fn take_job(&mut self) -> Option<(Job, M::State)> {
+        let has_work = self.machine.has_work();
+        let job = &mut self.jobs().next;
+        let job = (has_work || job.saves || !job.writes.is_empty() || !job.reads.is_empty())
+            .then(|| std::mem::take(job))?;
+        Some((job, self.machine.take_state()))
+    }
+
+    /// Runs a turn that does not need the machine's state. An ordinary turn must follow when it is possible.
+    pub(crate) fn standby_turn(&mut self, inbox: &mut Inbox, clock: &impl Clock) -> Turn {
+        let jobs = self.jobs.as_mut().expect("the worker uses jobs");
+        jobs.is_standby = true;
+        // The statuses of the job's groups are published after their next visit.
+        jobs.skipped.extend(&self.touched);
+        let turn = self.turn(inbox, clock);
+        self.jobs().is_standby = false;
+        turn
+    }
+
+    /// Answers the requests of a job that has run. Returns `true` if the worker needs another turn at once.
+    pub(crate) fn finish_job(&mut self, mut job: Job, state: M::State, now: Instant) -> bool {
+        self.machine.put_state(state);
+        self.moment.now = self.moment.now.max(now);
+        job.tickets.clear();
+        let mut answers = job.answers.drain(..);
+        for JobEntries {
+            group: id,
+            entries,
+            queue,
+            applied,
+            ..
+        } in job.writes.drain(..)
+        {
+            match applied {
+                0 => self.applying.postpone(queue, id),
+                _ => self.on_applied(id, &entries[..applied], answers.by_ref().take(applied)),
+            }
+            match applied < entries.len() {
+                true => self.hand_back(id),
+                false => self.visit_if_needed(id),
+            }
+        }
+        drop(answers);
+        let mut reads = job.reads.drain(..).peekable();
+        while let Some(id) = reads.peek().map(|read| read.group) {
+            let of_group = std::iter::from_fn(|| reads.next_if(|read| read.group == id));
+            self.counters.reads +=
+                self.groups[&id].settle(self.moment.now, of_group, &mut self.requests.answers);
+            self.visit_if_needed(id);
+        }
+        drop(reads);
+        if self.stopped {
+            self.stop(); // This refuses the reads that the job has left.
+        }
+        self.answer();
+        let has_work = !self.busy.groups.is_empty();
+        let jobs = self.jobs();
+        jobs.has_saved = std::mem::take(&mut job.saves);
+        jobs.next = job; // Put the empty vectors back to reuse their allocations.
+        has_work || jobs.has_saved || !jobs.skipped.is_empty() || !jobs.postponed.is_empty()
+    }
+
+    fn visit_if_needed(&mut self, id: GroupId) {
+        let group = &mut self.groups[&id];
+        self.requests.waiting_bytes -= group.waiters.released_bytes();
+        let is_due_earlier = group
+            .deadline()
+            .is_some_and(|due| group.armed.is_none_or(|armed| due < armed));
+        if is_due_earlier || group.is_removed || group.has_reads_left() || group.replica().has_ready() {
+            touch(&mut self.busy, id, group);
+        }
+    }
+
+    /// Starts to transfer each group that this worker leads to a voter that is responsive and up to date.
+    pub(crate) fn transfer_all(&mut self) {
+        for id in Vec::from_iter(self.groups()) {
+            let status = self.groups[&id].replica().status();
+            let voters = status
+                .peers
+                .iter()
+                .filter(|peer| status.membership.voters.contains(&peer.id));
+            if let Some(best) = voters.max_by_key(|peer| (peer.matched, std::cmp::Reverse(peer.silent))) {
+                self.transfer(id, best.id);
+            }
+        }
+    }
+}
