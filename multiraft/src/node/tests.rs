@@ -8,6 +8,7 @@ mod fatal;
 mod members;
 mod recovery;
 mod sessions;
+mod slow_machines;
 
 use super::{Builder, Context, Error, Machine, Node, Options, Raft, StartError};
 use crate::testing::{MemDisk, MemNetwork};

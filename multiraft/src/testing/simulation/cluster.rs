@@ -3,11 +3,12 @@
 //! Turns, message deliveries and disk syncs happen only when the simulation requests them.
 
 use super::node::Node;
-use super::referee::{CheckedMachine, Referee};
+use super::referee::{CheckedMachine, CheckedState, Referee};
 use super::{Dice, GROUP};
 use crate::node::{Adapter, Machine};
 use crate::testing::survival_suite::Program;
 use crate::testing::{MemDisk, MemRows, SyncMode};
+use crate::worker::{Job, JobMachine};
 use crate::{
     AnswerSink, Birth, Bulk, BulkOutcome, BulkSource, Clock, Control, EntryId, Event, Incoming, Instant,
     Membership, NodeId, Outcome, Question, ReplicaId, RoleKind, Snapshots, Stamp, Status, Ticket,
@@ -54,6 +55,9 @@ pub(super) struct Cluster<'a, M: Machine> {
     program: &'a Program<'a, Adapter<M>>,
     referee: &'a RefCell<Referee<'a, M>>,
     nodes: Vec<Node<CheckedMachine<'a, M>>>,
+    /// The job that each node has run, but not finished.
+    jobs: [Option<(Job, CheckedState<'a, M>)>; NODES],
+    slow_until: [Instant; NODES],
     time: Time,
     clerk: Arc<OutcomeSender>,
     outcomes: Receiver<(u64, Outcome)>,
@@ -78,6 +82,8 @@ impl<'a, M: Machine> Cluster<'a, M> {
             program,
             referee,
             nodes: Vec::new(),
+            jobs: Default::default(),
+            slow_until: Default::default(),
             time: Time(0),
             clerk: Arc::new(OutcomeSender(clerk)),
             outcomes,
@@ -105,19 +111,18 @@ impl<'a, M: Machine> Cluster<'a, M> {
     }
 
     fn start(&mut self, node: usize, disk: MemDisk) -> Node<CheckedMachine<'a, M>> {
-        let machine = CheckedMachine {
-            machine: (self.program.machine)(Box::new(MemRows::new(disk.clone()))),
-            node: id(node),
-            loaded: None,
-            referee: self.referee,
-        };
+        let machine = (self.program.machine)(Box::new(MemRows::new(disk.clone())));
+        let machine = CheckedMachine::new(machine, id(node), self.referee);
         let mut options = WorkerOptions {
             seed: self.dice.below(u64::MAX),
             ..WorkerOptions::default()
         };
         // Keep little log for lagging members, so that snapshots are frequent.
         options.replica.kept_bytes_max = 500 * self.dice.below(2);
-        Node::start(disk, machine, options, self.time.now())
+        let mut started = Node::start(disk, machine, options, self.time.now());
+        started.worker.use_jobs();
+        self.jobs[node] = None;
+        started
     }
 
     pub(super) fn disk(&self, node: usize) -> &MemDisk {
@@ -131,10 +136,32 @@ impl<'a, M: Machine> Cluster<'a, M> {
         self.nodes[node] = self.start(node, self.disk(node).clone());
     }
 
+    /// Makes the jobs of `node` last until `milliseconds` from now.
+    pub(super) fn slow_down(&mut self, node: usize, milliseconds: u64) {
+        self.slow_until[node] = Instant(self.time.0 + milliseconds * MILLISECOND);
+    }
+
+    /// Runs a turn and its job, or a standby turn if a job is still running.
     pub(super) fn turn(&mut self, node: usize) {
         self.time.0 += 1000;
-        let node = &mut self.nodes[node];
-        node.deadline = node.worker.turn(&mut node.inbox, &self.time).deadline;
+        let (now, until) = (self.time.now(), self.slow_until[node]);
+        let (running, node) = (&mut self.jobs[node], &mut self.nodes[node]);
+        if running.is_some() {
+            node.deadline = node.worker.standby_turn(&mut node.inbox, &self.time).deadline;
+        } else {
+            node.deadline = node.worker.turn(&mut node.inbox, &self.time).deadline;
+            *running = node.worker.take_job();
+            if let Some((job, state)) = running {
+                CheckedMachine::run(state, job, &self.time);
+            }
+        }
+        if now < until {
+            node.deadline = node.deadline.into_iter().chain([until]).min();
+        } else if let Some((job, state)) = running.take()
+            && node.worker.finish_job(job, state, now)
+        {
+            node.deadline = Some(now);
+        }
     }
 
     fn is_linked(&self, from: usize, to: usize) -> bool {
@@ -234,6 +261,7 @@ impl<'a, M: Machine> Cluster<'a, M> {
         // Take two checkpoints, because the first may have been frozen long ago.
         for _ in 0..2 {
             self.disk(node).want_checkpoint();
+            self.turn(node); // This turn's job saves the machine, and the next turn freezes the rows.
             self.turn(node);
             self.disk(node).commit_checkpoint();
             self.settle();
@@ -307,7 +335,10 @@ impl<'a, M: Machine> Cluster<'a, M> {
         self.cut_off = None;
         self.commit();
         for _ in 0..STEPS_MAX {
-            if (0..NODES).all(|node| self.status(node).applied == self.referee.borrow().committed()) {
+            let is_fast = self.slow_until.iter().all(|until| *until <= self.time.now());
+            if is_fast
+                && (0..NODES).all(|node| self.status(node).applied == self.referee.borrow().committed())
+            {
                 return;
             }
             self.tick();

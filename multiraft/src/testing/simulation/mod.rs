@@ -25,8 +25,8 @@ const STEPS: usize = 400;
 /// A deterministic fault simulation for a [`Machine`].
 ///
 /// It runs the machine on three real workers, on the current thread and in simulated time. It injects
-/// crashes, partitions, lost frames, checkpoints, log truncation and snapshots. The seed determines all
-/// events, so a failure is reproducible unless the machine itself is not deterministic.
+/// crashes, partitions, lost frames, slow commands, checkpoints, log truncation and snapshots. The seed
+/// determines all events, so a failure is reproducible unless the machine itself is not deterministic.
 ///
 /// After every entry, restart and snapshot, each replica's answer and query results must equal those of a
 /// reference machine that runs without faults. They are compared in encoded form, so the iteration order of a
@@ -129,7 +129,8 @@ fn step<M: Machine>(cluster: &mut Cluster<'_, M>) {
     let node = cluster.dice.node();
     match cluster.dice.below(100) {
         0..20 => cluster.propose(),
-        20..38 => cluster.turn(node),
+        20..37 => cluster.turn(node),
+        37 => cluster.slow_down(node, 700),
         38..50 => cluster.deliver(node),
         50..53 => cluster.lose_frames(node),
         53..63 => drop(cluster.disk(node).sync_one()),
@@ -150,6 +151,11 @@ fn step<M: Machine>(cluster: &mut Cluster<'_, M>) {
 /// tests a snapshot, regardless of its random events.
 fn leave_one_behind<M: Machine>(cluster: &mut Cluster<'_, M>) {
     let behind = cluster.dice.node();
+    if cluster.dice.below(2) == 0 {
+        // The snapshot then arrives while the node is still applying older entries.
+        cluster.slow_down(behind, 2000);
+        (0..2).for_each(|_| cluster.commit());
+    }
     cluster.cut_off = Some(behind);
     (0..5).for_each(|_| cluster.commit());
     for node in (0..NODES).filter(|node| *node != behind) {

@@ -5,11 +5,12 @@
 
 use super::{Counts, GROUP};
 use crate::machine::{Queried, StateMachine};
-use crate::node::{Adapter, Machine};
+use crate::node::{Adapter, AdapterSlot, Machine};
 use crate::storage::CutId;
 use crate::testing::survival_suite::Program;
 use crate::testing::{MemDisk, MemRows};
 use crate::types::{Entry, EntryId, GroupId, Index, NodeId, Payload, Stamp};
+use crate::worker::{Clock, Job, JobMachine};
 use bytes::Bytes;
 use std::cell::RefCell;
 
@@ -17,6 +18,9 @@ use std::cell::RefCell;
 /// `save` and `load`. One replay is not enough, because two iteration orders of a `HashMap` can agree by
 /// chance.
 const REPLAYS: usize = 32;
+
+/// The most entries that a job applies, so that jobs often leave some for the next one.
+const JOB_ENTRIES_MAX: usize = 3;
 
 const NOT_DETERMINISTIC: &str = "The machine is not deterministic: the same commands give different results. Look for the order of a \
     `HashMap` or `HashSet`, a static or shared variable, the system's clock, random numbers";
@@ -91,18 +95,26 @@ impl<'a, M: Machine> Referee<'a, M> {
 
 /// A wrapper around a replica's machine that compares all its answers and states with the reference machine.
 pub(super) struct CheckedMachine<'a, M> {
-    pub(super) machine: Adapter<M>,
-    pub(super) node: NodeId,
-    /// The source from which the state was last loaded (a checkpoint or a snapshot), for failure messages.
-    pub(super) loaded: Option<&'static str>,
-    pub(super) referee: &'a RefCell<Referee<'a, M>>,
+    machine: AdapterSlot<M>,
+    checker: Checker<'a, M>,
+    /// The index of an installed snapshot whose state has not been compared yet.
+    installed: Option<Index>,
+    is_in_job: bool,
 }
 
-impl<M: Machine> CheckedMachine<'_, M> {
-    fn compare(&mut self, index: Index) {
+/// The comparison of one replica with the reference machine.
+pub(super) struct Checker<'a, M> {
+    node: NodeId,
+    /// The source from which the state was last loaded (a checkpoint or a snapshot), for failure messages.
+    loaded: Option<&'static str>,
+    referee: &'a RefCell<Referee<'a, M>>,
+}
+
+impl<M: Machine> Checker<'_, M> {
+    fn compare(&self, machine: &mut Adapter<M>, index: Index) {
         self.referee.borrow_mut().counts.compared += 1;
         let referee = self.referee.borrow();
-        let found = evaluate(&mut self.machine, &referee.program.queries);
+        let found = evaluate(machine, &referee.program.queries);
         let (_, _, right) = &referee.log[index.0 as usize - 1];
         for (number, pair) in found.iter().zip(right).enumerate() {
             if let (Queried::Answer(found), Queried::Answer(right)) = pair
@@ -136,17 +148,68 @@ impl<M: Machine> CheckedMachine<'_, M> {
     }
 }
 
-impl<M: Machine> StateMachine for CheckedMachine<'_, M> {
-    fn apply(&mut self, _group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
-        for entry in entries {
-            let right = self.referee.borrow_mut().answer_to(entry);
-            let answer = apply(&mut self.machine, entry);
-            if answer != right {
-                self.differs("the answer", entry.id.index, &answer, &right);
-            }
-            self.compare(entry.id.index);
-            answers.push(answer);
+impl<'a, M: Machine> CheckedMachine<'a, M> {
+    pub(super) fn new(machine: Adapter<M>, node: NodeId, referee: &'a RefCell<Referee<'a, M>>) -> Self {
+        CheckedMachine {
+            machine: AdapterSlot::new(machine),
+            checker: Checker {
+                node,
+                loaded: None,
+                referee,
+            },
+            installed: None,
+            is_in_job: false,
         }
+    }
+
+    fn compare_installed(&mut self) {
+        if let Some(index) = self.installed.take_if(|_| !self.is_in_job) {
+            self.checker.referee.borrow_mut().counts.snapshots_installed += 1;
+            self.checker.loaded = Some("a snapshot");
+            self.checker.compare(self.machine.adapter(), index);
+        }
+    }
+}
+
+/// The part of a [`CheckedMachine`] that a job uses.
+pub(super) type CheckedState<'a, M> = (Box<Adapter<M>>, Checker<'a, M>);
+
+impl<'a, M: Machine> JobMachine for CheckedMachine<'a, M> {
+    type State = CheckedState<'a, M>;
+
+    fn take_state(&mut self) -> Self::State {
+        self.is_in_job = true;
+        (self.machine.take_state(), Checker { ..self.checker })
+    }
+
+    fn run((machine, checker): &mut Self::State, job: &mut Job, clock: &impl Clock) {
+        if job.saves {
+            return AdapterSlot::run(machine, job, clock);
+        }
+        for write in &mut job.writes {
+            for entry in write.entries.iter().take(JOB_ENTRIES_MAX) {
+                let right = checker.referee.borrow_mut().answer_to(entry);
+                let answer = apply(&mut **machine, entry);
+                if answer != right {
+                    checker.differs("the answer", entry.id.index, &answer, &right);
+                }
+                checker.compare(machine, entry.id.index);
+                job.answers.push(answer);
+                write.applied += 1;
+            }
+        }
+    }
+
+    fn put_state(&mut self, (machine, _): Self::State) {
+        self.is_in_job = false;
+        self.machine.put_state(machine);
+        self.compare_installed();
+    }
+}
+
+impl<M: Machine> StateMachine for CheckedMachine<'_, M> {
+    fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
+        self.machine.apply(group, entries, answers);
     }
 
     fn query(&mut self, group: GroupId, query: &Bytes, stamp: Stamp) -> Queried {
@@ -168,17 +231,16 @@ impl<M: Machine> StateMachine for CheckedMachine<'_, M> {
     fn open(&mut self, group: GroupId, descriptor: &Bytes, applied: EntryId) {
         self.machine.open(group, descriptor, applied);
         if applied != EntryId::ZERO {
-            self.referee.borrow_mut().counts.restarts_from_checkpoint += 1;
-            self.loaded = Some("a checkpoint");
-            self.compare(applied.index);
+            self.checker.referee.borrow_mut().counts.restarts_from_checkpoint += 1;
+            self.checker.loaded = Some("a checkpoint");
+            self.checker.compare(self.machine.adapter(), applied.index);
         }
     }
 
     fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId) {
         self.machine.install(group, descriptor, snapshot);
-        self.referee.borrow_mut().counts.snapshots_installed += 1;
-        self.loaded = Some("a snapshot");
-        self.compare(snapshot.index);
+        self.installed = Some(snapshot.index);
+        self.compare_installed();
     }
 }
 

@@ -137,6 +137,19 @@ fn every_seed_finds_every_bug_and_names_its_cause() {
 }
 
 #[test]
+fn the_seeded_bugs_of_standby_turns_are_found() {
+    use crate::worker::{SEEDED_BUG, StandbyBug};
+    for (bug, evidence) in [
+        (StandbyBug::AcceptsSnapshots, "applied in order"),
+        (StandbyBug::LosesEntries, "differs"),
+    ] {
+        SEEDED_BUG.set(Some(bug));
+        let words = failure(|| with(Bug::None).run(0..40));
+        assert!(words.contains(evidence), "{bug:?}: {words}");
+    }
+}
+
+#[test]
 fn a_run_without_observations_fails() {
     assert!(failure(|| with(Bug::None).run([])).contains("proves nothing"));
 }

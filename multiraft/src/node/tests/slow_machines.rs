@@ -1,0 +1,305 @@
+//! Tests that the program's work cannot disturb consensus, and tests the ways in which that work is run.
+
+use super::*;
+use crate::node::{Batch, Cause, encode};
+use std::sync::{Arc, Condvar, Mutex};
+use tokio::runtime::Handle;
+
+/// A gate at which a machine waits until the test opens it.
+#[derive(Default)]
+struct Gate {
+    is_closed: Mutex<bool>,
+    opened: Condvar,
+    reached: tokio::sync::Notify,
+}
+
+impl Gate {
+    fn set_closed(&self, is_closed: bool) {
+        *self.is_closed.lock().unwrap() = is_closed;
+        self.opened.notify_all();
+    }
+
+    fn pass(&self) {
+        let is_closed = self.is_closed.lock().unwrap();
+        if *is_closed {
+            self.reached.notify_one();
+        }
+        drop(self.opened.wait_while(is_closed, |is_closed| *is_closed));
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter {
+    count: u64,
+    /// The number of batches, which is not replicated state.
+    #[serde(skip)]
+    batches: u64,
+    #[serde(skip)]
+    gate: Arc<Gate>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Step {
+    Count,
+    Batches,
+    Clock,
+    Panic,
+    Spawn,
+    Skipped {
+        #[serde(skip)]
+        value: u64,
+    },
+}
+
+impl Machine for Counter {
+    type Command = Step;
+    type Answer = u64;
+    type Query = Step;
+    type Found = u64;
+
+    fn apply(&mut self, step: Step, context: &mut Context<'_>) -> u64 {
+        self.count += 1;
+        self.query(step, context)
+    }
+
+    fn apply_batch(&mut self, batch: &mut Batch<'_, Self>) {
+        self.batches += 1;
+        batch.apply_each(|step, context| self.apply(step, context));
+    }
+
+    fn query(&self, step: Step, context: &Context<'_>) -> u64 {
+        self.gate.pass();
+        match step {
+            Step::Count => self.count,
+            Step::Batches => self.batches,
+            Step::Clock => context.clock(),
+            Step::Panic => panic!("out of bounds"),
+            Step::Spawn => Handle::current().block_on(tokio::spawn(async { 7 })).unwrap(),
+            Step::Skipped { value } => value,
+        }
+    }
+
+    fn save(&self) -> Result<Vec<u8>, Cause> {
+        self.gate.pass();
+        Ok(encode(self)?)
+    }
+}
+
+/// Three nodes, of which the first leads.
+struct Trio {
+    nodes: Vec<Node<Counter>>,
+    rafts: Vec<Raft<Counter>>,
+    gates: [Arc<Gate>; 3],
+}
+
+impl Drop for Trio {
+    fn drop(&mut self) {
+        self.gates.iter().for_each(|gate| gate.set_closed(false));
+    }
+}
+
+impl Trio {
+    async fn start(runtime: Option<&Handle>) -> Trio {
+        let (network, gates) = (MemNetwork::new(), <[Arc<Gate>; 3]>::default());
+        let mut options = Options {
+            timeout: WAIT_TIMEOUT,
+            ..Options::default()
+        };
+        // A job counts as hung after 6 s, and a busy machine causes no election by itself.
+        options.raft.heartbeat_interval = Duration::from_millis(20);
+        (
+            options.raft.election_timeout_min,
+            options.raft.election_timeout_max,
+        ) = (BRIEFLY, BRIEFLY * 3 / 2);
+        let start = |(id, gate): (u64, Arc<Gate>)| {
+            let make = move |_| Counter {
+                gate: gate.clone(),
+                ..Counter::default()
+            };
+            let builder = Builder::new(NodeId(id), MemDisk::default(), network.clone(), make);
+            let builder = runtime.into_iter().cloned().fold(builder, Builder::runtime);
+            builder
+                .options(options.clone())
+                .stop_on_fatal_error()
+                .start()
+                .unwrap()
+        };
+        let nodes = Vec::from_iter((1..).zip(gates.clone()).map(start));
+        let rafts = Vec::from_iter(nodes.iter().map(|node| node.raft(GROUP)));
+        rafts[0].found(ids([1, 2, 3])).await.unwrap();
+        rafts[0].transfer_leadership(NodeId(1)).await.unwrap();
+        assert_eq!(rafts[0].write(Step::Count).await, Ok(1));
+        Trio { nodes, rafts, gates }
+    }
+
+    /// Returns `true` if the status of the replica at position `at` meets the condition within `time`.
+    async fn reaches(&self, at: usize, time: Duration, holds: impl Fn(&Status) -> bool) -> bool {
+        let mut watch = self.rafts[at].watch();
+        let reached = watch.wait_for(|status| status.as_ref().is_some_and(&holds));
+        tokio::time::timeout(time, reached)
+            .await
+            .is_ok_and(|reached| reached.is_ok())
+    }
+
+    /// Blocks the leader's machine in `request` until `meanwhile` is complete.
+    async fn blocking<T>(&self, request: impl Future<Output = T>, meanwhile: impl Future<Output = ()>) -> T {
+        self.gates[0].set_closed(true);
+        let observe = async {
+            self.gates[0].reached.notified().await;
+            meanwhile.await;
+            self.gates.iter().for_each(|gate| gate.set_closed(false));
+        };
+        tokio::join!(request, observe).0
+    }
+
+    async fn check_no_election(&self) {
+        let term = self.rafts[1].status().await.unwrap().hard_state.term;
+        assert!(
+            !self
+                .reaches(1, BRIEFLY * 2, |status| status.hard_state.term != term)
+                .await
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_leader_stays_while_its_machine_applies_queries_or_saves() {
+    let trio = Trio::start(None).await;
+    let raft = &trio.rafts[0];
+    assert_eq!(
+        trio.blocking(raft.write(Step::Count), trio.check_no_election())
+            .await,
+        Ok(2)
+    );
+    assert_eq!(
+        trio.blocking(trio.rafts[1].read(Step::Count), trio.check_no_election())
+            .await,
+        Ok(2)
+    );
+    trio.blocking(raft.compact(), trio.check_no_election())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn commands_commit_beside_a_busy_machine_and_then_share_a_batch() {
+    let trio = Trio::start(None).await;
+    let (raft, mut writes) = (&trio.rafts[0], tokio::task::JoinSet::new());
+    let commit_more = async {
+        for _ in 0..20 {
+            let (before, raft) = (raft.status().await.unwrap().commit, raft.clone());
+            writes.spawn(async move { raft.write(Step::Count).await.unwrap() });
+            assert!(
+                trio.reaches(0, WAIT_TIMEOUT, |status| status.commit > before)
+                    .await
+            );
+        }
+    };
+    let before = trio
+        .blocking(raft.write(Step::Batches), commit_more)
+        .await
+        .unwrap();
+    assert_eq!(writes.join_all().await.iter().sum::<u64>(), (3..23).sum::<u64>());
+    // A batch also ends if the thread is paused for its time limit.
+    assert!(raft.read(Step::Batches).await.unwrap() - before < 5);
+}
+
+#[tokio::test]
+async fn replicas_with_busy_machines_elect_a_leader() {
+    let mut trio = Trio::start(None).await;
+    for at in [1, 2] {
+        assert_eq!(trio.rafts[at].read_as(Step::Count, ReadPolicy::Here).await, Ok(1));
+        trio.gates[at].set_closed(true);
+    }
+    assert_eq!(trio.rafts[0].write(Step::Count).await, Ok(2));
+    tokio::join!(trio.gates[1].reached.notified(), trio.gates[2].reached.notified());
+    let term = trio.rafts[0].status().await.unwrap().hard_state.term;
+    drop(trio.nodes.remove(0));
+    assert!(
+        trio.reaches(1, WAIT_TIMEOUT, |status| status.last.term > term)
+            .await
+    );
+}
+
+#[tokio::test]
+async fn a_leader_whose_machine_hangs_hands_its_group_over() {
+    let trio = Trio::start(None).await;
+    let elsewhere = async { assert_eq!(trio.rafts[1].session().write(Step::Count).await, Ok(2)) };
+    assert_eq!(
+        trio.blocking(trio.rafts[0].read(Step::Count), elsewhere).await,
+        Ok(1)
+    );
+}
+
+#[tokio::test]
+async fn a_query_that_panics_fails_only_its_read() {
+    let trio = Trio::start(None).await;
+    assert_error(
+        trio.rafts[1].read(Step::Panic).await,
+        "the query panicked: out of bounds",
+    );
+    assert!(trio.nodes.iter().all(|node| node.fatal_error().is_none()));
+    assert_eq!(trio.rafts[0].write(Step::Count).await, Ok(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_can_use_the_runtime_in_which_its_node_was_started() {
+    let trio = Trio::start(None).await;
+    assert_eq!(trio.rafts[0].write(Step::Spawn).await, Ok(7));
+}
+
+#[tokio::test]
+async fn the_leader_applies_the_decoded_command_and_stops_on_its_runtimes_only_thread() {
+    let trio = Trio::start(Some(&Handle::current())).await;
+    assert_eq!(trio.rafts[0].write(Step::Skipped { value: 9 }).await, Ok(0));
+    assert_eq!(trio.rafts[1].session().write(Step::Count).await, Ok(3));
+    let raft = trio.rafts[0].clone();
+    drop(trio);
+    assert_error(raft.write(Step::Count).await, "it was dropped");
+}
+
+#[tokio::test]
+async fn workers_outlast_a_blocked_runtime_and_stop_with_it() {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_time()
+        .build()
+        .unwrap();
+    let trio = Trio::start(Some(runtime.handle())).await;
+    let gate = trio.gates[0].clone();
+    let block = async { runtime.spawn(async move { gate.pass() }).await };
+    trio.blocking(block, trio.check_no_election()).await.unwrap();
+    assert_eq!(trio.rafts[0].write(Step::Count).await, Ok(2));
+    runtime.shutdown_background();
+    assert!(trio.nodes[0].stopped().await.to_string().contains("runtime"));
+}
+
+#[tokio::test]
+async fn stale_reads_write_no_entry_and_local_reads_need_no_leader() {
+    let mut trio = Trio::start(None).await;
+    let raft = trio.rafts[1].clone();
+    let clock = raft.write(Step::Clock).await;
+    assert_eq!(raft.read_as(Step::Count, ReadPolicy::Here).await, Ok(2));
+    trio.check_no_election().await;
+    assert_eq!(
+        raft.read_as(Step::Clock, ReadPolicy::Within(WAIT_TIMEOUT)).await,
+        clock
+    );
+    assert!(
+        raft.read_as(Step::Clock, ReadPolicy::Within(BRIEFLY))
+            .await
+            .unwrap()
+            > clock.unwrap()
+    );
+
+    trio.nodes.drain(..2);
+    assert!(
+        trio.reaches(2, WAIT_TIMEOUT, |status| status.leader.is_none())
+            .await
+    );
+    assert_eq!(trio.rafts[2].read_local(Step::Count).await, Ok(2));
+    assert_error(
+        trio.nodes[0].raft(GroupId(9)).read_local(Step::Count).await,
+        "has no replica",
+    );
+}
