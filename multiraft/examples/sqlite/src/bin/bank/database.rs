@@ -11,7 +11,7 @@ use multiraft::node::{Cause, Database};
 use rusqlite::backup::NO_PROGRESS;
 use rusqlite::{Connection, MAIN_DB};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// `progress` has one row, in which `applied` is the log index of the last command.
 const SETUP: &str = "
@@ -47,7 +47,8 @@ impl Ledger {
     }
 
     pub(crate) fn connection(&self) -> MutexGuard<'_, Connection> {
-        self.connection.lock().expect("no statement panics")
+        // `Context::fail` unwinds, which rolls the transaction back.
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

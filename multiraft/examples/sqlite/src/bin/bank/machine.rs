@@ -1,7 +1,7 @@
-//! The bank's state machine. Each command is one SQL transaction, which also stores the command's log index.
+//! The bank's state machine. Each batch of commands is one SQL transaction, which also stores its log index.
 
 use crate::database::Ledger;
-use multiraft::node::{Context, Machine};
+use multiraft::node::{Batch, Context, Machine};
 use rusqlite::{Connection, params};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,8 +33,11 @@ impl Machine for Bank {
     type Found = BTreeMap<String, u64>;
 
     fn apply(&mut self, command: Command, context: &mut Context<'_>) -> Answer {
-        let committed = self.commit(command, context.index());
-        committed.unwrap_or_else(|why| context.fail(why))
+        execute(&self.connection(), command, context)
+    }
+
+    fn apply_batch(&mut self, batch: &mut Batch<'_, Self>) {
+        self.commit(batch).unwrap_or_else(|why| batch.context().fail(why));
     }
 
     fn query(&self, (): (), context: &Context<'_>) -> Self::Found {
@@ -54,16 +57,13 @@ impl Bank {
             .connection()
     }
 
-    fn commit(&self, command: Command, index: u64) -> rusqlite::Result<Answer> {
+    /// Holds the connection for the whole transaction, because the library also uses it on other threads.
+    fn commit(&self, batch: &mut Batch<'_, Self>) -> rusqlite::Result<()> {
         let mut db = self.connection();
         let transaction = db.transaction()?;
-        transaction.execute("UPDATE progress SET applied = ?", [index])?;
-        let answer = match command {
-            Command::Open { name, balance } => open(&transaction, &name, balance)?,
-            Command::Transfer { from, to, amount } => transfer(&transaction, &from, &to, amount)?,
-        };
-        transaction.commit()?;
-        Ok(answer)
+        batch.apply_each(|command, context| execute(&transaction, command, context));
+        transaction.execute("UPDATE progress SET applied = ?", [batch.context().index()])?;
+        transaction.commit()
     }
 
     fn balances(&self) -> rusqlite::Result<BTreeMap<String, u64>> {
@@ -71,6 +71,14 @@ impl Bank {
         let mut select = db.prepare("SELECT name, balance FROM accounts")?;
         select.query_map([], |row| row.try_into())?.collect()
     }
+}
+
+fn execute(db: &Connection, command: Command, context: &Context<'_>) -> Answer {
+    let executed = match command {
+        Command::Open { name, balance } => open(db, &name, balance),
+        Command::Transfer { from, to, amount } => transfer(db, &from, &to, amount),
+    };
+    executed.unwrap_or_else(|why| context.fail(why))
 }
 
 fn open(db: &Connection, name: &str, balance: u32) -> rusqlite::Result<Answer> {
