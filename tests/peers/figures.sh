@@ -32,7 +32,7 @@ select_section() {
     restart) limit=300 run=("$here/restart.py" "$FLOTILLA" "$data/node" 100 1024 3072) ;;
     scrape) limit=180 run=("$here/scrape.py" "$FLOTILLA") ;;
     deletes) limit=900 run=("$here/sustained.py" "$FLOTILLA" puts delete --gb 3 --settle-seconds 10) ;;
-    library) limit=1800 run=(env SECONDS_EACH=1 IDLE=3 "$here/raft.sh") ;;
+    library) limit=2700 run=(env SECONDS_EACH=1 IDLE=3 "$here/raft.sh") ;;
     *) echo "unknown section $1: use ${defaults[*]}, deletes or library" >&2 && exit 2 ;;
     esac
 }

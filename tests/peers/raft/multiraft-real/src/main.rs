@@ -74,6 +74,7 @@ impl Server {
         let network = Quic::new(credentials, addresses[member]).peers(node_ids().zip(addresses));
         let storage = Directory::new(format!("data-{member}"));
         let builder = Builder::new(id, storage, network, |_| State::default());
+        let builder = builder.runtime(tokio::runtime::Handle::current());
         let node = builder.options(options).start().expect("the node starts");
         let raft = node.raft(GroupId(1));
         Server { node, raft }

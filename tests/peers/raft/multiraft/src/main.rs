@@ -73,6 +73,7 @@ impl Nodes {
         let switch = Switch::default();
         let start = |id| {
             let builder = Builder::new(id, Memory, switch.clone(), |_| State::default());
+            let builder = builder.runtime(tokio::runtime::Handle::current());
             builder.options(options(&plan)).start().expect("the node starts")
         };
         let nodes: Vec<Node<State>> = node_ids().map(start).collect();
