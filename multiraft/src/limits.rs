@@ -16,8 +16,8 @@ pub const READS_TIME_SOFT: Duration = Duration::from_millis(5);
 /// The staleness from which a read accepts any local state, and therefore needs no leader.
 pub(crate) const ANY_AGE: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// The time for which a follower keeps a read of any local state while its state machine is busy.
-pub(crate) const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time after which a read of any local state may be refused because the state machine is busy.
+pub(crate) const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After a turn has applied entries for this long, the remaining entries wait for the next turn. The groups
 /// that were not served go first in that turn. Followers that have not caught up have a separate limit of the

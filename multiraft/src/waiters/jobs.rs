@@ -3,7 +3,7 @@
 
 use super::{Answers, GrantedReads, Query, Waiters};
 use crate::machine::Queried;
-use crate::types::{EntryId, GroupId, Index, Instant, Outcome, Stamp, Ticket};
+use crate::types::{EntryId, GroupId, Index, Instant, Outcome, Refusal, Stamp, Ticket};
 use bytes::Bytes;
 use raft_core::Replica;
 
@@ -59,7 +59,8 @@ impl Waiters {
         }
     }
 
-    /// Answers the `reads` that have an answer, and returns their number. The others wait again.
+    /// Answers the `reads` that have an answer, and returns their number. The others wait again, or are
+    /// refused if they are overdue. Only callers that have not timed out retry them, which bounds the backlog.
     pub(crate) fn settle(
         &mut self,
         replica: &mut Replica,
@@ -82,6 +83,7 @@ impl Waiters {
                     answers.push((query.ticket, Outcome::Answered(bytes)));
                 }
                 Some(Queried::AdvanceClock) => early.push((stamp, until, query)),
+                None if until <= now => answers.push((query.ticket, Outcome::Refused(Refusal::Overloaded))),
                 None => left.push(GrantedReads::at_any_index(stamp, until, vec![query])),
             }
         }
