@@ -13,7 +13,7 @@ use crate::network::RaftNetwork;
 use crate::parts::FatalHandler;
 use crate::storage::RaftStorage;
 use crate::types::Instant;
-use crate::worker::{Clock, JobMachine, Turn, WorkerOptions};
+use crate::worker::{Clock, JobMachine, Turn, Worker, WorkerOptions};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// The duration from which a job counts as slow.
 const SLOW_JOB: Duration = Duration::from_millis(2);
+/// The number of heartbeat intervals without an ordinary turn after which a worker refuses transfers.
+const BLOCKED_INTERVALS: u32 = 30;
 /// The number of heartbeat intervals without an ordinary turn after which other nodes should lead.
 const HUNG_INTERVALS: u32 = 300;
 /// The number of heartbeat intervals between two attempts to transfer the groups of a hung worker.
@@ -44,12 +46,44 @@ struct SharedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
 struct WatchedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
     inner: WorkerLoop<S, N, M>,
     is_in_job: bool,
-    /// While only standby turns run, the time of the next transfer, and the number of earlier ones.
-    transfer: Option<(Instant, u64)>,
+    stall: Option<Stall>,
     /// The deadline of the last turn.
     due: Option<Instant>,
     /// Whether an ordinary turn has run since the standby thread last looked.
     has_turned: bool,
+}
+
+/// A period in which only standby turns run, so that no request completes.
+struct Stall {
+    since: Instant,
+    /// The number of attempts to transfer the worker's groups.
+    transfers: u32,
+}
+
+impl Stall {
+    /// Lets nodes that make progress lead. Nodes that are blocked by the same command keep their roles, because
+    /// they refuse transfers long before they start any.
+    fn avoid_leading<S: RaftStorage, N: RaftNetwork, M: JobMachine>(
+        &mut self,
+        worker: &mut Worker<S, N, M>,
+        now: Instant,
+        interval: Duration,
+    ) {
+        let time = now - self.since;
+        if time >= interval * BLOCKED_INTERVALS {
+            worker.refuse_transfers();
+        }
+        if time >= interval * HUNG_INTERVALS + interval * TRANSFER_INTERVALS * self.transfers {
+            worker.transfer_all(self.transfers as usize);
+            self.transfers += 1;
+            if self.transfers.is_power_of_two() {
+                tracing::warn!(
+                    ?time,
+                    "the state machine or its runtime is blocked; transferring its groups"
+                );
+            }
+        }
+    }
 }
 
 impl Host {
@@ -96,7 +130,7 @@ where
             slot: Mutex::new(Some(WatchedWorker {
                 inner,
                 is_in_job: false,
-                transfer: None,
+                stall: None,
                 due: Some(Instant(0)),
                 has_turned: false,
             })),
@@ -142,7 +176,7 @@ where
         let mut slot = shared.reclaim();
         let watched = slot.as_mut()?;
         let turn = watched.inner.guarded(WorkerLoop::turn)?;
-        (watched.due, watched.has_turned, watched.transfer) = (turn.deadline, true, None);
+        (watched.due, watched.has_turned, watched.stall) = (turn.deadline, true, None);
         let Some((mut job, mut state)) = watched.inner.worker.take_job() else {
             return Some(watched.inner.next_action(turn.now, turn.deadline));
         };
@@ -225,11 +259,12 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
         let Some(watched) = slot.as_mut() else {
             return LoopAction::End;
         };
-        let is_hung = watched.is_transfer_due(now, interval);
+        let stall = watched.stall.get_or_insert(Stall {
+            since: now,
+            transfers: 0,
+        });
         let turn = watched.inner.guarded(|inner| {
-            if is_hung {
-                inner.worker.transfer_all();
-            }
+            stall.avoid_leading(&mut inner.worker, now, interval);
             let turn = inner.worker.standby_turn(&mut inner.inbox, &inner.clock);
             inner.after_turn(turn)
         });
@@ -248,24 +283,6 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> WatchedWorker<S, N, M> {
-    /// Returns `true` if a standby turn should transfer the worker's groups, because their requests make no
-    /// progress. That repeats, because a replica here can win another election.
-    fn is_transfer_due(&mut self, now: Instant, interval: Duration) -> bool {
-        let timeout = interval * HUNG_INTERVALS;
-        let (due, count) = self.transfer.get_or_insert((now + timeout, 0));
-        if now < *due {
-            return false;
-        }
-        (*due, *count) = (now + interval * TRANSFER_INTERVALS, *count + 1);
-        if count.is_power_of_two() {
-            tracing::warn!(
-                ?timeout,
-                "the state machine or its runtime is blocked; transferring its groups"
-            );
-        }
-        true
-    }
-
     /// Returns `true` if the worker has work, but has taken no ordinary turn since the last call.
     fn is_stalled(&mut self, now: Instant) -> bool {
         !std::mem::take(&mut self.has_turned)

@@ -226,13 +226,20 @@ impl Shared {
     /// Starts to transfer leadership to `node`. Returns `Ok` only when it runs on `node` as the leader, so
     /// the caller retries until the transfer is complete.
     pub(super) async fn transfer(&self, group: GroupId, node: NodeId) -> Result<(), Miss> {
-        let status = self.leading(group).await?;
+        let voter_in = |Status { membership, .. }: &Status| {
+            replica_on(membership, node).filter(|replica| membership.is_voter(*replica))
+        };
+        let may_start = |status: &Status| status.role == RoleKind::Leader && voter_in(status).is_some();
+        // Only a final response needs a confirmation, which would wait for a blocked state machine.
+        let status = match self.status(group).await {
+            Some(status) if node != self.id && may_start(&status) => status,
+            _ => self.leading(group).await?,
+        };
         if node == self.id {
             return Ok(());
         }
         let voter =
-            replica_on(&status.membership, node).filter(|replica| status.membership.is_voter(*replica));
-        let voter = voter.ok_or_else(|| Error::Invalid(format!("{node} is not a voter of {group}")))?;
+            voter_in(&status).ok_or_else(|| Error::Invalid(format!("{node} is not a voter of {group}")))?;
         // Start the transfer only if the target responded recently, because writes are refused during a
         // transfer.
         let patience = self.options.raft.election_timeout_min;

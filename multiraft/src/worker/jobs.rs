@@ -26,6 +26,7 @@ use crate::storage::RaftStorage;
 use crate::types::{Entries, EntryId, GroupId, Instant, Ticket};
 use crate::waiters::DueRead;
 use bytes::Bytes;
+use raft_core::Message;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -94,6 +95,7 @@ pub(crate) struct JobEntries {
 pub(super) struct Jobs {
     next: Job,
     is_standby: bool,
+    refuses_transfers: bool,
     /// Whether the last job has prepared a checkpoint.
     has_saved: bool,
     /// The groups that standby turns have visited, and that may have entries to apply or reads to serve.
@@ -122,6 +124,10 @@ impl Jobs {
             | Event::Control(
                 Control::Create(_) | Control::Campaign(_) | Control::Remove { .. } | Control::Bar(_),
             ) => self.postponed.push(event),
+            Event::Messages { from, mut messages } if self.refuses_transfers => {
+                messages.retain(|it| !matches!(it.envelope.message, Message::TimeoutNow));
+                return Some(Event::Messages { from, messages });
+            }
             event => return Some(event),
         }
         None
@@ -139,6 +145,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let Some(jobs) = self.jobs.as_mut().filter(|jobs| !jobs.is_standby) else {
             return;
         };
+        jobs.refuses_transfers = false;
         if jobs.skipped.is_empty() && jobs.postponed.is_empty() {
             return;
         }
@@ -270,16 +277,22 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
         }
     }
 
-    /// Starts to transfer each group that this worker leads to a voter that is responsive and up to date.
-    pub(crate) fn transfer_all(&mut self) {
+    /// Makes standby turns refuse transfers of leadership to this worker, until its next ordinary turn.
+    pub(crate) fn refuse_transfers(&mut self) {
+        self.jobs().refuses_transfers = true;
+    }
+
+    /// Starts to transfer each group that this worker leads. Successive values of `attempt` select other voters.
+    pub(crate) fn transfer_all(&mut self, attempt: usize) {
         for id in Vec::from_iter(self.groups()) {
             let status = self.groups[&id].replica().status();
             let voters = status
                 .peers
                 .iter()
                 .filter(|peer| status.membership.voters.contains(&peer.id));
-            if let Some(best) = voters.max_by_key(|peer| (peer.matched, std::cmp::Reverse(peer.silent))) {
-                self.transfer(id, best.id);
+            let voters = Vec::from_iter(voters);
+            if let Some(at) = attempt.checked_rem(voters.len()) {
+                self.transfer(id, voters[at].id);
             }
         }
     }

@@ -93,7 +93,8 @@ impl Shared {
             }
             Ok(())
         };
-        let why = "this node's replica cannot reach a leader, so it may lack recent writes";
+        let why =
+            "this node's replica cannot reach a leader, or its machine is busy, so it may lack recent writes";
         self.within(timeout, attempts)
             .await
             .unwrap_or_else(|| Err(self.timed_out(why.to_owned())))

@@ -44,6 +44,7 @@ enum Step {
     Batches,
     Clock,
     Panic,
+    Slow,
     Spawn,
     Skipped {
         #[serde(skip)]
@@ -74,6 +75,11 @@ impl Machine for Counter {
             Step::Batches => self.batches,
             Step::Clock => context.clock(),
             Step::Panic => panic!("out of bounds"),
+            #[expect(clippy::disallowed_methods, reason = "the query is meant to be slow")]
+            Step::Slow => {
+                std::thread::sleep(BRIEFLY / 10); // pace: This is the work of the query.
+                0
+            }
             Step::Spawn => Handle::current().block_on(tokio::spawn(async { 7 })).unwrap(),
             Step::Skipped { value } => value,
         }
@@ -229,6 +235,42 @@ async fn a_leader_whose_machine_hangs_hands_its_group_over() {
         trio.blocking(trio.rafts[0].read(Step::Count), elsewhere).await,
         Ok(1)
     );
+}
+
+#[tokio::test]
+async fn a_blocked_leader_can_be_told_to_transfer_and_does_not_take_its_group_back() {
+    let trio = Trio::start(None).await;
+    let transfers = async {
+        let raft = trio.rafts[2].with_timeout(BRIEFLY * 5);
+        raft.transfer_leadership(NodeId(2)).await.unwrap();
+        trio.check_no_election().await;
+        let raft = raft.with_timeout(BRIEFLY);
+        let (back, ()) = tokio::join!(biased; raft.transfer_leadership(NodeId(1)), trio.check_no_election());
+        assert!(back.is_err());
+        assert_eq!(trio.rafts[1].members().await.unwrap().leader, NodeId(2));
+    };
+    assert_eq!(
+        trio.blocking(trio.rafts[0].read(Step::Count), transfers).await,
+        Ok(1)
+    );
+}
+
+#[tokio::test]
+async fn slow_queries_whose_callers_have_timed_out_do_not_delay_later_reads() {
+    let trio = Trio::start(None).await;
+    let mut reads = tokio::task::JoinSet::new();
+    // Evaluating all of them would take longer than the timeout of the last read.
+    for raft in trio
+        .rafts
+        .iter()
+        .cycle()
+        .take(900)
+        .map(|raft| raft.with_timeout(BRIEFLY))
+    {
+        reads.spawn(async move { raft.read(Step::Slow).await });
+    }
+    reads.join_all().await;
+    assert_eq!(trio.rafts[0].read(Step::Count).await, Ok(1));
 }
 
 #[tokio::test]
