@@ -29,6 +29,7 @@ use bytes::Bytes;
 use raft_core::Message;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Mutex;
 
 /// The number of postponed events from which notices are dropped. Their senders repeat them.
 const POSTPONED_SOFT: usize = 1024;
@@ -100,11 +101,15 @@ pub(super) struct Jobs {
     has_saved: bool,
     /// The groups that standby turns have visited, and that may have entries to apply or reads to serve.
     skipped: BTreeSet<GroupId>,
-    /// The events that wait for an ordinary turn.
-    postponed: Vec<Event>,
+    /// The events that wait for an ordinary turn. The mutex only keeps `Worker` `Sync`.
+    postponed: Mutex<Vec<Event>>,
 }
 
 impl Jobs {
+    fn postponed(&mut self) -> &mut Vec<Event> {
+        self.postponed.get_mut().expect("it is never locked")
+    }
+
     /// Returns `true` if a job has just prepared a checkpoint. Otherwise the next job will.
     pub(super) fn may_freeze(&mut self) -> bool {
         self.next.saves = !self.has_saved;
@@ -118,12 +123,12 @@ impl Jobs {
             Event::Snapshot(_) if SEEDED_BUG.get() == Some(StandbyBug::AcceptsSnapshots) => {
                 return Some(event);
             }
-            Event::Notices { .. } if self.postponed.len() >= POSTPONED_SOFT => {}
+            Event::Notices { .. } if self.postponed().len() >= POSTPONED_SOFT => {}
             Event::Notices { .. }
             | Event::Snapshot(_)
             | Event::Control(
                 Control::Create(_) | Control::Campaign(_) | Control::Remove { .. } | Control::Bar(_),
-            ) => self.postponed.push(event),
+            ) => self.postponed().push(event),
             Event::Messages { from, mut messages } if self.refuses_transfers => {
                 messages.retain(|it| !matches!(it.envelope.message, Message::TimeoutNow));
                 return Some(Event::Messages { from, messages });
@@ -146,13 +151,13 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return;
         };
         jobs.refuses_transfers = false;
-        if jobs.skipped.is_empty() && jobs.postponed.is_empty() {
+        if jobs.skipped.is_empty() && jobs.postponed().is_empty() {
             return;
         }
         #[cfg(test)]
         jobs.skipped
             .retain(|_| SEEDED_BUG.get() != Some(StandbyBug::LosesEntries));
-        let events = std::mem::take(&mut jobs.postponed);
+        let events = std::mem::take(jobs.postponed());
         for id in std::mem::take(&mut jobs.skipped) {
             if self.groups.contains_key(&id) {
                 self.hand_back(id);
@@ -263,7 +268,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
         let jobs = self.jobs();
         jobs.has_saved = std::mem::take(&mut job.saves);
         jobs.next = job; // Put the empty vectors back to reuse their allocations.
-        has_work || jobs.has_saved || !jobs.skipped.is_empty() || !jobs.postponed.is_empty()
+        has_work || jobs.has_saved || !jobs.skipped.is_empty() || !jobs.postponed().is_empty()
     }
 
     fn visit_if_needed(&mut self, id: GroupId) {
