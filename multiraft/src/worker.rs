@@ -3,7 +3,7 @@
 //! The worker performs no I/O itself and never waits. The host gives it the time and the events that have
 //! arrived, and the worker calls the storage, the network and the state machine. The host decides how the
 //! thread sleeps between turns. [`Worker::turn`] lists the steps of a turn, and the submodules implement
-//! them.
+//! them. With the builder, the state machine runs between turns instead of in them (`jobs.rs`).
 //!
 //! The cost of a turn depends only on the groups that have work in it, which are called *touched*. The worker
 //! does not visit a group that has no event and whose deadline has not come, so a thousand idle groups cost

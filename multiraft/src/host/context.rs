@@ -8,8 +8,8 @@ thread_local! {
     static ENTERED: Cell<Option<Id>> = const { Cell::new(None) };
 }
 
-/// Wraps `work`, which is all that a new thread will do, so that it runs in the context of the caller's runtime.
-/// A current-thread runtime is left out, because it forbids `block_in_place`.
+/// Wraps `work`, which is all that a new thread will do, so that it runs in the context of the caller's
+/// runtime. A current-thread runtime is left out, because it forbids `block_in_place`.
 pub(crate) fn inheriting<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let runtime = Handle::try_current()
         .ok()

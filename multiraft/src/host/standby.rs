@@ -1,9 +1,10 @@
 //! Runs a worker that uses [jobs](crate::worker::Job), together with the thread that takes its standby turns.
 //!
 //! The worker is behind a mutex, which its own thread or task releases during each job. The standby thread
-//! looks at it four times per heartbeat interval, and takes over if it has work but has made no progress. That
-//! also covers a task whose runtime is blocked. A fast machine therefore costs no switch between threads.
-//! After a slow job, the standby thread takes over at once, so that replication runs beside the next one.
+//! looks at it four times per heartbeat interval, and takes over if it has work but has made no progress.
+//! That also covers a task whose runtime is blocked. A fast machine therefore costs no switch between
+//! threads. After a slow job, the standby thread takes over at once, so that replication runs beside the next
+//! one.
 
 use super::clock::HostClock;
 use super::running::{LoopAction, WorkerLoop, run_as_task, run_on_thread};
@@ -61,8 +62,8 @@ struct Stall {
 }
 
 impl Stall {
-    /// Lets nodes that make progress lead. Nodes that are blocked by the same command keep their roles, because
-    /// they refuse transfers long before they start any.
+    /// Lets nodes that make progress lead. Nodes that are blocked by the same command keep their roles,
+    /// because they refuse transfers long before they start any.
     fn avoid_leading<S: RaftStorage, N: RaftNetwork, M: JobMachine>(
         &mut self,
         worker: &mut Worker<S, N, M>,
@@ -87,8 +88,8 @@ impl Stall {
 }
 
 impl Host {
-    /// Creates a host whose workers use jobs, and passes each worker with its number to `spawn`. If there is a
-    /// `fatal` handler, a worker that panics reports that to the handler, instead of aborting the process.
+    /// Creates a host whose workers use jobs, and passes each worker with its number to `spawn`. If there is
+    /// a `fatal` handler, a worker that panics reports that to the handler, instead of aborting the process.
     pub(crate) fn start_with_jobs<S, N, M>(
         intake: Intake,
         network: Arc<N>,

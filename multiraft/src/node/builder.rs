@@ -72,12 +72,12 @@ impl<S: Storage, N: Network, M: Machine> Builder<S, N, M> {
         Builder { options, ..self }
     }
 
-    /// Runs the workers as tasks on `runtime`, which must have its timer enabled, instead of on threads of their
-    /// own. That saves two switches between threads for each request.
+    /// Runs the workers as tasks on `runtime`, which must have its timer enabled, instead of on threads of
+    /// their own. That saves two switches between threads for each request.
     ///
-    /// Use it for a machine that does not block for long, because `apply` and `query` then occupy a thread of the
-    /// runtime, and cannot call `block_on`. Heartbeats and votes continue while the runtime is blocked, unless
-    /// the network needs it too. The node stops if the runtime shuts down.
+    /// Use it for a machine that does not block for long, because `apply` and `query` then occupy a thread of
+    /// the runtime, and cannot call `block_on`. Heartbeats and votes continue while the runtime is blocked,
+    /// unless the network needs it too. The node stops if the runtime shuts down.
     ///
     /// A node with a [`database`](Self::database) cannot use this. It has no effect together with
     /// [`stop_on_fatal_error`](Self::stop_on_fatal_error) in a program that is built with `panic = "abort"`,

@@ -12,7 +12,8 @@ use std::cell::{Cell, RefCell};
 
 /// The largest buffer that a thread keeps for encoding.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
-/// The size of a chunk that small values share. It is small too, because one value keeps the whole chunk alive.
+/// The size of a chunk that small values share. It is small too, because one value keeps the whole chunk
+/// alive.
 const CHUNK_BYTES: usize = 960;
 /// The bytes that precede the value in the encoding of `Ok(value)`.
 pub(super) const OK_PREFIX: &[u8] = b"\x81\xa2Ok";

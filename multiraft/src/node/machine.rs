@@ -31,8 +31,8 @@ use std::ops::ControlFlow;
 /// its read.
 ///
 /// `apply`, `query` and `save` may block, unless the node runs on the program's
-/// [runtime](super::Builder::runtime). Heartbeats, votes and replication continue meanwhile, but the commands and
-/// queries of all groups on the same worker wait.
+/// [runtime](super::Builder::runtime). Heartbeats, votes and replication continue meanwhile, but the commands
+/// and queries of all groups on the same worker wait.
 pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     /// The type of the commands that change the state.
     type Command: Serialize + DeserializeOwned + Send;
@@ -51,7 +51,8 @@ pub trait Machine: Serialize + DeserializeOwned + Send + 'static {
     /// [`Database`](super::Database). No answer is sent, and no query runs, before this method returns.
     ///
     /// It must call [`Batch::apply_each`]. Each replica divides the log into other batches, so the state and
-    /// the answers must not depend on where a batch ends. The default calls [`apply`](Self::apply) for each command.
+    /// the answers must not depend on where a batch ends. The default calls [`apply`](Self::apply) for each
+    /// command.
     fn apply_batch(&mut self, batch: &mut Batch<'_, Self>) {
         batch.apply_each(|command, context| self.apply(command, context));
     }
@@ -165,8 +166,8 @@ impl Context<'_> {
 
     /// Returns the group clock in milliseconds since 1970, as assigned by the group's leaders.
     ///
-    /// The value is equal on every replica and never decreases. Only log entries advance it. So if a
-    /// query calls this method and the clock is older than its read allows, the read writes an entry, and the query
+    /// The value is equal on every replica and never decreases. Only log entries advance it. So if a query
+    /// calls this method and the clock is older than its read allows, the read writes an entry, and the query
     /// is evaluated again. That is the case for nearly every linearizable read.
     pub fn clock(&self) -> u64 {
         self.is_timed.set(true);

@@ -79,8 +79,8 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     ///
     /// Returns [`Error::Unavailable`] if no leader responds before the timeout. Also fails if the query or
-    /// its response is too large or cannot be encoded, or if this node has stopped. Returns [`Error::Invalid`]
-    /// if the query panics.
+    /// its response is too large or cannot be encoded, or if this node has stopped. Returns
+    /// [`Error::Invalid`] if the query panics.
     pub async fn read(&self, query: M::Query) -> Result<M::Found, Error> {
         self.read_as(query, ReadPolicy::Confirmed).await
     }
@@ -112,7 +112,8 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     ///
     /// Returns [`Error::Invalid`] if this node has no replica of the group, and [`Error::Unavailable`] if the
-    /// machine stays busy until the timeout. Also returns the errors of [`read`](Self::read) for the query itself.
+    /// machine stays busy until the timeout. Also returns the errors of [`read`](Self::read) for the query
+    /// itself.
     pub async fn read_local(&self, query: M::Query) -> Result<M::Found, Error> {
         Adapter::<M>::answer(&self.route.read_local(Adapter::<M>::query(&query)?).await?)
     }

@@ -105,7 +105,8 @@ impl<M: Machine> Session<M> {
             responses: Vec::with_capacity(count),
             done,
         };
-        // Sending fails only if the session's task has ended with its runtime. The future then reports `Unknown`.
+        // Sending fails only if the session's task has ended with its runtime. The future then reports
+        // `Unknown`.
         let _ = self.queue.send(job);
         BatchFuture {
             group: self.group,

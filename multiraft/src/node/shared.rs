@@ -168,8 +168,8 @@ impl Shared {
         }
     }
 
-    /// Proposes the `payloads` up to the first one that is too large or cannot be decoded, because committing it
-    /// would stop every replica. Returns their outcomes, or fails if the very first is invalid.
+    /// Proposes the `payloads` up to the first one that is too large or cannot be decoded, because committing
+    /// it would stop every replica. Returns their outcomes, or fails if the very first is invalid.
     pub(super) async fn propose(
         &self,
         group: GroupId,

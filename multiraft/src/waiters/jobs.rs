@@ -60,7 +60,8 @@ impl Waiters {
     }
 
     /// Answers the `reads` that have an answer, and returns their number. The others wait again, or are
-    /// refused if they are overdue. Only callers that have not timed out retry them, which bounds the backlog.
+    /// refused if they are overdue. Only callers that have not timed out retry them, which bounds the
+    /// backlog.
     pub(crate) fn settle(
         &mut self,
         replica: &mut Replica,

@@ -88,7 +88,8 @@ impl ApplyState {
         queue.committed.push((id, entries));
     }
 
-    /// Removes the committed entries in the order in which they should be applied, each with its queue's number.
+    /// Removes the committed entries in the order in which they should be applied, each with its queue's
+    /// number.
     pub(super) fn take_committed(&mut self) -> impl Iterator<Item = (usize, GroupId, Entries)> {
         self.queues.iter_mut().enumerate().flat_map(|(number, queue)| {
             queue.rotate();
@@ -201,7 +202,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         }
     }
 
-    /// Records that `entries` were applied with the given `results`, and queues the answers to their proposals.
+    /// Records that `entries` were applied with the given `results`, and queues the answers to their
+    /// proposals.
     pub(super) fn on_applied(
         &mut self,
         id: GroupId,

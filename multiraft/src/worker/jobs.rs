@@ -1,4 +1,5 @@
-//! Separates the state machine's work from the turn, so that a slow machine cannot delay heartbeats and votes.
+//! Separates the state machine's work from the turn, so that a slow machine cannot delay heartbeats and
+//! votes.
 //!
 //! After [`Worker::use_jobs`], a turn neither applies entries nor evaluates reads. It collects them in a
 //! [`Job`], which the host runs without the worker, usually right after the turn and on the same thread. If
@@ -199,7 +200,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
 #[expect(private_bounds, reason = "the methods are private too")]
 impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
-    /// Makes the worker use jobs. The host must then call [`take_job`](Self::take_job) after each ordinary turn.
+    /// Makes the worker use jobs. The host must then call [`take_job`](Self::take_job) after each ordinary
+    /// turn.
     pub(crate) fn use_jobs(&mut self) {
         self.jobs = Some(Jobs::default());
     }
@@ -287,7 +289,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> Worker<S, N, M> {
         self.jobs().refuses_transfers = true;
     }
 
-    /// Starts to transfer each group that this worker leads. Successive values of `attempt` select other voters.
+    /// Starts to transfer each group that this worker leads. Successive values of `attempt` select other
+    /// voters.
     pub(crate) fn transfer_all(&mut self, attempt: usize) {
         for id in Vec::from_iter(self.groups()) {
             let status = self.groups[&id].replica().status();

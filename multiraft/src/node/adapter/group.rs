@@ -154,7 +154,8 @@ impl<M: Machine> Group<M> {
         match catch_unwind(AssertUnwindSafe(evaluate)) {
             Ok(response) => (response.unwrap_or_else(failed), context.is_timed.get()),
             Err(panic) if panic.is::<FatalError>() => resume_unwind(panic),
-            // A query cannot change the state. If it stopped the node, its retries would stop the next leaders.
+            // A query cannot change the state. If it stopped the node, its retries would stop the next
+            // leaders.
             Err(panic) => (
                 failed(Error::Invalid(format!(
                     "the query panicked: {}",

@@ -12,8 +12,8 @@ use crate::worker::{Clock, Job, JobMachine};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// The time after which a job applies no further entries of a queue. It is long enough to spread the commit of
-/// a database's transaction over many commands.
+/// The time after which a job applies no further entries of a queue. It is long enough to spread the commit
+/// of a database's transaction over many commands.
 const APPLY_TIME_SOFT: Duration = Duration::from_millis(25);
 
 /// The place of an adapter in a worker that uses jobs.

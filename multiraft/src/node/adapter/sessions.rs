@@ -39,7 +39,8 @@ pub(in crate::node) struct Session {
     next: u64,
     /// The index of the last entry that used the session.
     used: u64,
-    /// The end in `bytes` of the answer to each command just before `next`. An answer is empty if it was not kept.
+    /// The end in `bytes` of the answer to each command just before `next`. An answer is empty if it was not
+    /// kept.
     ends: Vec<usize>,
     /// The answers, which share one buffer so that recording one needs no allocation.
     bytes: Vec<u8>,

@@ -1,4 +1,5 @@
-//! Holds the library's part of a group's applied state, which the program's machine sees through a [`Context`].
+//! Holds the library's part of a group's applied state, which the program's machine sees through a
+//! [`Context`].
 //!
 //! The response to an entry or a query is an encoded `Result` that wraps the application's answer.
 

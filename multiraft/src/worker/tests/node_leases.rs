@@ -116,8 +116,8 @@ fn the_leases_of_2000_groups_last_without_messages_or_visits() {
     assert_eq!(cost, (0, 0));
 }
 
-/// Wakes a group whose frames arrive late by the number of steps in `delays` for their sender, and checks that
-/// it comes to rest under the same leader. The leader's frames are lost during the steps in `lost`.
+/// Wakes a group whose frames arrive late by the number of steps in `delays` for their sender, and checks
+/// that it comes to rest under the same leader. The leader's frames are lost during the steps in `lost`.
 fn check_late_rest(delays: [usize; NODES], lost: std::ops::Range<usize>) {
     let mut trio = Trio::with_node_leases(1, 0..3);
     let mut in_transit = [const { std::collections::VecDeque::new() }; NODES];
