@@ -489,7 +489,16 @@ impl Cluster {
         self.replica(id)?;
         self.checker.on_installed(id, snapshot.id);
         let before = self.host(id).arriving.replace(arriving);
-        let result = self.input(id, |replica, now| replica.install(now, from, term, snapshot));
+        let result = self.input(id, |replica, now| {
+            let membership = snapshot.membership.clone();
+            replica.install(now, from, term, snapshot)?;
+            assert_eq!(
+                *replica.membership(),
+                membership,
+                "I9: {id} ignores the membership of its snapshot"
+            );
+            Ok(())
+        });
         if let Some(Err(ignored)) = result {
             self.host(id).arriving = before;
             self.tell(format_args!("{id} ignores the snapshot: {ignored}"));

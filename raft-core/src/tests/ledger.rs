@@ -194,7 +194,7 @@ const LEDGER: [Row; 47] = [
         Bug::JointLostInSnapshot,
         "B32",
         "snapshot/a_joint_membership_comes_with_a_snapshot",
-        None,
+        Some(("I9", 5000)),
     ),
     row(
         Bug::MembershipSurvivesInstall,
