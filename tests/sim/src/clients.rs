@@ -11,7 +11,7 @@ use flotilla_history::rng::Rng;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_request::view::Routes;
 use multiraft::{AnswerSink, GroupId, NodeId, Outcome, ReadPolicy, Refusal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -111,8 +111,14 @@ impl Clients {
         self.next
     }
 
-    /// Returns a client's next request.
-    pub(super) fn call(&mut self, client: usize, now: Nanos) -> Request {
+    /// Returns a client's next request. Every second routed request goes to a node that has yet to show that it
+    /// finds the group (`unfound`), because a sparse load may never choose that pair by chance.
+    pub(super) fn call(
+        &mut self,
+        client: usize,
+        now: Nanos,
+        unfound: &BTreeSet<(NodeId, GroupId)>,
+    ) -> Request {
         let number = self.number();
         let key = self.rng.pick(&self.keys);
         let group = self.routes[client].group_of(&keys::name(key));
@@ -138,6 +144,9 @@ impl Clients {
             ReadPolicy::Within(bound) if kind == Kind::Read => Some(self.true_length(bound)),
             _ => None,
         };
+        let untested = unfound
+            .iter()
+            .find(|(_, other)| *other == group && number.is_multiple_of(2));
         let request = Request {
             client,
             call: Call {
@@ -149,7 +158,7 @@ impl Clients {
             },
             node: match policy {
                 ReadPolicy::Here | ReadPolicy::Within(_) if kind == Kind::Read => guess,
-                _ if is_routed => guess,
+                _ if is_routed => untested.map_or(guess, |(node, _)| *node),
                 _ => known.unwrap_or(guess),
             },
             is_routed,

@@ -29,7 +29,7 @@ impl World {
             return;
         }
         let now = self.now;
-        let request = self.clients.call(client, now);
+        let request = self.clients.call(client, now, &self.core.unfound);
         let call = request.call;
         self.checkers.on_called(call);
         self.transcript

@@ -37,7 +37,7 @@ pub(super) struct Core {
     has_rested: bool,
     /// The ranges that each node's router has not found since everything healed. After a merge, a router may
     /// look for a range that no longer exists.
-    unfound: BTreeSet<(NodeId, GroupId)>,
+    pub(super) unfound: BTreeSet<(NodeId, GroupId)>,
 }
 
 /// The fault that remains on a node while the others have healed and must serve without it.
