@@ -132,7 +132,7 @@ pub(super) fn plan(survey: &Survey, lost: &BTreeSet<NodeId>) -> Result<Option<(F
         return Ok(None);
     }
     let none = || Miss::Later("no node that responds has the group".to_owned());
-    // Of equally complete logs, this takes the first, which is the newest.
+    // If several logs are equally complete, `min_by_key` returns the first, which is the newest.
     let complete = replicas
         .iter()
         .min_by_key(|(_, log)| Reverse(proven_prefix(log, survey)));
