@@ -28,6 +28,8 @@ pub enum RunBug {
     ReleaseDropsWrites,
     /// A key whose first write to a memtable is a delete enters the hash index, but not the key order.
     KeyOrderSkipsTombstones,
+    /// A commit syncs the state file before it has written the pages that it held back.
+    SyncsBeforeHeldWrites,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -3,17 +3,22 @@
 //! The backend flushes a checkpoint's writes in small windows, so that they do not delay the log. It also
 //! keeps a copy of redb's header for the scrubber, and records which pages are written during a sweep.
 
+use super::held::HeldWrites;
 use super::pages::{self, PageSet};
 use crate::disk::guard::GuardedDisk;
 use crate::disk::{Disk, DiskSpace};
-use crate::limits::WINDOW_BYTES;
+use crate::limits::{PAGE_BYTES, WINDOW_BYTES};
 use crate::locks::lock;
+use crate::seeded::{self, RunBug};
 use redb::StorageBackend;
 use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+
+/// The bytes that a commit may hold back in addition to the allocator state, for redb's other tables.
+const HELD_BYTES_MIN: u64 = 64 << 10;
 
 /// The state file of a node, which holds a redb database.
 #[derive(Debug)]
@@ -25,6 +30,8 @@ pub(crate) struct StateFile {
     /// The number of bytes of pages that committing threads have written.
     written: AtomicU64,
     is_cut_off: AtomicBool,
+    /// The writes that a commit holds back. The lock is held until a removed write has reached the disk.
+    held: Mutex<HeldWrites>,
     /// The pages that were written since the current sweep started, or `None` outside a sweep. The lock is
     /// held while a hole is punched.
     recorded: Mutex<Option<PageSet>>,
@@ -56,6 +63,7 @@ impl StateFile {
             disk,
             length: AtomicU64::new(length),
             head: Mutex::default(),
+            held: Mutex::default(),
             written: AtomicU64::new(0),
             is_cut_off: AtomicBool::new(false),
             recorded: Mutex::default(),
@@ -89,6 +97,23 @@ impl StateFile {
     /// Returns the length of the file in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.length.load(Ordering::Acquire)
+    }
+
+    /// Returns the size of redb's allocator state, which every durable commit writes whole.
+    pub(crate) fn allocator_bytes(&self) -> u64 {
+        self.bytes() / PAGE_BYTES / 2
+    }
+
+    /// Runs `commit`, and meanwhile holds redb's writes back until it syncs the file (see `held.rs`).
+    pub(crate) fn combine_writes<E: From<io::Error>>(
+        &self,
+        commit: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        lock(&self.held).capacity = 2 * self.allocator_bytes() + HELD_BYTES_MIN;
+        let committed = commit();
+        lock(&self.held).capacity = 0;
+        committed?;
+        Ok(self.write_held(0..u64::MAX)?)
     }
 
     /// Returns the bytes that transactions have written since the file was opened.
@@ -143,19 +168,49 @@ impl StateFile {
         self.disk.read_stored(offset, out)
     }
 
-    /// Writes pages for redb, and flushes the file after every `WINDOW_BYTES`. A single sync of a whole
-    /// checkpoint would fill the device's queue, and delay the next log write by up to a second.
+    /// Writes pages for redb, or holds them back during a commit.
     fn write_pages(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
+        if let Some(held) = lock(&self.held).get_mut(offset, pages.len()) {
+            held.copy_from_slice(pages);
+            return Ok(());
+        }
+        self.write_held(offset..offset + pages.len() as u64)?;
+        if lock(&self.held).hold(offset, pages) {
+            return Ok(());
+        }
+        self.write_through(offset, pages)?;
+        self.flush_window(pages.len() as u64)
+    }
+
+    /// Passes the held writes that overlap `range` to the disk.
+    fn write_held(&self, range: Range<u64>) -> io::Result<()> {
+        loop {
+            let mut held = lock(&self.held);
+            self.check()?;
+            let Some((offset, page)) = held.take_within(&range) else {
+                return Ok(());
+            };
+            self.write_through(offset, &page)?;
+            drop(held);
+            self.flush_window(page.len() as u64)?;
+        }
+    }
+
+    fn write_through(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
         // Record the page before writing it, so that the sweep punches it either before the write or not at
         // all.
         if let Some(recorded) = &mut *lock(&self.recorded) {
             recorded.insert(&(offset..offset + pages.len() as u64));
         }
-        self.disk.write_at(offset, pages)?;
+        self.disk.write_at(offset, pages)
+    }
+
+    /// Counts written `bytes`, and flushes the file after every `WINDOW_BYTES`. A single sync of a whole
+    /// checkpoint would fill the device's queue, and delay the next log write by up to a second.
+    fn flush_window(&self, bytes: u64) -> io::Result<()> {
         if !COMMITS.get() {
             return Ok(()); // This thread only reads, so it must not wait for the file to be flushed.
         }
-        let bytes = pages.len() as u64;
         let before = self.written.fetch_add(bytes, Ordering::Relaxed);
         match before / WINDOW_BYTES == (before + bytes) / WINDOW_BYTES {
             true => Ok(()),
@@ -185,9 +240,8 @@ impl Backend {
 }
 
 /// redb calls the backend from every thread that uses the database. Even a thread that only reads may write,
-/// because redb evicts dirty pages when a read needs cache space. The backend therefore buffers nothing, and
-/// its correctness must not depend on the calling thread. redb discards the error of such a write, but
-/// `Guard` records it.
+/// because redb evicts dirty pages when a read needs cache space. The backend's correctness must therefore
+/// not depend on the calling thread. redb discards the error of such a write, but `Guard` records it.
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.bytes())
@@ -195,6 +249,11 @@ impl StorageBackend for Backend {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.check(offset, out.len())?;
+        if let Some(page) = lock(&self.0.held).get_mut(offset, out.len()) {
+            out.copy_from_slice(page);
+            return Ok(());
+        }
+        self.0.write_held(offset..offset + out.len() as u64)?;
         self.0.read_at(offset, out)
     }
 
@@ -202,6 +261,7 @@ impl StorageBackend for Backend {
     /// to its header.
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.0.check()?;
+        self.0.write_held(0..u64::MAX)?;
         self.0.disk.set_len(len)?;
         self.0.length.store(len, Ordering::Release);
         Ok(())
@@ -209,6 +269,9 @@ impl StorageBackend for Backend {
 
     fn sync_data(&self) -> io::Result<()> {
         self.0.check()?;
+        if !seeded::is_on(RunBug::SyncsBeforeHeldWrites) {
+            self.0.write_held(0..u64::MAX)?;
+        }
         self.0.disk.sync()
     }
 
@@ -300,6 +363,29 @@ mod tests {
             let written_out = disk.written_out.load(Ordering::Relaxed);
             assert_eq!(written_out, offset / WINDOW_BYTES, "page {page}");
         }
+    }
+
+    #[test]
+    fn a_commit_writes_each_page_once_and_reads_see_the_newest_bytes() {
+        const PAGE: usize = PAGE_BYTES as usize;
+        COMMITS.set(true);
+        let file = StateFile::new(Guard::new().over(Arc::new(SimDisk::new())), 0);
+        let backend = Backend(Arc::clone(&file));
+        backend.set_len(16 * PAGE_BYTES).unwrap();
+        let mut found = [0; 2 * PAGE];
+        let commit = || {
+            for pass in 1..=3 {
+                backend.write(PAGE_BYTES, &[pass; 2 * PAGE])?;
+                backend.read(PAGE_BYTES, &mut found)?;
+                assert!(found == [pass; 2 * PAGE] && file.written() == 0);
+            }
+            // redb has freed the page, and reuses its second half.
+            backend.write(2 * PAGE_BYTES, &[4; PAGE])
+        };
+        file.combine_writes(commit).unwrap();
+        file.read_at(PAGE_BYTES, &mut found).unwrap();
+        assert!(found == *[[3; PAGE], [4; PAGE]].as_flattened());
+        assert_eq!(file.written(), 3 * PAGE_BYTES);
     }
 
     /// redb may write from a thread that only reads, even while another thread syncs. Such a write must not

@@ -4,13 +4,15 @@
 //! store therefore adds a checksum to its rows and checks the order of keys. The rows of users are not redb
 //! rows. They are in the sorted runs of `runs/`, which are stored in these tables.
 //!
-//! * `file.rs` is the storage backend through which redb reads and writes the file.
+//! * `file.rs` is the storage backend through which redb reads and writes the file, and `held.rs` combines
+//!   the writes of a commit.
 //! * `tables.rs` defines the tables and the checksums of their rows.
 //! * `reading.rs` tracks the open read transactions.
 //! * `order.rs` checks that keys ascend, so that a walk over a damaged table terminates.
 //! * `pages.rs` parses redb's own file format.
 
 pub(crate) mod file;
+mod held;
 pub(crate) mod order;
 pub(crate) mod pages;
 pub(crate) mod reading;

@@ -245,8 +245,7 @@ impl Engine {
     /// partition.
     pub(crate) fn commit_reserve(&self) -> u64 {
         let shape = self.runs.shape();
-        NEED_BYTES_FIXED
-            + 3 * (self.state.bytes() / PAGE_BYTES / 2 + 8 * shape.parts + 256 * shape.partitions)
+        NEED_BYTES_FIXED + 3 * (self.state.allocator_bytes() + 8 * shape.parts + 256 * shape.partitions)
     }
 
     /// Recomputes the size of the entries that are in the log or queued for it, but are not yet applied to a

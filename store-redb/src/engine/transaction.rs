@@ -168,7 +168,9 @@ impl Writer<'_> {
         transaction.open_table(PAGES)?;
         write_partitions(&transaction, &old, &version)?;
         put_identity(&transaction, &remembered.encode())?;
-        transaction.commit()?;
+        engine
+            .state
+            .combine_writes(|| transaction.commit().map_err(StorageFailure::from))?;
         *lock(&engine.remembered) = remembered;
         engine.read_holds.renew();
         let reading = engine.begin_read()?;

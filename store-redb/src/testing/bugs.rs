@@ -176,6 +176,7 @@ impl AnyBug {
             RunBug::PinSkipsFrozen,
             RunBug::LosesParallelMerges,
             RunBug::KeyOrderSkipsTombstones,
+            RunBug::SyncsBeforeHeldWrites,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -198,6 +199,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::DeletesPinned) => &["[snapshot]"],
             AnyBug::Runs(RunBug::PunchesLivePages) => &["[integrity]"],
             AnyBug::Runs(RunBug::PinSkipsFrozen) => &["[pin]"],
+            AnyBug::Runs(RunBug::SyncsBeforeHeldWrites) => &["[integrity]", "the store is damaged"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }
