@@ -30,6 +30,10 @@ pub enum RunBug {
     KeyOrderSkipsTombstones,
     /// A commit syncs the state file before it has written the pages that it held back.
     SyncsBeforeHeldWrites,
+    /// Log records depend on commits of the state file that are not durable.
+    CountsLazyCommits,
+    /// A snapshot is installed although its rows are written but not durable.
+    InstallsUnsynced,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -25,7 +25,7 @@ use crate::runs::NewExtent;
 use crate::state::checkpoints::{CutState, Cuts};
 use crate::state::memtable::{FrozenMemtable, Size, WorkerMemtables};
 use multiraft::{Completion, CutId, EntryId, GroupId, GroupRow, Index};
-use redb::WriteTransaction;
+use redb::{Durability, WriteTransaction};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::atomic::Ordering;
@@ -247,7 +247,9 @@ impl Engine {
             let frozen = memory.frozen.take();
             self.memtable_stored(frozen.map(|frozen| frozen.table.size).unwrap_or_default());
         };
-        let published = self.writer().publish(change, forget_frozen);
+        let published = self
+            .writer()
+            .publish_and_switch(Durability::Immediate, change, forget_frozen);
         let is_stored = self.outcome("write a checkpoint", published).is_some();
         // Every checkpoint frees at least the page with the old group rows, so count that page for the sweep.
         self.space.note_freed(PAGE_BYTES);

@@ -2,7 +2,7 @@
 //! run, and publishes it in their place. A merge that also reads the tables of format 2 converts them.
 //!
 //! A merge has a budget of bytes. If it runs out, the partition is split at that key, and the rest is a later
-//! merge. So a merge needs no more disk space than its budget, and a crash loses only one step.
+//! merge. So a merge needs no more disk space than its budget.
 
 use super::Engine;
 use super::transaction::{Publication, WriteError};
@@ -11,6 +11,7 @@ use crate::locks::lock;
 use crate::runs::{Choice, Cursor, Legacy, NewExtent, RunWriter, Value, Version, hash_of, key_after};
 use crate::seeded::{self, RunBug};
 use bytes::Bytes;
+use redb::Durability;
 use std::sync::atomic::Ordering;
 
 /// The most input that one merge converts from format 2, as a number of merge steps. It is limited because
@@ -40,7 +41,7 @@ impl Engine {
             }
             Ok(())
         };
-        self.writer().publish(replace, |_| {})?;
+        self.writer().publish(Durability::None, replace)?;
         if seeded::is_on(RunBug::DeletesPinned) {
             let runs = outputs.iter().flat_map(|output| output.choice.inputs());
             let inputs = runs.flat_map(|run| &run.parts);

@@ -16,9 +16,10 @@ use crate::runs::{Access, Choice, Cursor, Direction, GarbageThreshold, KeyRange,
 use crate::state::merge_work::MergeWork;
 use bytes::Bytes;
 use multiraft::Space;
+use redb::Durability;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The limit for merges that scans request: they take at most `1 / SCAN_MERGE_SHARE` of the merge thread's
 /// time.
@@ -71,6 +72,15 @@ impl Engine {
         if self.delete_trash()? || self.remove_unmapped()? || self.is_sweep_due(is_idle) && self.sweep()? {
             return Ok(true);
         }
+        // A store without background threads must not depend on the clock, so it syncs when it is idle.
+        let has_clock = self.has_threads.load(Ordering::Relaxed);
+        Ok(has_clock && self.sync_after(self.sync_delay())?
+            || self.reshape(is_idle)?
+            || !has_clock && is_idle && self.sync_after(Duration::ZERO)?)
+    }
+
+    /// Splits, joins or merges partitions. Returns `false` if none of that is due.
+    fn reshape(&self, is_idle: bool) -> Result<bool, WriteError> {
         let (version, geometry) = (Arc::clone(&self.runs.view()?.version), self.geometry());
         let eagerness = match (self.disk_space(), is_idle) {
             (Space::Ample, false) => GarbageThreshold::Busy,
@@ -80,13 +90,13 @@ impl Engine {
         };
         if let Some(key) = version.next_split(geometry) {
             self.writer()
-                .publish(|next| next.version.split_at(&self.runs, &key), |_| {})?;
+                .publish(Durability::None, |next| next.version.split_at(&self.runs, &key))?;
         } else if let Some(key) = version.next_join(geometry, eagerness) {
             let join = |next: &mut Publication| {
                 next.version.join_at(&key);
                 Ok(())
             };
-            self.writer().publish(join, |_| {})?;
+            self.writer().publish(Durability::None, join)?;
         } else if !self.may_merge() {
             return Err(WriteError::NoSpace);
         } else if let Some(choice) = self.take_littered(&version) {
@@ -193,7 +203,8 @@ impl Engine {
                 .iter()
                 .try_for_each(|range| version.remove(&self.runs, range))
         };
-        self.writer().publish(|next| remove(&mut next.version), |_| {})?;
+        self.writer()
+            .publish(Durability::None, |next| remove(&mut next.version))?;
         Ok(true)
     }
 

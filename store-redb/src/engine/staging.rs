@@ -9,6 +9,7 @@ use crate::locks::lock;
 use crate::runs::{KeyRange, NewExtent};
 use crate::state::stagings::StagedRows;
 use multiraft::{GroupId, StagingId};
+use redb::Durability;
 use std::sync::Arc;
 
 /// The size in bytes up to which a snapshot always counts as no larger than the stored state that it
@@ -22,24 +23,37 @@ impl Engine {
         lock(&self.snapshots.stagings).take(staging)
     }
 
-    /// Writes and publishes the queued pieces of incoming snapshots. Returns `false` if there are none.
+    /// Publishes the queued pieces of incoming snapshots, and makes them durable if a receiver waits for that.
+    /// Returns `false` if there is nothing to do.
     pub(crate) fn stage_once(&self) -> bool {
         let pieces = lock(&self.snapshots.stagings).take_waiting();
-        if pieces.is_empty() {
-            return false;
-        }
-        self.snapshots.staged.notify_all(); // The queue is empty, so blocked receivers can add more pieces.
-        let stored = self.write_within_space(&pieces).and_then(|extents| {
-            Ok(self
-                .writer()
-                .publish(|next| next.version.add(&self.runs, &extents), |_| {})?)
-        });
-        let has_overflowed = matches!(stored, Err(WriteError::NoSpace));
-        if self.outcome("write a snapshot", stored).is_some() || has_overflowed {
-            lock(&self.snapshots.stagings).ended(&pieces, has_overflowed);
+        if !pieces.is_empty() {
+            self.snapshots.staged.notify_all(); // The queue is empty, so blocked receivers can add more pieces.
+            self.outcome("write a snapshot", self.publish_pieces(&pieces));
             self.snapshots.staged.notify_all();
         }
-        true
+        let needs_sync = lock(&self.snapshots.stagings).needs_sync();
+        needs_sync && self.outcome("write a snapshot", self.sync_staged()).is_some() || !pieces.is_empty()
+    }
+
+    fn publish_pieces(&self, pieces: &[StagedRows]) -> Result<(), WriteError> {
+        let extents = self.write_within_space(pieces);
+        if matches!(extents, Err(WriteError::NoSpace)) {
+            lock(&self.snapshots.stagings).ended(pieces, true);
+        }
+        let (extents, writer) = (extents?, self.writer());
+        writer.publish(Durability::None, |next| next.version.add(&self.runs, &extents))?;
+        lock(&self.snapshots.stagings).ended(pieces, false);
+        Ok(())
+    }
+
+    fn sync_staged(&self) -> Result<(), StorageFailure> {
+        if self.read_free_space() < self.commit_reserve() / 2 {
+            lock(&self.snapshots.stagings).fail_unsynced();
+            self.snapshots.staged.notify_all();
+            return Ok(());
+        }
+        self.writer().sync()
     }
 
     /// Writes pieces of snapshots as extents. Fails with `NoSpace` if they would use disk space that must

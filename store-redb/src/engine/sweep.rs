@@ -41,7 +41,7 @@ impl Engine {
         let mut live = PageSet::default();
         let writer = self.writer();
         self.state.start_recording();
-        writer.publish(|_| Ok(()), |_| {})?;
+        writer.sync()?;
         if !self.wait_for_old_readers() {
             return Ok(false);
         }

@@ -1,10 +1,15 @@
 //! Runs transactions on the state file.
 //!
-//! The checkpoint thread and the merge thread both write, one transaction at a time. There are two kinds:
+//! The checkpoint thread and the merge thread both write, one transaction at a time. There are three kinds:
 //!
-//! * A **batch** writes or deletes objects that no durable version refers to. It need not be durable.
-//! * A **publication** is durable. It commits a new version of the sorted runs, together with everything
-//!   written before it. Readers see that version, and a restart finds it.
+//! * A **batch** writes or deletes objects that no version refers to. It need not be durable.
+//! * A **lazy publication** commits a new version of the sorted runs, which readers see at once. A crash
+//!   undoes it, so nothing outside the state file may depend on it.
+//! * A **durable publication** does the same, and makes all earlier transactions durable.
+//!
+//! A durable commit writes redb's whole allocator state, which is 128 MiB for each TiB of the file. Only
+//! checkpoints, complete snapshots and sweeps therefore make one. A timer bounds the work that a crash can
+//! undo, and lets redb reuse the pages that lazy publications have freed.
 
 use super::Engine;
 use crate::database::file::COMMITS;
@@ -18,6 +23,12 @@ use crate::seeded::{self, RunBug};
 use crate::state::memtable::WorkerMemtables;
 use redb::{Durability, WriteTransaction};
 use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The shortest time after which the timer makes a lazy publication durable.
+const SYNC_DELAY_MIN: Duration = Duration::from_secs(1);
+/// The most bytes of allocator state that the timer's commits write per second.
+const SYNC_RATE: u64 = 1 << 20;
 
 /// The reason why a flush, a merge or a snapshot was abandoned. The objects that it wrote are dropped.
 #[derive(Debug)]
@@ -51,7 +62,7 @@ pub(crate) struct Writer<'e> {
     _guard: MutexGuard<'e, ()>,
 }
 
-/// The changes that one durable commit publishes.
+/// The changes that one commit publishes.
 pub(crate) struct Publication {
     pub(crate) transaction: WriteTransaction,
     pub(crate) version: Version,
@@ -92,10 +103,32 @@ impl Engine {
         // The file system does not count dirty pages in redb's cache. When space is tight, commit durably so
         // that no such pages remain.
         match is_tight {
-            true => writer.publish(|next| write(&next.transaction), |_| {})?,
+            true => writer.publish(Durability::Immediate, |next| write(&next.transaction))?,
             false => writer.commit_lazily(write)?,
         }
         Ok(())
+    }
+
+    /// Returns how long a lazy publication may wait for a durable commit.
+    pub(super) fn sync_delay(&self) -> Duration {
+        Duration::from_secs(self.state.allocator_bytes() / SYNC_RATE).max(SYNC_DELAY_MIN)
+    }
+
+    /// Starts the timer for a durable commit, unless it is running.
+    pub(super) fn schedule_sync(&self) {
+        lock(&self.merge_work)
+            .unsynced_since
+            .get_or_insert_with(Instant::now);
+    }
+
+    /// Makes a durable commit if a lazy publication has waited for at least `delay`. Returns whether it did.
+    pub(crate) fn sync_after(&self, delay: Duration) -> Result<bool, StorageFailure> {
+        let since = lock(&self.merge_work).unsynced_since;
+        let is_due = since.is_some_and(|since| since.elapsed() >= delay);
+        if is_due {
+            self.writer().sync()?;
+        }
+        Ok(is_due)
     }
 
     /// Returns the result of a step of background work, or `None` if the step was abandoned. Does not
@@ -130,7 +163,7 @@ impl Writer<'_> {
     }
 
     /// Runs `write` in a transaction, and commits it without a sync. The changes become durable with the next
-    /// call of `publish`.
+    /// durable publication.
     pub(crate) fn commit_lazily(
         &self,
         write: impl FnOnce(&WriteTransaction) -> Result<(), StorageFailure>,
@@ -141,10 +174,25 @@ impl Writer<'_> {
         Ok(transaction.commit()?)
     }
 
-    /// Commits `change` durably, and makes the new version visible to all readers. `switch` runs on each
-    /// worker's memtables, under the same lock that installs the version for that worker.
+    /// Makes all earlier transactions durable.
+    pub(crate) fn sync(&self) -> Result<(), StorageFailure> {
+        self.publish(Durability::Immediate, |_| Ok(()))
+    }
+
+    /// Commits `change`, and makes the new version visible to all readers.
     pub(crate) fn publish(
         &self,
+        durability: Durability,
+        change: impl FnOnce(&mut Publication) -> Result<(), StorageFailure>,
+    ) -> Result<(), StorageFailure> {
+        self.publish_and_switch(durability, change, |_| {})
+    }
+
+    /// Publishes `change`, and runs `switch` on each worker's memtables, under the same lock that installs the
+    /// new version for that worker.
+    pub(crate) fn publish_and_switch(
+        &self,
+        durability: Durability,
         change: impl FnOnce(&mut Publication) -> Result<(), StorageFailure>,
         switch: impl Fn(&mut WorkerMemtables),
     ) -> Result<(), StorageFailure> {
@@ -157,22 +205,28 @@ impl Writer<'_> {
         };
         change(&mut next)?;
         let Publication {
-            transaction,
+            mut transaction,
             mut version,
             mut remembered,
         } = next;
-        (remembered.incarnation, remembered.commits) = (engine.incarnation, remembered.commits + 1);
+        // Log records carry the number of commits, and a start rejects a state file that has fewer.
+        let is_durable = matches!(durability, Durability::Immediate);
+        remembered.commits += u64::from(is_durable || seeded::is_on(RunBug::CountsLazyCommits));
+        remembered.incarnation = engine.incarnation;
         // Create the tables of the current format if they are missing, because the identity row that is
         // written below declares that format. They are missing if the store was opened on a full disk.
         transaction.open_table(OBJECTS)?;
         transaction.open_table(PAGES)?;
         write_partitions(&transaction, &old, &version)?;
         put_identity(&transaction, &remembered.encode())?;
-        engine
-            .state
-            .combine_writes(|| transaction.commit().map_err(StorageFailure::from))?;
+        if is_durable {
+            self.commit_durably(transaction)?;
+        } else {
+            transaction.set_durability(durability)?;
+            transaction.commit()?;
+            engine.schedule_sync();
+        }
         *lock(&engine.remembered) = remembered;
-        engine.read_holds.renew();
         let reading = engine.begin_read()?;
         version.legacy = Legacy::open(&reading)?;
         let version = Arc::new(version);
@@ -184,6 +238,20 @@ impl Writer<'_> {
             memory.version = Some(Arc::clone(&version));
             switch(&mut memory);
         }
+        // The record that installs a snapshot must carry the new number of commits, so this comes last.
+        if is_durable {
+            lock(&engine.snapshots.stagings).synced();
+            engine.snapshots.staged.notify_all();
+        }
+        Ok(())
+    }
+
+    fn commit_durably(&self, transaction: WriteTransaction) -> Result<(), StorageFailure> {
+        let engine = self.engine;
+        lock(&engine.merge_work).unsynced_since = None;
+        let commit = || transaction.commit().map_err(StorageFailure::from);
+        engine.state.combine_writes(commit)?;
+        engine.read_holds.renew();
         Ok(())
     }
 }

@@ -63,11 +63,9 @@ impl Runs {
         Ok(Some(Block::decode_owned(object.id, place.start, stored)?))
     }
 
-    /// Finds the addresses of all pages of an object in the last durable commit.
+    /// Finds the addresses of all pages of an object in the last durable commit. A newer object has none yet.
     fn locate(&self, object: &Object) -> Result<(), StorageFailure> {
-        // Keep a read transaction open while the pages are located. That keeps redb from reusing the pages of
-        // this commit or of any later one.
-        let _pinned = self.view()?;
+        // redb may reuse the pages of this commit meanwhile, which their checksums then show.
         let header = self.file.head().bytes;
         let commit = Commit::decode(&header.ok_or(Malformed("redb's header is being written"))?)?;
         let (bytes, first) = (object.bytes as usize, object.id << PAGE_NUMBER_BITS);

@@ -150,9 +150,14 @@ impl Version {
     /// Returns about how many bytes the rows in `range` take in the runs.
     pub(crate) fn bytes_in(&self, runs: &Runs, range: &KeyRange) -> Result<u64, StorageFailure> {
         let partitions = self.partitions[self.partitions_in(range)].iter();
-        let narrowed =
-            partitions.map(|whole| whole.narrowed(runs, std::slice::from_ref(range), whole.keys.clone()));
-        narrowed.map(|partition| Ok(partition?.bytes())).sum()
+        let bytes =
+            |whole: &Arc<Partition>| match range.start <= whole.keys.start && whole.keys.end <= range.end {
+                true => Ok(whole.bytes()),
+                false => Ok(whole
+                    .narrowed(runs, std::slice::from_ref(range), whole.keys.clone())?
+                    .bytes()),
+            };
+        partitions.map(bytes).sum()
     }
 
     /// Removes all rows in `range` from the runs.

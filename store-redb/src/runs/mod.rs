@@ -10,10 +10,10 @@
 //! * A **run** is a list of parts in key order that do not overlap.
 //! * A **partition** is a range of stored keys with its runs, newest first. Partitions are independent of
 //!   Raft groups.
-//! * A **version** is the immutable list of all partitions. Each durable commit publishes a new one.
+//! * A **version** is the immutable list of all partitions. Each publication commits a new one.
 //!
 //! Extents and large values are **objects**. They are written in small transactions that need not be durable,
-//! and count only once a durable version references them. An object is deleted when its last reference in
+//! and count only once a version references them. An object is deleted when its last reference in
 //! memory is dropped, so a reader keeps its rows by holding a version. A start drops the objects that the
 //! stored version does not reference.
 //!
@@ -80,7 +80,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use version::Shape;
 
-/// A read-only view of one durable commit of the state file.
+/// A read-only view of one publication of the state file.
 pub(crate) struct View {
     pub(crate) version: Arc<Version>,
     /// The table `pages`, or `None` until the first commit in format 3 has created it.
@@ -105,7 +105,7 @@ impl View {
 /// The state that all readers and writers of runs share.
 pub(crate) struct Runs {
     file: Arc<StateFile>,
-    /// The view of the newest durable commit, or `None` once the store is closed.
+    /// The view of the newest publication, or `None` once the store is closed.
     view: Mutex<Option<Arc<View>>>,
     shape: Mutex<Shape>,
     pub(crate) ledger: Arc<Ledger>,

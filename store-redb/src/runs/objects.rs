@@ -56,7 +56,7 @@ impl Runs {
         }
     }
 
-    /// Returns the newest durable commit. Fails once the store is closed.
+    /// Returns the newest publication. Fails once the store is closed.
     pub(crate) fn view(&self) -> Result<Arc<View>, StorageFailure> {
         Ok(lock(&self.view).clone().ok_or(redb::Error::DatabaseClosed)?)
     }

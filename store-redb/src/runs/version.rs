@@ -83,7 +83,7 @@ impl Partition {
     }
 }
 
-/// All rows of the store as of one durable commit.
+/// All rows of the store as of one publication.
 #[derive(Clone)]
 pub(crate) struct Version {
     /// The partitions in key order. Together they cover all keys.

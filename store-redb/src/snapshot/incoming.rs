@@ -1,8 +1,8 @@
 //! Receives snapshots by staging their rows in the state file.
 //!
-//! Rows are written durably, in pieces of bounded size, to a slot that no group uses. An install record in
-//! the log then assigns the slot to a group. The merge thread writes the staged rows, and interrupts a merge
-//! to do so.
+//! Rows are written in pieces of bounded size to a slot that no group uses. Once they are durable, an install
+//! record in the log assigns the slot to a group. The merge thread writes the staged rows, and interrupts a
+//! merge to do so.
 //!
 //! A snapshot must normally leave enough disk space for clients to continue writing. It may use the reserve,
 //! however, as long as it is no larger than the state that it replaces. A follower with a full disk rejects
@@ -49,6 +49,19 @@ impl Staging {
         })
     }
 
+    /// Postpones the durable commit of the rows until [`Staging::wait_until_durable`] is called. By default,
+    /// the store makes one whenever it has written all queued pieces, which is costly in a large state file.
+    #[must_use]
+    pub fn with_one_sync(self) -> Staging {
+        lock(&self.engine.snapshots.stagings).set_wants_sync(self.id, false);
+        self
+    }
+
+    pub(crate) fn request_sync(&self) {
+        lock(&self.engine.snapshots.stagings).set_wants_sync(self.id, true);
+        self.engine.wake_upkeep();
+    }
+
     /// Queues a piece of the snapshot for writing. Keys may come in any order. If a key occurs more than
     /// once, the last value wins.
     ///
@@ -81,7 +94,8 @@ impl Staging {
     /// do not fit on the disk.
     #[must_use]
     pub fn wait_until_durable(&self) -> bool {
-        self.wait_while(|stagings| stagings.open[&self.id].pieces > 0);
+        self.request_sync();
+        self.wait_while(|stagings| stagings.is_pending(self.id));
         self.is_durable()
     }
 
@@ -120,7 +134,7 @@ impl Staging {
     /// Marks the snapshot as durable, even if it is not.
     pub(crate) fn assume_durable(&self) {
         if let Some(stage) = lock(&self.engine.snapshots.stagings).open.get_mut(&self.id) {
-            stage.pieces = 0;
+            (stage.pieces, stage.is_unsynced) = (0, false);
         }
     }
 

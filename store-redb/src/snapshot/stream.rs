@@ -156,7 +156,7 @@ impl StagingHandle {
         })?;
         Ok(Box::new(Writer {
             engine,
-            staging,
+            staging: staging.with_one_sync(),
             buffer: BytesMut::new(),
             rows: Rows::new(),
             bytes: 0,

@@ -21,6 +21,8 @@ pub(crate) struct MergeWork {
     pub(crate) littered: Option<Bytes>,
     /// The earliest time at which the next merge for `littered` may start.
     pub(crate) littered_pause: Option<Instant>,
+    /// The time of the oldest publication that is not durable yet.
+    pub(crate) unsynced_since: Option<Instant>,
     /// The number of threads that may merge beside the merge thread.
     pub(crate) extra_threads: usize,
 }

@@ -3,6 +3,7 @@
 use crate::format::slot::Slot;
 use crate::limits::{GROUP_STAGING_PAUSE, STAGED_BYTES_MAX, STAGING_PAUSE, STAGINGS_MAX};
 use crate::runs::NewExtent;
+use crate::seeded::{self, RunBug};
 use bytes::Bytes;
 use multiraft::{GroupId, StagingId};
 use std::collections::{BTreeMap, VecDeque};
@@ -29,10 +30,14 @@ pub(crate) struct Stage {
     pub(crate) slot: Slot,
     /// The group whose state the snapshot replaces, if that is known.
     replaced: Option<GroupId>,
-    /// The disk space that the snapshot's durable pieces take, in bytes.
+    /// The disk space that the snapshot's written pieces take, in bytes.
     written_bytes: u64,
-    /// The number of the snapshot's pieces that are not durable yet.
+    /// The number of the snapshot's pieces that are not written yet.
     pub(crate) pieces: usize,
+    /// Whether a written piece is not durable yet.
+    pub(crate) is_unsynced: bool,
+    /// Whether written pieces are made durable at once.
+    wants_sync: bool,
     /// Whether a piece did not fit on the disk. If so, the snapshot never becomes durable.
     pub(crate) has_overflowed: bool,
     /// Whether the receiver has handed over the complete snapshot, so that an install may use it.
@@ -72,6 +77,8 @@ impl Stagings {
             replaced,
             written_bytes: 0,
             pieces: 0,
+            is_unsynced: false,
+            wants_sync: true,
             has_overflowed: false,
             is_handed_over: false,
         };
@@ -102,7 +109,35 @@ impl Stagings {
     }
 
     pub(crate) fn is_durable(&self, staging: StagingId) -> bool {
-        self.open[&staging].pieces == 0 && !self.open[&staging].has_overflowed
+        !self.is_pending(staging) && !self.open[&staging].has_overflowed
+    }
+
+    /// Returns `true` while some rows of the snapshot wait to be written or synced.
+    pub(crate) fn is_pending(&self, staging: StagingId) -> bool {
+        self.open[&staging].pieces > 0 || self.open[&staging].is_unsynced
+    }
+
+    pub(crate) fn set_wants_sync(&mut self, staging: StagingId, wants_sync: bool) {
+        let stage = self.open.get_mut(&staging);
+        stage.expect("a staging is open while it is held").wants_sync = wants_sync;
+    }
+
+    /// Returns `true` if a snapshot lacks only a durable commit.
+    pub(crate) fn needs_sync(&self) -> bool {
+        let mut stages = self.open.values();
+        stages.any(|stage| stage.wants_sync && stage.is_unsynced && stage.pieces == 0)
+    }
+
+    /// Records that all written pieces are durable.
+    pub(crate) fn synced(&mut self) {
+        self.open.values_mut().for_each(|stage| stage.is_unsynced = false);
+    }
+
+    /// Rejects the snapshots that need a durable commit, because the disk has no space for it.
+    pub(crate) fn fail_unsynced(&mut self) {
+        for stage in self.open.values_mut() {
+            stage.has_overflowed |= std::mem::take(&mut stage.is_unsynced);
+        }
     }
 
     pub(crate) fn hand_over(&mut self, staging: StagingId) {
@@ -111,7 +146,7 @@ impl Stagings {
             .get_mut(&staging)
             .expect("a staging is open while it is held");
         assert!(
-            stage.pieces == 0 && !stage.has_overflowed,
+            stage.pieces == 0 && !stage.is_unsynced && !stage.has_overflowed,
             "a snapshot is durable before an install names it"
         );
         stage.is_handed_over = true;
@@ -168,6 +203,7 @@ impl Stagings {
             if let Some(stage) = self.open.get_mut(&piece.staging) {
                 stage.pieces -= 1;
                 stage.has_overflowed |= has_overflowed;
+                stage.is_unsynced = !stage.has_overflowed && !seeded::is_on(RunBug::InstallsUnsynced);
                 let group = stage.replaced.filter(|_| has_overflowed);
                 self.overflowed_groups.extend(group.zip(self.overflowed));
             }

@@ -177,6 +177,8 @@ impl AnyBug {
             RunBug::LosesParallelMerges,
             RunBug::KeyOrderSkipsTombstones,
             RunBug::SyncsBeforeHeldWrites,
+            RunBug::CountsLazyCommits,
+            RunBug::InstallsUnsynced,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -200,6 +202,8 @@ impl AnyBug {
             AnyBug::Runs(RunBug::PunchesLivePages) => &["[integrity]"],
             AnyBug::Runs(RunBug::PinSkipsFrozen) => &["[pin]"],
             AnyBug::Runs(RunBug::SyncsBeforeHeldWrites) => &["[integrity]", "the store is damaged"],
+            AnyBug::Runs(RunBug::CountsLazyCommits) => &["the state file is older than the log"],
+            AnyBug::Runs(RunBug::InstallsUnsynced) => &["[state]"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }
@@ -331,9 +335,9 @@ impl Sabotage {
         if self.bug == Some(Bug::HalvesCheckpoints) {
             // Ignore errors. If the power was cut, the next operation fails too.
             if let Ok(extents) = engine.flush(&frozen) {
-                let _ = engine
-                    .writer()
-                    .publish(|next| next.version.add(&engine.runs, &extents), |_| {});
+                let _ = engine.writer().publish(redb::Durability::Immediate, |next| {
+                    next.version.add(&engine.runs, &extents)
+                });
             }
         }
         drop(frozen);

@@ -16,22 +16,19 @@ const CHUNK_ROW_BYTES: usize = 4040;
 /// before any thread or step runs. A disk failure exits the process as usual.
 pub fn downgrade(store: &Store) {
     let engine = &store.engine;
-    let rewritten = engine.writer().publish(
-        |next| {
-            for table in [DATA, CHUNKS] {
-                next.transaction.open_table(table)?.retain(|_, _| false)?;
+    let rewritten = engine.writer().publish(redb::Durability::Immediate, |next| {
+        for table in [DATA, CHUNKS] {
+            next.transaction.open_table(table)?.retain(|_, _| false)?;
+        }
+        let version = Arc::new(next.version.clone());
+        let mut cursor = Cursor::new(&version, KeyRange::all(), Direction::Forward, Access::Bulk);
+        while cursor.advance(&engine.runs)? {
+            if let Some(value) = cursor.read(&engine.runs, Depth::Whole)? {
+                write_row(&next.transaction, cursor.key(), &value.bytes)?;
             }
-            let version = Arc::new(next.version.clone());
-            let mut cursor = Cursor::new(&version, KeyRange::all(), Direction::Forward, Access::Bulk);
-            while cursor.advance(&engine.runs)? {
-                if let Some(value) = cursor.read(&engine.runs, Depth::Whole)? {
-                    write_row(&next.transaction, cursor.key(), &value.bytes)?;
-                }
-            }
-            next.version.remove(&engine.runs, &KeyRange::all())
-        },
-        |_| {},
-    );
+        }
+        next.version.remove(&engine.runs, &KeyRange::all())
+    });
     engine.outcome("write the tables of format 2", rewritten);
 }
 

@@ -102,6 +102,9 @@ impl World {
             {
                 arriving.pieces.push_front(refused);
             }
+            if arriving.pieces.is_empty() {
+                arriving.staging.request_sync();
+            }
         }
         if self.setting.script.fate_one_in > 0 && self.model.random.one_in(4) {
             self.tidy(false);
@@ -123,7 +126,7 @@ impl World {
         self.arriving.push(IncomingSnapshot {
             group,
             replica: self.running[&group].replica,
-            staging,
+            staging: staging.with_one_sync(),
             pieces: pieces_of(&contents, random),
             contents,
         });

@@ -15,8 +15,9 @@ use redb::ReadableTable;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 /// A kind of step that changes the stored runs or the space that they take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +42,8 @@ pub enum Task {
     Sweep,
     /// Rows of format 2 are moved into runs.
     Conversion,
+    /// The earlier steps are made durable.
+    Sync,
 }
 
 /// The tasks that a crash can interrupt. A deletion may write nothing to the disk.
@@ -135,14 +138,22 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
     let engine = &store.engine;
     let observe = || {
         let view = engine.runs.view().ok();
+        let version = view
+            .as_ref()
+            .map_or_else(Weak::new, |view| Arc::downgrade(&view.version));
         let unconverted = view.and_then(|view| Some(view.version.legacy.as_ref()?.start.clone()));
-        (store.run_stats(), unconverted, lock(&engine.remembered).commits)
+        (
+            store.run_stats(),
+            unconverted,
+            lock(&engine.remembered).commits,
+            version,
+        )
     };
-    let (before, unconverted, commits) = observe();
+    let (before, unconverted, commits, version) = observe();
     if !engine.tidy_once(is_idle) {
         return None;
     }
-    let (after, unconverted_after, commits_after) = observe();
+    let (after, unconverted_after, commits_after, version_after) = observe();
     Some(match () {
         () if unconverted != unconverted_after => Task::Conversion,
         () if after.merges > before.merges => Task::Merge,
@@ -150,7 +161,8 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
         () if after.sweeps > before.sweeps => Task::Sweep,
         () if after.partitions > before.partitions => Task::Split,
         () if after.partitions < before.partitions => Task::Join,
-        () if commits_after > commits => Task::Removal,
+        () if commits_after > commits => Task::Sync,
+        () if !version.ptr_eq(&version_after) => Task::Removal,
         () => Task::Deletion,
     })
 }
@@ -183,6 +195,12 @@ impl World {
     pub(crate) fn tidy(&mut self, is_idle: bool) -> bool {
         self.setting.progress.enter(Phase::Tidying);
         let task = tidy_step(&self.store, is_idle);
+        // The timer expires after every third step. Its commit counts as a part of that step, because the step
+        // itself may write nothing to the disk.
+        if task.is_some() && self.lived.tidied % 3 == 2 {
+            let engine = &self.store.engine;
+            engine.outcome("sync the state file", engine.sync_after(Duration::ZERO));
+        }
         self.setting.progress.end_task(task);
         self.lived.tidied += u64::from(task.is_some());
         task.is_some()

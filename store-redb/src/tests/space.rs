@@ -240,7 +240,9 @@ fn small_partitions_are_joined_on_a_short_disk() {
     // Create tiny partitions, like those that a merge in several steps leaves behind.
     for key in (0..20).map(|last| Bytes::from(vec![0xfe, last])) {
         let writer = engine.writer();
-        let split = writer.publish(|next| next.version.split_at(&engine.runs, &key), |_| {});
+        let split = writer.publish(redb::Durability::Immediate, |next| {
+            next.version.split_at(&engine.runs, &key)
+        });
         split.unwrap();
     }
     for _ in 0..100 {
