@@ -34,6 +34,10 @@ pub enum RunBug {
     CountsLazyCommits,
     /// A snapshot is installed although its rows are written but not durable.
     InstallsUnsynced,
+    /// A checkpoint that is not durable frees space in the ring.
+    LazyCheckpointFreesRing,
+    /// A checkpoint that is not durable allows the parent of a split to be replaced or removed.
+    LazyCheckpointSettlesSplits,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -3,10 +3,11 @@
 //! A checkpoint starts with a *cut*: every worker freezes its memtable at the end of a turn, and submits a
 //! *group row* (applied index, descriptor and other metadata) for each group that changed. The checkpoint
 //! thread flushes the frozen memtables as extents, and publishes them together with the group rows in one
-//! durable commit. It then advances the tail of the log ring.
+//! commit. Unless the checkpoint is lazy (see `lazy_checkpoint.rs`), that commit is durable, and the thread then
+//! advances the tail of the log ring.
 //!
-//! The tail moves to the cut of the previous checkpoint. Live entries that the tail passes must be copied to
-//! the cold table, and the delay gives the groups a whole checkpoint interval to truncate them first.
+//! The tail moves to the cut of the previous durable checkpoint. Live entries that the tail passes must be copied
+//! to the cold table, and the delay gives the groups a whole checkpoint interval to truncate them first.
 //!
 //! A clean shutdown writes a final checkpoint, which does not move the tail.
 //!
@@ -97,10 +98,11 @@ impl Engine {
         if let Some(group) = self.unkept(worker, &rows) {
             warn_of_unkept(group);
         }
-        if lock(&self.log.index).note_cut() {
-            self.checkpoints.log_bytes_since_cut.store(0, Ordering::Relaxed);
-        }
+        let is_first = lock(&self.log.index).note_cut();
         let mut cuts = lock(&self.checkpoints.cuts);
+        if is_first {
+            cuts.log_bytes = self.checkpoints.log_bytes_since_cut.swap(0, Ordering::Relaxed);
+        }
         assert_eq!(
             cuts.id, cut,
             "worker {worker} froze for a cut that was not requested"
@@ -150,26 +152,17 @@ impl Engine {
             return false;
         };
         self.check_rows(&rows);
-        let spare = self.read_free_space().saturating_sub(self.needed_for_deletes());
-        let tail = lock(&self.log.ring).tail();
-        let moved = moved(&frozen);
-        let plan = {
-            let mut index = lock(&self.log.index);
-            for rows in &mut rows {
-                rows.retain(|row| index.froze(row, moved.get(&row.group)));
-            }
-            // If the disk has no space to copy the entries that peers still need to the `cold` table, the
-            // ring's tail does not move, so those entries stay in the ring.
-            let holds_tail = index.spill_bound() > spare;
-            self.space.is_blocked.fetch_or(holds_tail, Ordering::Relaxed);
-            self.space.holds_tail.store(holds_tail, Ordering::Relaxed);
-            index.plan(holds_tail.then_some(tail))
-        };
+        let bytes = frozen.iter().map(|frozen| frozen.table.size.bytes).sum();
+        let plan = self.plan_checkpoint(&frozen, &mut rows, self.may_be_lazy(bytes));
         if !self.store(&plan, &extents) {
             return false;
         }
         self.space.is_settled.store(false, Ordering::Relaxed);
         self.advance_tail(&plan);
+        match plan.is_lazy {
+            true => self.postpone_rows(&mut rows, bytes),
+            false => self.add_postponed_rows(&mut rows),
+        }
         self.wake_upkeep();
         for (worker, rows) in rows.into_iter().enumerate() {
             let rows = rows
@@ -183,6 +176,31 @@ impl Engine {
             self.wake_workers(None);
         }
         true
+    }
+
+    /// Enters the frozen group `rows` into the log index, removes the stale ones, and plans the checkpoint.
+    fn plan_checkpoint(
+        &self,
+        frozen: &[Arc<FrozenMemtable>],
+        rows: &mut [Vec<GroupRow>],
+        is_lazy: bool,
+    ) -> CheckpointPlan {
+        let spare = self.read_free_space().saturating_sub(self.needed_for_deletes());
+        let tail = lock(&self.log.ring).tail();
+        let moved = moved(frozen);
+        let mut index = lock(&self.log.index);
+        for rows in rows {
+            rows.retain(|row| index.froze(row, moved.get(&row.group)));
+        }
+        if is_lazy {
+            return index.plan_lazily(tail);
+        }
+        // If the disk has no space to copy the entries that peers still need to the `cold` table, the ring's
+        // tail does not move, so those entries stay in the ring.
+        let holds_tail = index.spill_bound() > spare;
+        self.space.is_blocked.fetch_or(holds_tail, Ordering::Relaxed);
+        self.space.holds_tail.store(holds_tail, Ordering::Relaxed);
+        index.plan(holds_tail.then_some(tail))
     }
 
     /// Asserts that every group with frozen writes has a group row that covers them. The stored state must
@@ -231,8 +249,8 @@ impl Engine {
         extents
     }
 
-    /// Commits the checkpoint's `plan` and `extents` durably, and makes them visible to reads. Returns
-    /// `false` if a shutdown interrupted the commit.
+    /// Commits the checkpoint's `plan` and `extents`, and makes them visible to reads. Returns `false` if a
+    /// shutdown interrupted the commit.
     ///
     /// The caller keeps a reference to the frozen memtables, so that no worker spends time on freeing them.
     fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) -> bool {
@@ -247,9 +265,13 @@ impl Engine {
             let frozen = memory.frozen.take();
             self.memtable_stored(frozen.map(|frozen| frozen.table.size).unwrap_or_default());
         };
+        let durability = match plan.is_lazy {
+            true => Durability::None,
+            false => Durability::Immediate,
+        };
         let published = self
             .writer()
-            .publish_and_switch(Durability::Immediate, change, forget_frozen);
+            .publish_and_switch(durability, change, forget_frozen);
         let is_stored = self.outcome("write a checkpoint", published).is_some();
         // Every checkpoint frees at least the page with the old group rows, so count that page for the sweep.
         self.space.note_freed(PAGE_BYTES);
@@ -296,7 +318,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Applies a durable checkpoint's new tail in memory. The index marks the copied entries as cold before
+    /// Applies a stored checkpoint's new tail in memory. The index marks the copied entries as cold before
     /// the ring may reuse their space.
     fn advance_tail(&self, plan: &CheckpointPlan) {
         lock(&self.log.index).stored(plan);
@@ -328,6 +350,7 @@ impl Engine {
                 drop(cuts);
                 if waited.timed_out() {
                     self.start_early_checkpoint();
+                    self.finish_lazy_checkpoints();
                 }
             }
         }

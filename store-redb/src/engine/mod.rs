@@ -6,7 +6,8 @@
 //!
 //! * `committer.rs` writes the log, and `fetcher.rs` reads old entries back.
 //! * `lifecycle.rs` prepares the log events that create replicas and install snapshots.
-//! * `checkpoint.rs` runs checkpoints, and `flush.rs` writes rows from memory as extents.
+//! * `checkpoint.rs` runs checkpoints, and `lazy_checkpoint.rs` decides which of them are durable.
+//!   `flush.rs` writes rows from memory as extents.
 //! * `merge_thread.rs` schedules background work: merges (`merge.rs`, `merge_batch.rs`), incoming snapshots
 //!   (`staging.rs`), and the return of free pages to the file system (`sweep.rs`).
 //! * `transaction.rs` serializes the write transactions on the state file.
@@ -25,6 +26,7 @@ mod disk_space;
 mod failure;
 mod fetcher;
 mod flush;
+mod lazy_checkpoint;
 mod lifecycle;
 mod merge;
 mod merge_batch;

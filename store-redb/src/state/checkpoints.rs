@@ -3,9 +3,11 @@
 //! A checkpoint starts with a *cut*, in which each worker freezes its memtable. Once all workers have done
 //! so, `engine/checkpoint.rs` writes the checkpoint.
 
-use multiraft::{CutId, GroupRow};
+use multiraft::{CutId, GroupId, GroupRow};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Condvar, Mutex};
+use std::time::Instant;
 
 /// The checkpoint state that the workers and the checkpoint thread share.
 #[derive(Debug)]
@@ -13,7 +15,8 @@ pub(crate) struct Checkpoints {
     pub(crate) cuts: Mutex<Cuts>,
     /// Notified when all workers have frozen their memtables, or when the store stops.
     pub(crate) cut_ready: Condvar,
-    /// The number of bytes written to the log since a worker first froze its memtable for the last cut.
+    /// The number of bytes written to the log since the last cut. The cut of a lazy checkpoint counts only
+    /// while that checkpoint runs.
     pub(crate) log_bytes_since_cut: AtomicU64,
 }
 
@@ -39,6 +42,24 @@ pub(crate) struct Cuts {
     /// Whether another checkpoint was requested while this one was running, for example by a thread that
     /// waits for space in the ring.
     pub(crate) again: bool,
+    /// Whether a caller has asked for the current checkpoint, which must then be durable.
+    pub(crate) is_requested: bool,
+    /// The value that `Checkpoints::log_bytes_since_cut` had just before the current cut.
+    pub(crate) log_bytes: u64,
+    pub(crate) lazy: LazyCheckpoints,
+    /// The cost of a durable commit that a test assumes, so that a small store writes lazy checkpoints.
+    pub(crate) simulated_commit_bytes: u64,
+}
+
+/// The checkpoints since the last durable one. See `engine/lazy_checkpoint.rs`.
+#[derive(Debug, Default)]
+pub(crate) struct LazyCheckpoints {
+    /// The time of the first lazy checkpoint, or `None` if the last checkpoint was durable.
+    pub(crate) since: Option<Instant>,
+    /// The size of the memtables that the lazy checkpoints have flushed.
+    pub(crate) bytes: u64,
+    /// The newest row of each group, with the worker that must learn when it is durable.
+    pub(crate) rows: BTreeMap<GroupId, (usize, GroupRow)>,
 }
 
 #[derive(Debug, Default)]
@@ -58,14 +79,16 @@ impl Cuts {
     /// written since. The request must not be lost, because the caller may be the only thread that is not
     /// blocked.
     pub(crate) fn want(&mut self, workers: usize) -> bool {
+        self.is_requested = true;
         self.again |= matches!(self.state, CutState::Running);
         self.begin(workers)
     }
 
-    /// Records that the running checkpoint is durable. Returns `true` if this starts another cut that was
+    /// Records that the running checkpoint has ended. Returns `true` if this starts another cut that was
     /// requested in the meantime.
     pub(crate) fn finish(&mut self, workers: usize) -> bool {
         self.state = CutState::Idle;
+        self.is_requested = self.again;
         std::mem::take(&mut self.again) && self.begin(workers)
     }
 

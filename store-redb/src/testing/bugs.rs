@@ -179,6 +179,8 @@ impl AnyBug {
             RunBug::SyncsBeforeHeldWrites,
             RunBug::CountsLazyCommits,
             RunBug::InstallsUnsynced,
+            RunBug::LazyCheckpointFreesRing,
+            RunBug::LazyCheckpointSettlesSplits,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -204,6 +206,8 @@ impl AnyBug {
             AnyBug::Runs(RunBug::SyncsBeforeHeldWrites) => &["[integrity]", "the store is damaged"],
             AnyBug::Runs(RunBug::CountsLazyCommits) => &["the state file is older than the log"],
             AnyBug::Runs(RunBug::InstallsUnsynced) => &["[state]"],
+            AnyBug::Runs(RunBug::LazyCheckpointFreesRing) => &["[logs]", "the store is damaged"],
+            AnyBug::Runs(RunBug::LazyCheckpointSettlesSplits) => &["[state]", "[logs]"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }

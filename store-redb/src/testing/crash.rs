@@ -14,7 +14,7 @@ use super::fates::Lived;
 use super::history::Said;
 use super::model::Model;
 use super::random::Random;
-use super::tasks::{Background, RunCounts, Task};
+use super::tasks::{Background, RunCounts, Task, simulate_large_file};
 use super::world::{Phase, Progress, Script, Setting, WORKERS, World, options, told};
 use crate::error::OpenError;
 use crate::inspect::offline::check_pages;
@@ -657,6 +657,9 @@ impl Chain {
         }
         world.delete_one_in = [None, Some(3), Some(8)][self.random.index(3)];
         let mut background = Background::new(self.random.fork());
+        if self.random.one_in(2) {
+            simulate_large_file(world.store());
+        }
         world.store().set_merge_threads(background.merge_threads);
         for _ in 0..self.random.below(if script_is_long { STEPS } else { STEPS / 8 }) {
             world.step();

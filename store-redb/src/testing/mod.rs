@@ -33,7 +33,7 @@ pub use model::{Batch, Extent, Model};
 pub use random::Random;
 #[cfg(test)]
 pub(crate) use tasks::{Background, assert_no_leaked_pages, stored_rows, tidy_step};
-pub use tasks::{RunCounts, Task};
+pub use tasks::{RunCounts, Task, simulate_large_file};
 pub use world::{
     Ended, IDENTITY, Phase, Progress, Script, Setting, Sink, WORKERS, World, birth, contents, options, run,
     told,

@@ -167,6 +167,11 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
     })
 }
 
+/// Makes the store skip the durable commit of up to three checkpoints in a row, as one with a large file does.
+pub fn simulate_large_file(store: &Store) {
+    lock(&store.engine.checkpoints.cuts).simulated_commit_bytes = 2 * store.engine.options.memtable_bytes;
+}
+
 /// Returns the number of stored keys that have a value, whether or not they belong to a group.
 pub(crate) fn stored_rows(store: &Store) -> usize {
     let runs = &store.engine.runs;

@@ -85,9 +85,11 @@ impl RaftStorage for WorkerStorage {
         let is_stored = self.engine.memory(self.worker).may_release(group);
         // A running checkpoint switches the workers to its rows one after the other, so the new worker may
         // lack rows that this one has already dropped from memory. This check must therefore come second.
-        if !is_stored || matches!(lock(&self.engine.checkpoints.cuts).state, CutState::Running) {
+        let cuts = lock(&self.engine.checkpoints.cuts);
+        if !is_stored || matches!(cuts.state, CutState::Running) || cuts.lazy.rows.contains_key(&group) {
             return false;
         }
+        drop(cuts);
         let index = lock(&self.engine.log.index);
         let log = index.groups.get(&group);
         log.is_some_and(|log| log.has_row && log.parent.is_none())

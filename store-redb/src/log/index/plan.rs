@@ -1,10 +1,11 @@
 //! Plans what a checkpoint writes besides the data: group rows, tombstones and cold entries. Once the
-//! checkpoint is durable, the plan is applied to the index.
+//! checkpoint is committed, the plan is applied to the index.
 
 use super::{EntryLocation, LogIndex};
 use crate::format::header::Position;
 use crate::format::span::Piece;
 use crate::limits::SPILL_READ_BYTES;
+use crate::seeded::{self, RunBug};
 use multiraft::{GroupId, Index, ReplicaId};
 use std::ops::Range;
 
@@ -33,6 +34,8 @@ pub(crate) struct CheckpointPlan {
     pub(crate) bound: Position,
     /// The number of the first log record that the group rows do not reflect.
     pub(crate) reflected: u64,
+    /// Whether the checkpoint is committed without a sync.
+    pub(crate) is_lazy: bool,
 }
 
 impl CheckpointPlan {
@@ -107,6 +110,7 @@ impl LogIndex {
             cold: Vec::new(),
             bound,
             reflected: self.durable.sequence,
+            is_lazy: false,
         };
         for (group, log) in &mut self.groups {
             let keep = log.before(bound).map(|range| (*range.start(), *range.end()));
@@ -141,7 +145,20 @@ impl LogIndex {
         plan
     }
 
-    /// Updates the index after the checkpoint for `plan` has become durable.
+    /// Returns what a lazy checkpoint must write. It leaves the ring's `tail` where it is, and the next durable
+    /// checkpoint plans as if it had not happened.
+    pub(crate) fn plan_lazily(&mut self, tail: Position) -> CheckpointPlan {
+        let captured = self.captured;
+        let mut plan = self.plan(Some(tail).filter(|_| !seeded::is_on(RunBug::LazyCheckpointFreesRing)));
+        (self.captured, plan.is_lazy) = (captured, true);
+        self.lifecycle.dying.append(&mut plan.died);
+        for (group, ..) in &plan.rows {
+            self.groups.get_mut(group).expect("it has a row").is_dirty = true;
+        }
+        plan
+    }
+
+    /// Updates the index after the checkpoint for `plan` has been committed.
     pub(crate) fn stored(&mut self, plan: &CheckpointPlan) {
         self.releases += 1;
         for (group, cold) in &plan.cold {
@@ -156,6 +173,9 @@ impl LogIndex {
             if let Some(log) = self.groups.get_mut(group) {
                 log.spilled(*index, *placed);
             }
+        }
+        if plan.is_lazy && !seeded::is_on(RunBug::LazyCheckpointSettlesSplits) {
+            return;
         }
         for (group, replica, _) in &plan.rows {
             if let Some(log) = self.groups.get_mut(group).filter(|log| log.replica == *replica) {

@@ -170,6 +170,9 @@ impl NodeFile {
                 .then(|| Cut::watch(&self.disk, &mut self.rng));
             let opened = Store::open_on(Arc::clone(&self.disk) as _, identity, self.options());
             let opened = opened.unwrap_or_else(|error| panic!("a store does not open: {error}"));
+            if self.node.0.is_multiple_of(2) {
+                store_redb::testing::simulate_large_file(&opened.store);
+            }
             match cut {
                 None => return (opened.store, opened.groups),
                 Some(cut) => self.survive(cut),
