@@ -233,7 +233,7 @@ impl Store {
     ///
     /// The additional threads exist only while they merge, and each then needs about 10 MiB of memory. Fewer
     /// threads merge if disk space is scarce. In a store without background threads, [`Store::tidy_once`]
-    /// performs up to this many merges in turn.
+    /// performs the merges of these threads in turn.
     pub fn set_merge_threads(&self, threads: usize) {
         lock(&self.engine.merge_work).extra_threads = threads.clamp(1, MERGE_THREADS_MAX) - 1;
     }

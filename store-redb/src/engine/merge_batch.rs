@@ -1,6 +1,6 @@
 //! Runs a batch of merges, each in another partition, and publishes their outputs in one commit.
 //!
-//! The merge thread writes the first output itself, and starts a thread for each of the others. Those threads
+//! The merge thread writes outputs itself, and starts further threads if it may use them. Those threads
 //! only read runs and write objects that no version refers to yet. The merge thread publishes after all of
 //! them have ended, so it remains the only thread that narrows parts or moves the boundary of a partition.
 
@@ -8,11 +8,14 @@ use super::Engine;
 use super::merge::MergeOutput;
 use super::transaction::WriteError;
 use crate::locks::lock;
-use crate::runs::{Choice, Geometry, Version};
+use crate::runs::{Choice, GarbageThreshold, Geometry, Version};
 use std::panic::resume_unwind;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
+
+/// A batch takes one further small merge for each so many partitions of the store.
+const PARTITIONS_PER_MERGE: usize = 16;
 
 /// Counts one extra thread of a batch as running. Dropping it wakes the merge thread, also after a panic.
 struct RunningGuard<'e> {
@@ -35,11 +38,33 @@ impl Drop for RunningGuard<'_> {
 }
 
 impl Engine {
-    /// Returns how many merges the next batch may have.
+    /// Returns the merges of the next batch, the most urgent first.
+    ///
+    /// Choosing and publishing a batch takes a pass over all partitions, and a checkpoint of random keys makes
+    /// a third of them due. A large store therefore adds small merges to the one that each thread gets.
+    pub(super) fn next_batch(&self, version: &Version, eagerness: GarbageThreshold) -> Vec<Choice> {
+        let geometry = self.geometry();
+        let threads = self.merges_at_once(geometry);
+        let small = if self.is_space_ample() {
+            version.partitions.len() / PARTITIONS_PER_MERGE
+        } else {
+            0
+        };
+        let mut choices = version.next_merges(geometry, eagerness, threads + small);
+        let (budget, mut bytes) = (self.merge_budget() / 16, 0);
+        let fitting = choices.iter().skip(threads).take_while(|choice| {
+            bytes += choice.bytes();
+            bytes <= budget
+        });
+        choices.truncate(threads + fitting.count());
+        choices
+    }
+
+    /// Returns how many merges of any size the next batch may have.
     ///
     /// Merges may use half of the spare disk space. A batch has several merges only if that half holds the
     /// largest budget for each, so a store that is short of space merges one partition at a time.
-    pub(super) fn merges_per_batch(&self, geometry: Geometry) -> usize {
+    fn merges_at_once(&self, geometry: Geometry) -> usize {
         let extra_threads = lock(&self.merge_work).extra_threads;
         if extra_threads == 0 {
             return 1;
@@ -72,27 +97,33 @@ impl Engine {
         }
     }
 
-    /// Calls `write` for all `choices` at the same time, and returns the outputs of those that completed. The
+    /// Calls `write` for all `choices` on several threads, and returns the outputs of those that completed. The
     /// second argument of `write` is `true` on the merge thread, which alone stages incoming snapshots.
     fn write_in_parallel(
         &self,
-        mut choices: Vec<Choice>,
+        choices: Vec<Choice>,
         write: &(impl Fn(Choice, bool) -> Option<MergeOutput> + Sync),
     ) -> Vec<MergeOutput> {
-        let (first, running) = (choices.remove(0), AtomicUsize::new(0));
+        let extra_threads = lock(&self.merge_work).extra_threads.min(choices.len() - 1);
+        let (queue, running) = (Mutex::new(choices.into_iter()), AtomicUsize::new(0));
+        let write_all = &|stages| {
+            let choices = std::iter::from_fn(|| lock(&queue).next());
+            let outputs = self.contain(|| Vec::from_iter(choices.filter_map(|choice| write(choice, stages))));
+            outputs.unwrap_or_default()
+        };
         thread::scope(|scope| {
-            let spawn = |choice| {
+            let spawn = |_| {
                 let guard = RunningGuard::new(self, &running);
                 let work = move || {
                     let _guard = guard;
-                    self.contain(|| write(choice, false)).flatten()
+                    write_all(false)
                 };
-                // If the system cannot start a thread, its merge stays due for a later batch.
+                // If the system cannot start a thread, the others do its work.
                 let builder = thread::Builder::new().name("merge".to_string());
                 builder.spawn_scoped(scope, work).ok()
             };
-            let threads: Vec<_> = choices.into_iter().filter_map(spawn).collect();
-            let mut outputs = Vec::from_iter(self.contain(|| write(first, true)).flatten());
+            let threads: Vec<_> = (0..extra_threads).filter_map(spawn).collect();
+            let mut outputs = write_all(true);
             // An incoming snapshot must not wait for the slowest merge.
             while running.load(Ordering::SeqCst) > 0 && !self.is_stopping() {
                 if !self.stage_once() {

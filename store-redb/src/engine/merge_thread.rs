@@ -104,7 +104,7 @@ impl Engine {
             self.merge(version, vec![choice])?;
             lock(&self.merge_work).littered_pause = Some(began + began.elapsed() * SCAN_MERGE_SHARE);
         } else {
-            let choices = version.next_merges(geometry, eagerness, self.merges_per_batch(geometry));
+            let choices = self.next_batch(&version, eagerness);
             if choices.is_empty() {
                 return Ok(eagerness >= GarbageThreshold::Short && self.space.freed() > 0 && self.sweep()?);
             }

@@ -16,6 +16,8 @@ use std::sync::Arc;
 const FAN_IN: usize = 4;
 /// A partition with this many runs is merged whatever their sizes are.
 const RUNS_MAX: usize = 14;
+/// A partition with [`RUNS_MAX`] runs postpones its merge for one that is this many times smaller.
+const SHORTCUT_FACTOR: u64 = 16;
 /// A conversion of format 2 yields to the merge of a partition with this many runs.
 const URGENT_RUNS: usize = 8;
 
@@ -83,6 +85,17 @@ fn due_runs(sizes: impl Iterator<Item = u64>) -> Option<usize> {
         newer += size;
     }
     due.or_else(|| (count >= RUNS_MAX).then(|| count - RUNS_MAX + FAN_IN))
+}
+
+/// Returns how many runs to merge instead of the `due` newest ones, if merges have fallen behind.
+///
+/// With uniform keys, all partitions become due for a large merge together, and those merges can take hours.
+/// Meanwhile every checkpoint adds a small run to each partition. Merging only these keeps writes from being
+/// throttled.
+fn shortcut(sizes: &[u64], due: usize) -> Option<usize> {
+    let bytes = |count: usize| sizes[..count].iter().sum::<u64>();
+    let cheapest = (FAN_IN..due).min_by_key(|count| bytes(*count) / (*count as u64 - 1))?;
+    (bytes(cheapest) * SHORTCUT_FACTOR <= bytes(due)).then_some(cheapest)
 }
 
 impl Version {
@@ -167,7 +180,13 @@ impl Version {
             .into_iter()
             .rev()
             .take(count)
-            .map(|(choice, _)| choice)
+            .map(|(mut choice, _)| {
+                if eagerness == GarbageThreshold::Busy && choice.partition.runs.len() >= RUNS_MAX {
+                    let sizes = Vec::from_iter(choice.inputs().iter().map(|run| run.bytes));
+                    choice.count = shortcut(&sizes, choice.count).unwrap_or(choice.count);
+                }
+                choice
+            })
             .collect();
         let is_urgent = |choice: &Choice| choice.partition.runs.len() >= URGENT_RUNS;
         match &self.legacy {
@@ -217,6 +236,14 @@ impl Version {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_runs_do_not_wait_for_a_large_merge() {
+        let sizes = [[100; 5].as_slice(), &[1600; 5], &[100_000; 4]].concat();
+        assert_eq!(due_runs(sizes.iter().copied()), Some(14));
+        assert_eq!(shortcut(&sizes, 14), Some(5));
+        assert_eq!(shortcut(&[100; 14], 14), None);
+    }
 
     #[test]
     fn the_cost_of_a_flush_grows_with_the_logarithm_of_the_data() {
