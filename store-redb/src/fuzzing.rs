@@ -7,6 +7,7 @@
 //! decodes its input with the correct checksum added. This simulates data that a bug in an older version
 //! could have written.
 
+use crate::database::free_pages::{decode_list, decode_stretch};
 use crate::database::tables::{seal, unseal};
 use crate::format::codec::{put_bytes, put_entry, put_membership, read_entry, seal_entry};
 use crate::format::header::{Header, IdentityRow, Position, Slot as HeaderSlot, seal_header};
@@ -123,6 +124,21 @@ pub fn data_row(data: &[u8]) -> bool {
     }
     let _ = legacy_row(key, data);
     legacy_row(key, &seal(key, data))
+}
+
+/// Decodes `data` as a row of redb's allocator state, and as a list of pages. Returns `true` if it is either.
+pub fn free_pages(data: &[u8]) -> bool {
+    let is_stretch = decode_stretch(7, data, &mut |page| {
+        assert_eq!(page >> 20 & 0xf_ffff, 7, "a page lies in its stretch");
+        Ok(())
+    });
+    is_stretch.is_ok() | decode_list(data, &mut |_| Ok(())).is_ok()
+}
+
+/// Returns seed inputs for [`free_pages`]: a stretch of three pages of which one is free, and a list of one page.
+pub fn free_pages_seeds() -> Vec<Vec<u8>> {
+    let stretch = [0, 3, 32, 1, 20, 3, 0b101, 0].map(u32::to_le_bytes).concat();
+    vec![stretch, vec![1, 0, 9, 0, 0, 0, 0, 0, 0, 0]]
 }
 
 fn membership() -> Membership {

@@ -14,7 +14,7 @@
 //! invalid log record counts as damage only if the ring's tail has not passed it.
 
 use crate::database::file::StateFile;
-use crate::database::pages::{Commit, DEPTH_MAX, Node, PageRef, RowPlace, Tree, Widths, verify};
+use crate::database::pages::{Commit, DEPTH_MAX, EachRow, Node, PageRef, RowPlace, Tree, Widths, verify};
 use crate::database::tables::{PAGES, unseal};
 use crate::format::codec::Malformed;
 use crate::format::header::Position;
@@ -291,9 +291,6 @@ fn same_rows(name: &str, found: u64, expected: u64) -> Result<(), Fault> {
         ))),
     }
 }
-
-/// A callback that receives the key and the value of each row after `Walk::after`.
-type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Malformed> + 'a;
 
 /// A walk that verifies the pages of a redb tree in key order.
 struct Walk<'a> {

@@ -38,6 +38,8 @@ pub enum RunBug {
     LazyCheckpointFreesRing,
     /// A checkpoint that is not durable allows the parent of a split to be replaced or removed.
     LazyCheckpointSettlesSplits,
+    /// The sweep punches pages that redb has reused since the sweep found them free.
+    PunchesReusedPages,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

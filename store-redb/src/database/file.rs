@@ -4,7 +4,9 @@
 //! keeps a copy of redb's header for the scrubber, and records which pages are written during a sweep.
 
 use super::held::HeldWrites;
-use super::pages::{self, PageSet};
+use super::holes::Holes;
+use super::page_set::PageSet;
+use super::pages;
 use crate::disk::guard::GuardedDisk;
 use crate::disk::{Disk, DiskSpace};
 use crate::limits::{PAGE_BYTES, WINDOW_BYTES};
@@ -15,7 +17,7 @@ use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 /// The bytes that a commit may hold back in addition to the allocator state, for redb's other tables.
 const HELD_BYTES_MIN: u64 = 64 << 10;
@@ -32,9 +34,10 @@ pub(crate) struct StateFile {
     is_cut_off: AtomicBool,
     /// The writes that a commit holds back. The lock is held until a removed write has reached the disk.
     held: Mutex<HeldWrites>,
-    /// The pages that were written since the current sweep started, or `None` outside a sweep. The lock is
-    /// held while a hole is punched.
-    recorded: Mutex<Option<PageSet>>,
+    /// The state of the sweep. The lock is held while a hole is punched.
+    holes: Mutex<Holes>,
+    /// Held exclusively while a hole is punched, because even a read with `RWF_NOWAIT` waits for that.
+    punching: RwLock<()>,
 }
 
 thread_local! {
@@ -66,7 +69,8 @@ impl StateFile {
             held: Mutex::default(),
             written: AtomicU64::new(0),
             is_cut_off: AtomicBool::new(false),
-            recorded: Mutex::default(),
+            holes: Mutex::default(),
+            punching: RwLock::default(),
         })
     }
 
@@ -142,25 +146,42 @@ impl StateFile {
     /// Fills `out` from `offset` if that is possible without waiting for the disk, and returns whether it
     /// did.
     pub(crate) fn read_cached(&self, offset: u64, out: &mut [u8]) -> bool {
-        self.disk.read_cached(offset, out)
+        self.punching
+            .try_read()
+            .is_ok_and(|_guard| self.disk.read_cached(offset, out))
     }
 
+    /// Starts to record which pages are written, so that the next sweep leaves them alone.
     pub(crate) fn start_recording(&self) {
-        *lock(&self.recorded) = Some(PageSet::default());
+        lock(&self.holes).start_recording();
     }
 
-    pub(crate) fn stop_recording(&self) {
-        *lock(&self.recorded) = None;
+    /// Schedules the `free` pages for punching, except those that are holes already, and those that are
+    /// written at any time after [`StateFile::start_recording`].
+    pub(crate) fn set_free(&self, free: PageSet) {
+        lock(&self.holes).set_free(free);
     }
 
-    /// Returns the pages of `range` to the file system by punching holes, except for the pages that were
-    /// written since [`StateFile::start_recording`].
-    pub(crate) fn punch_unwritten(&self, range: Range<u64>) -> io::Result<()> {
+    pub(crate) fn end_sweep(&self) {
+        lock(&self.holes).end_sweep();
+    }
+
+    /// Punches the first scheduled pages at or after the offset `from`, and returns them. Returns `None` if
+    /// there are none.
+    pub(crate) fn punch_next(&self, from: u64) -> io::Result<Option<Range<u64>>> {
         self.check()?;
-        let recorded = lock(&self.recorded);
-        let range = range.start..range.end.min(self.bytes());
-        let gaps = recorded.as_ref().expect("a sweep is running").gaps(&range);
-        gaps.into_iter().try_for_each(|gap| self.disk.punch(gap))
+        let (mut holes, length) = (lock(&self.holes), self.bytes());
+        let Some(mut range) = holes.next_due(from).filter(|range| range.start < length) else {
+            return Ok(None);
+        };
+        if seeded::is_on(RunBug::PunchesLivePages) {
+            range.end += PAGE_BYTES;
+        }
+        range.end = range.end.min(length);
+        let _guard = self.punching.write().unwrap_or_else(PoisonError::into_inner);
+        self.disk.punch(range.clone())?;
+        holes.note_punch(&range);
+        Ok(Some(range))
     }
 
     /// Fills `out` from `offset`, bypassing the page cache.
@@ -199,9 +220,7 @@ impl StateFile {
     fn write_through(&self, offset: u64, pages: &[u8]) -> io::Result<()> {
         // Record the page before writing it, so that the sweep punches it either before the write or not at
         // all.
-        if let Some(recorded) = &mut *lock(&self.recorded) {
-            recorded.insert(&(offset..offset + pages.len() as u64));
-        }
+        lock(&self.holes).note_write(&(offset..offset + pages.len() as u64));
         self.disk.write_at(offset, pages)
     }
 
@@ -344,6 +363,12 @@ mod tests {
         fn sync(&self) -> io::Result<()> {
             self.take_time().sync()
         }
+        fn punch(&self, range: Range<u64>) -> io::Result<()> {
+            self.take_time().punch(range)
+        }
+        fn read_cached(&self, _: u64, _: &mut [u8]) -> bool {
+            true
+        }
         fn write_out(&self) -> io::Result<()> {
             self.written_out.fetch_add(1, Ordering::Relaxed);
             Ok(())
@@ -386,6 +411,28 @@ mod tests {
         file.read_at(PAGE_BYTES, &mut found).unwrap();
         assert!(found == *[[3; PAGE], [4; PAGE]].as_flattened());
         assert_eq!(file.written(), 3 * PAGE_BYTES);
+    }
+
+    #[test]
+    fn a_page_is_punched_once_for_each_write_and_workers_do_not_read_meanwhile() {
+        let disk = Arc::new(HookedDisk::default());
+        let file = StateFile::new(Guard::new().over(Arc::clone(&disk) as _), 0);
+        let backend = Backend(Arc::clone(&file));
+        backend.set_len(16 * PAGE_BYTES).unwrap();
+        let sweep = || {
+            let mut free = PageSet::default();
+            free.insert(&(PAGE_BYTES..9 * PAGE_BYTES));
+            file.start_recording();
+            file.set_free(free);
+            file.punch_next(0).unwrap()
+        };
+        let worker = Arc::clone(&file);
+        *disk.meanwhile.lock().unwrap() = Some(Box::new(move || assert!(!worker.read_cached(0, &mut [0]))));
+        assert_eq!(sweep(), Some(PAGE_BYTES..9 * PAGE_BYTES));
+        assert!(file.read_cached(0, &mut [0]));
+        assert_eq!(sweep(), None);
+        backend.write(3 * PAGE_BYTES, &[1; PAGE_BYTES as usize]).unwrap();
+        assert_eq!(sweep(), Some(3 * PAGE_BYTES..4 * PAGE_BYTES));
     }
 
     /// redb may write from a thread that only reads, even while another thread syncs. Such a write must not

@@ -9,11 +9,15 @@
 //! * `tables.rs` defines the tables and the checksums of their rows.
 //! * `reading.rs` tracks the open read transactions.
 //! * `order.rs` checks that keys ascend, so that a walk over a damaged table terminates.
-//! * `pages.rs` parses redb's own file format.
+//! * `pages.rs` parses redb's own file format, and `free_pages.rs` its allocator state.
+//! * `holes.rs` tracks which pages the sweep may punch, in the sets of `page_set.rs`.
 
 pub(crate) mod file;
+pub(crate) mod free_pages;
 mod held;
+mod holes;
 pub(crate) mod order;
+mod page_set;
 pub(crate) mod pages;
 pub(crate) mod reading;
 pub(crate) mod tables;

@@ -1,8 +1,8 @@
 //! Parses redb's file format: the file header, the page checksums, and the children and rows of a page.
 //!
-//! This is the only module that depends on version 3 of that format. It parses enough to verify pages, to
-//! find the free ones, and to locate a row in the file. The version of redb is pinned, and a test compares
-//! this parser with redb. The module does no I/O itself.
+//! Only this module and `free_pages.rs` depend on version 3 of that format. This one parses enough to verify
+//! pages, and to locate a row in the file. The version of redb is pinned, and a test compares this parser with
+//! redb. The module does no I/O itself.
 
 use crate::format::codec::Malformed;
 use crate::limits::PAGE_BYTES;
@@ -42,7 +42,7 @@ const OFFSET_BYTES: usize = 4;
 pub(crate) const DEPTH_MAX: usize = 64;
 
 /// The maximum order of a redb page. A page of order `n` is 2^n times as large as the smallest page.
-const ORDER_MAX: u64 = 20;
+pub(super) const ORDER_MAX: u64 = 20;
 
 /// A reference to a redb page, which consists of the page's number and its expected checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,16 +98,16 @@ pub(crate) enum Node {
 
 const TOO_SHORT: Malformed = Malformed("a redb page is truncated");
 
-fn array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Malformed> {
+pub(super) fn array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Malformed> {
     let found = bytes.get(at..).and_then(<[u8]>::first_chunk);
     found.copied().ok_or(TOO_SHORT)
 }
 
-fn number_u16(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
+pub(super) fn number_u16(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
     Ok(usize::from(u16::from_le_bytes(array(bytes, at)?)))
 }
 
-fn number_u32(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
+pub(super) fn number_u32(bytes: &[u8], at: usize) -> Result<usize, Malformed> {
     usize::try_from(u32::from_le_bytes(array(bytes, at)?)).map_err(|_| TOO_SHORT)
 }
 
@@ -151,12 +151,16 @@ impl Commit {
 
     /// Returns the byte range of `page` in the state file.
     pub(crate) fn place(&self, page: PageRef) -> Result<Range<u64>, Malformed> {
-        let order = page.number >> 59;
+        self.place_of(page.number)
+    }
+
+    pub(super) fn place_of(&self, number: u64) -> Result<Range<u64>, Malformed> {
+        let order = number >> 59;
         if order > ORDER_MAX {
             return Err(Malformed("a redb page has an impossible size"));
         }
-        let index = page.number & (0xf_ffff >> order);
-        let stretch = page.number >> 20 & 0xf_ffff;
+        let index = number & (0xf_ffff >> order);
+        let stretch = number >> 20 & 0xf_ffff;
         let bytes = PAGE_BYTES << order;
         let stretch_bytes = (self.stretch_header_pages + self.stretch_pages) * PAGE_BYTES;
         let start =
@@ -165,54 +169,13 @@ impl Commit {
     }
 }
 
+/// A function that receives the key and the value of a row.
+pub(crate) type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Malformed> + 'a;
+
 /// A function that reads bytes of the state file at an offset.
 pub(crate) type ReadAt<'a, E> = dyn Fn(u64, &mut [u8]) -> Result<(), E> + 'a;
 
 impl Commit {
-    /// Adds the pages of the table list `tables`, and of every table in it, to `live`. `length` is the length
-    /// of the file. Every page that is read is verified.
-    pub(crate) fn collect_pages<E: From<Malformed>>(
-        &self,
-        tables: Tree,
-        length: u64,
-        read: &ReadAt<'_, E>,
-        live: &mut PageSet,
-    ) -> Result<(), E> {
-        let mut visit = |page: PageRef, widths: Option<Widths>| -> Result<Option<(Vec<u8>, Node)>, E> {
-            let place = self.place(page)?;
-            if place.end > length {
-                return Err(Malformed("a redb page is beyond the end of the state file").into());
-            }
-            live.insert(&place);
-            widths.map(|widths| self.node(page, widths, read)).transpose()
-        };
-        // Each element is a tree, and whether its rows describe further trees. The checksums rule out cycles.
-        let mut trees = vec![(tables, true)];
-        while let Some((tree, has_trees)) = trees.pop() {
-            let mut pages: Vec<(PageRef, usize)> = tree.root.map(|root| (root, 0)).into_iter().collect();
-            // All leaves of a B-tree have the same depth, so only the first leaf has to be read.
-            let mut leaf_depth = None;
-            while let Some((page, depth)) = pages.pop() {
-                let must_read = has_trees || leaf_depth != Some(depth);
-                match visit(page, must_read.then_some(tree.widths))? {
-                    Some((_, Node::Branch(children))) => {
-                        pages.extend(children.into_iter().map(|(child, _)| (child, depth + 1)));
-                    }
-                    Some((bytes, Node::Leaf(rows))) => {
-                        if *leaf_depth.get_or_insert(depth) != depth {
-                            return Err(Malformed("the leaves of a table lie at different depths").into());
-                        }
-                        for (_, row) in rows.into_iter().filter(|_| has_trees) {
-                            trees.push((Tree::of_row(&bytes[row])?, false));
-                        }
-                    }
-                    None => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Reads and verifies a page.
     fn node<E: From<Malformed>>(
         &self,
@@ -227,21 +190,43 @@ impl Commit {
         Ok((bytes, node))
     }
 
-    /// Returns the tree of the table with this `name`. The tree is empty if there is no such table.
-    pub(crate) fn table<E: From<Malformed>>(&self, name: &str, read: &ReadAt<'_, E>) -> Result<Tree, E> {
-        let mut pages = Vec::from_iter(self.tables.root);
+    /// Calls `each` for all rows of `tree`, in no particular order.
+    pub(super) fn each_row<E: From<Malformed>>(
+        &self,
+        tree: Tree,
+        read: &ReadAt<'_, E>,
+        each: &mut EachRow<'_>,
+    ) -> Result<(), E> {
+        let mut pages = Vec::from_iter(tree.root);
         while let Some(page) = pages.pop() {
-            match self.node(page, self.tables.widths, read)? {
+            match self.node(page, tree.widths, read)? {
                 (_, Node::Branch(children)) => pages.extend(children.into_iter().map(|(child, _)| child)),
                 (bytes, Node::Leaf(rows)) => {
-                    let is_named = |(key, _): &RowPlace| &bytes[key.clone()] == name.as_bytes();
-                    if let Some((_, row)) = rows.into_iter().find(is_named) {
-                        return Ok(Tree::of_row(&bytes[row])?);
+                    for (key, value) in rows {
+                        each(&bytes[key], &bytes[value])?;
                     }
                 }
             }
         }
-        Ok(Tree::default())
+        Ok(())
+    }
+
+    /// Returns the tree of the table with this `name` in the list `tables`. The tree is empty if there is no
+    /// such table.
+    pub(crate) fn table<E: From<Malformed>>(
+        &self,
+        tables: Tree,
+        name: &str,
+        read: &ReadAt<'_, E>,
+    ) -> Result<Tree, E> {
+        let mut found = Tree::default();
+        self.each_row(tables, read, &mut |key, row| {
+            if key == name.as_bytes() {
+                found = Tree::of_row(row)?;
+            }
+            Ok(())
+        })?;
+        Ok(found)
     }
 
     /// Returns each key of `keys` with the offset of its value in the file. The keys of `tree` must be
@@ -285,55 +270,6 @@ impl Commit {
             }
         }
         Ok(found)
-    }
-
-    /// Returns the ranges of a file of this `length` that hold neither a header nor a page of `live`.
-    pub(crate) fn pages_not_in(&self, live: &PageSet, length: u64) -> Vec<Range<u64>> {
-        let stretch_bytes = (self.stretch_header_pages + self.stretch_pages) * PAGE_BYTES;
-        let stretches = (PAGE_BYTES..length).step_by(stretch_bytes as usize);
-        let pages = stretches
-            .map(|start| start + self.stretch_header_pages * PAGE_BYTES..length.min(start + stretch_bytes));
-        pages.flat_map(|range| live.gaps(&range)).collect()
-    }
-}
-
-/// A set of pages of the state file, with one bit for each page of the smallest size.
-#[derive(Debug, Default)]
-pub(crate) struct PageSet(Vec<u64>);
-
-impl PageSet {
-    /// Adds every page that this range of bytes touches.
-    pub(crate) fn insert(&mut self, bytes: &Range<u64>) {
-        for page in bytes.start / PAGE_BYTES..bytes.end.div_ceil(PAGE_BYTES) {
-            let word = (page / 64) as usize;
-            self.0.resize(self.0.len().max(word + 1), 0);
-            self.0[word] |= 1 << (page % 64);
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.0
-            .iter()
-            .map(|word| u64::from(word.count_ones()) * PAGE_BYTES)
-            .sum()
-    }
-
-    /// Returns the ranges of whole pages within `bytes` that are not in the set.
-    pub(crate) fn gaps(&self, bytes: &Range<u64>) -> Vec<Range<u64>> {
-        let contains = |page: &u64| {
-            self.0
-                .get((page / 64) as usize)
-                .is_some_and(|word| word >> (page % 64) & 1 == 1)
-        };
-        let mut gaps: Vec<Range<u64>> = Vec::new();
-        for page in (bytes.start.div_ceil(PAGE_BYTES)..bytes.end / PAGE_BYTES).filter(|page| !contains(page))
-        {
-            match gaps.last_mut() {
-                Some(last) if last.end == page * PAGE_BYTES => last.end += PAGE_BYTES,
-                _ => gaps.push(page * PAGE_BYTES..(page + 1) * PAGE_BYTES),
-            }
-        }
-        gaps
     }
 }
 

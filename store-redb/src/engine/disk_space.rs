@@ -336,22 +336,29 @@ impl Engine {
         (spare / 2).clamp(geometry.step_bytes(), geometry.merge_budget_max())
     }
 
+    /// Returns `true` if disk space is short, or if a few merges would make it so.
+    pub(crate) fn is_near_limit(&self) -> bool {
+        self.available().saturating_sub(self.needed()) < 4 * self.geometry().partition_bytes
+    }
+
     /// Returns `true` if enough pages are free to be worth a sweep.
     pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
         let (reusable, geometry) = (self.reusable(), self.geometry());
         let is_wanted = self.space.wants_sweep.swap(false, Ordering::Relaxed) || is_idle;
-        if self.space.freed() == 0 {
+        // A sweep starts with a durable commit, and should return more than that commit writes.
+        let least = geometry.batch_bytes().max(2 * self.state.allocator_bytes());
+        if self.space.freed() == 0 || self.is_sweeping() {
             false
         } else if !self.is_space_ample() {
-            // While merges have work to do, sweep only once a batch's worth of pages is free. Every
+            // While merges have work to do, sweep only once enough pages are free. Every
             // checkpoint frees a few pages, and sweeping after each one would leave no time for merges.
             self.abort_overdue_snapshots();
             let has_merges = self.may_merge() && !self.space.is_settled.load(Ordering::Relaxed);
-            !has_merges || self.space.freed() >= geometry.batch_bytes()
-        } else if self.available() - self.needed().min(self.available()) < 4 * geometry.partition_bytes {
-            reusable >= geometry.step_bytes()
+            !has_merges || self.space.freed() >= least
+        } else if self.is_near_limit() {
+            reusable >= geometry.step_bytes().max(least)
         } else {
-            is_wanted && reusable >= (self.runs.shape().bytes / 16).max(geometry.batch_bytes())
+            is_wanted && reusable >= (self.runs.shape().bytes / 16).max(least)
         }
     }
 

@@ -56,7 +56,8 @@ impl Engine {
     }
 
     /// Writes the runs of `version` that `choice` names as one run, and stops after about `budget` bytes. If
-    /// `stages` is set, it pauses regularly to stage incoming snapshots, which only the merge thread may do.
+    /// `stages` is set, it pauses regularly to stage incoming snapshots and to sweep, which only the merge
+    /// thread may do.
     pub(super) fn write_merged(
         &self,
         version: &Version,
@@ -68,7 +69,7 @@ impl Engine {
         let legacy = version.legacy.as_ref().filter(|_| choice.converts);
         let mut cursor = Cursor::over(choice.inputs(), legacy, &choice.partition.keys);
         let mut writer = RunWriter::new(&self.runs, geometry);
-        let mut next_pause = geometry.batch_bytes();
+        let mut next_pause = 0;
         while cursor.advance(&self.runs)? {
             let (key, value) = (cursor.key(), cursor.value());
             let is_needed = match value {
@@ -98,6 +99,7 @@ impl Engine {
                 }
                 if stages {
                     self.stage_once(); // An incoming snapshot must not wait for the whole merge.
+                    self.continue_sweep()?;
                 }
             }
         }

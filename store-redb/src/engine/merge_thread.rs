@@ -66,6 +66,10 @@ impl Engine {
     }
 
     fn tidy(&self, is_idle: bool) -> Result<bool, WriteError> {
+        // Near the limit of the disk, the running sweep goes first. Otherwise it runs beside the merges.
+        if self.is_near_limit() && self.continue_sweep()? {
+            return Ok(true);
+        }
         if self.read_free_space() < self.commit_reserve() / 2 {
             return Err(WriteError::NoSpace);
         }
@@ -76,6 +80,7 @@ impl Engine {
         let has_clock = self.has_threads.load(Ordering::Relaxed);
         Ok(has_clock && self.sync_after(self.sync_delay())?
             || self.reshape(is_idle)?
+            || self.continue_sweep()?
             || !has_clock && is_idle && self.sync_after(Duration::ZERO)?)
     }
 

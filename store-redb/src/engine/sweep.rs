@@ -5,87 +5,108 @@
 //!
 //! 1. It starts to record which pages redb writes, and then makes a durable commit.
 //! 2. It checks that no read transaction is older than that commit.
-//! 3. It collects the pages that the commit can reach. A read transaction keeps redb from reusing them
-//!    meanwhile. redb reuses the pages of its own tables regardless, so those are collected before any other
-//!    writer may run.
-//! 4. It punches all other pages, except those written since step 1. Any later commit reaches only pages of
-//!    these two sets.
+//! 3. It reads the pages that the commit cannot reach from redb's allocator state, before any other writer may
+//!    run. That takes one read for each 4 GiB of the file.
+//! 4. It punches those pages, except the ones that were written since step 1. A later commit reaches only
+//!    pages that were in use or were written.
+//!
+//! The last step runs in short slices, between and during merges, and skips the holes of earlier sweeps.
 
 use super::Engine;
-use super::transaction::WriteError;
-use crate::database::pages::{Commit, PageSet};
+use crate::database::pages::Commit;
 use crate::database::tables::StorageFailure;
 use crate::format::codec::Malformed;
-use crate::seeded::{self, RunBug};
+use crate::locks::lock;
+use crate::state::merge_work::Sweep;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The largest range that one call punches. It is limited because redb's writes wait for the call.
-const PUNCH_BYTES_MAX: u64 = 16 << 20;
+/// A slice ends after this many holes, or after [`SLICE_BYTES`].
+const SLICE_HOLES: usize = 16;
+const SLICE_BYTES: u64 = 16 << 20;
 /// The maximum number of times that the sweep sleeps for `READER_PAUSE` while it waits for read transactions
 /// that are older than its commit.
 const READER_PAUSES: u32 = 20;
 const READER_PAUSE: Duration = Duration::from_millis(5);
 
 impl Engine {
-    /// Returns the free pages of the state file to the file system. Returns `false` if it had to give up,
+    /// Starts a sweep unless one is running, and runs a slice of it. Returns `false` if it had to give up,
     /// because an old read transaction is open or the disk is too full to punch a hole.
-    pub(crate) fn sweep(&self) -> Result<bool, WriteError> {
-        let swept = self.find_and_punch();
-        self.state.stop_recording();
-        swept
+    pub(crate) fn sweep(&self) -> Result<bool, StorageFailure> {
+        if !self.is_sweeping() {
+            match self.find_free_pages()? {
+                None => self.state.end_sweep(),
+                sweep => lock(&self.merge_work).sweep = sweep,
+            }
+        }
+        self.continue_sweep()
     }
 
-    fn find_and_punch(&self) -> Result<bool, WriteError> {
-        let read = |offset: u64, out: &mut [u8]| Ok(self.state.read_at(offset, out)?);
-        let mut live = PageSet::default();
+    pub(super) fn is_sweeping(&self) -> bool {
+        lock(&self.merge_work).sweep.is_some()
+    }
+
+    fn find_free_pages(&self) -> Result<Option<Sweep>, StorageFailure> {
         let writer = self.writer();
         self.state.start_recording();
         writer.sync()?;
         if !self.wait_for_old_readers() {
-            return Ok(false);
+            return Ok(None);
         }
-        let (freed, written) = (self.space.freed(), self.state.written());
         let (header, length) = (self.state.head().bytes, self.state.bytes());
         let commit = Commit::decode(&header.ok_or(Malformed("redb's header was not written"))?)?;
-        let pinned = self.runs.view()?;
-        commit.collect_pages::<StorageFailure>(commit.system, length, &read, &mut live)?;
-        drop(writer);
-        commit.collect_pages::<StorageFailure>(commit.tables, length, &read, &mut live)?;
-        drop(pinned);
+        let read = |offset: u64, out: &mut [u8]| Ok(self.state.read_at(offset, out)?);
+        let free = commit.free_pages::<StorageFailure>(length, &read)?;
+        let live_bytes = length - free.bytes();
+        self.state.set_free(free);
+        Ok(Some(Sweep {
+            offset: 0,
+            live_bytes,
+            freed: self.space.freed(),
+            written: self.state.written(),
+        }))
+    }
+
+    /// Runs a slice of the running sweep. Returns `false` if there is none, or if it had to give up.
+    pub(super) fn continue_sweep(&self) -> Result<bool, StorageFailure> {
+        let Some(mut sweep) = lock(&self.merge_work).sweep.take() else {
+            return Ok(false);
+        };
         self.read_free_space();
         let used = self.space.used();
-        for mut range in commit.pages_not_in(&live, length) {
-            if seeded::is_on(RunBug::PunchesLivePages) {
-                range.end += crate::limits::PAGE_BYTES;
-            }
-            for start in range.clone().step_by(PUNCH_BYTES_MAX as usize) {
-                if self.is_stopping() {
-                    return Err(WriteError::Stopping);
-                }
-                match self
-                    .state
-                    .punch_unwritten(start..range.end.min(start + PUNCH_BYTES_MAX))
-                {
-                    Ok(()) => {}
-                    Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {
-                        self.note_unpunched(live.bytes(), written);
-                        self.space.note_returned(freed);
-                        return Ok(true);
-                    }
-                    // The disk is too full to punch a hole. That is harmless, because the free page only
-                    // keeps its disk space until the next sweep tries again.
-                    Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return Ok(false),
-                    Err(error) => return Err(StorageFailure::from(error).into()),
-                }
-            }
-        }
+        let has_more = self.punch_slice(&mut sweep);
         self.read_free_space();
-        self.space.note_returned(freed);
-        self.counters.sweeps.fetch_add(1, Ordering::Relaxed);
-        self.counters
-            .swept_bytes
-            .fetch_add(used.saturating_sub(self.space.used()), Ordering::Relaxed);
+        let returned = used.saturating_sub(self.space.used());
+        self.counters.swept_bytes.fetch_add(returned, Ordering::Relaxed);
+        if matches!(has_more, Ok(true)) {
+            lock(&self.merge_work).sweep = Some(sweep);
+            return Ok(true);
+        }
+        self.state.end_sweep();
+        match has_more {
+            Ok(_) => drop(self.counters.sweeps.fetch_add(1, Ordering::Relaxed)),
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                self.note_unpunched(sweep.live_bytes, sweep.written);
+            }
+            // The disk is too full to punch a hole. That is harmless, because the free page only keeps its
+            // disk space until the next sweep tries again.
+            Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(false),
+            Err(error) => return Err(error.into()),
+        }
+        self.space.note_returned(sweep.freed);
+        Ok(true)
+    }
+
+    /// Punches the next holes of `sweep`. Returns `false` if none are left.
+    fn punch_slice(&self, sweep: &mut Sweep) -> io::Result<bool> {
+        let (mut holes, mut bytes) = (0, 0);
+        while holes < SLICE_HOLES && bytes < SLICE_BYTES {
+            let Some(hole) = self.state.punch_next(sweep.offset)? else {
+                return Ok(false);
+            };
+            (holes, bytes, sweep.offset) = (holes + 1, bytes + hole.end - hole.start, hole.end);
+        }
         Ok(true)
     }
 

@@ -76,7 +76,7 @@ impl Runs {
                 .min(bytes - (key - first) as usize * object.page_bytes)
         };
         let read = |offset: u64, out: &mut [u8]| Ok(self.file.read_at(offset, out)?);
-        let table = commit.table::<StorageFailure>(PAGES.name(), &read)?;
+        let table = commit.table::<StorageFailure>(commit.tables, PAGES.name(), &read)?;
         let found = commit.locate_values(table, first..first + pages as u64, length_of, &read)?;
         let unknown = || (0..pages).map(|_| AtomicU64::new(UNKNOWN)).collect();
         let addresses = object.addresses.0.get_or_init(unknown);

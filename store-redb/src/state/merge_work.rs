@@ -23,8 +23,23 @@ pub(crate) struct MergeWork {
     pub(crate) littered_pause: Option<Instant>,
     /// The time of the oldest publication that is not durable yet.
     pub(crate) unsynced_since: Option<Instant>,
+    /// The sweep that has found its free pages, and has not punched all of them yet.
+    pub(crate) sweep: Option<Sweep>,
     /// The number of threads that may merge beside the merge thread.
     pub(crate) extra_threads: usize,
+}
+
+/// The progress of a sweep, and the figures about disk space from its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Sweep {
+    /// The offset in the state file before which all free pages are punched.
+    pub(crate) offset: u64,
+    /// The size of the pages that were in use.
+    pub(crate) live_bytes: u64,
+    /// The value of `SpaceLedger::freed`.
+    pub(crate) freed: u64,
+    /// The value of `StateFile::written`.
+    pub(crate) written: u64,
 }
 
 impl MergeWork {

@@ -181,6 +181,7 @@ impl AnyBug {
             RunBug::InstallsUnsynced,
             RunBug::LazyCheckpointFreesRing,
             RunBug::LazyCheckpointSettlesSplits,
+            RunBug::PunchesReusedPages,
         ];
         Bug::ALL
             .map(AnyBug::Store)
@@ -208,6 +209,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::InstallsUnsynced) => &["[state]"],
             AnyBug::Runs(RunBug::LazyCheckpointFreesRing) => &["[logs]", "the store is damaged"],
             AnyBug::Runs(RunBug::LazyCheckpointSettlesSplits) => &["[state]", "[logs]"],
+            AnyBug::Runs(RunBug::PunchesReusedPages) => &["[integrity]"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }

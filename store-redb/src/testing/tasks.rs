@@ -150,6 +150,7 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
         )
     };
     let (before, unconverted, commits, version) = observe();
+    let sweep = lock(&engine.merge_work).sweep;
     if !engine.tidy_once(is_idle) {
         return None;
     }
@@ -158,7 +159,7 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
         () if unconverted != unconverted_after => Task::Conversion,
         () if after.merges > before.merges => Task::Merge,
         () if after.staged_bytes > before.staged_bytes => Task::Staging,
-        () if after.sweeps > before.sweeps => Task::Sweep,
+        () if after.sweeps > before.sweeps || sweep != lock(&engine.merge_work).sweep => Task::Sweep,
         () if after.partitions > before.partitions => Task::Split,
         () if after.partitions < before.partitions => Task::Join,
         () if commits_after > commits => Task::Sync,

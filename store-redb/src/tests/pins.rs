@@ -141,6 +141,7 @@ fn a_pin_outlasts_every_change_to_its_group_and_frees_its_data_when_dropped() {
         (0..2).for_each(|_| node.checkpoint());
         node.tidy();
         assert!(node.store.engine().sweep().unwrap());
+        node.tidy();
         assert_eq!(read(&pin, b"", None), Ok(rows(&LAYERED)), "change {number}");
     }
     assert_eq!(stored_rows(&node.store), 0);
