@@ -108,8 +108,8 @@ pub struct Options {
     pub segment_bytes: u64,
     /// The total size of the memtables, in bytes, at which a checkpoint starts.
     pub memtable_bytes: u64,
-    /// The size of the cache for stored rows, in bytes. Filters and indexes count against it. redb gets a
-    /// separate cache of the same size, but at most 32 MiB.
+    /// The size of the cache for stored rows, in bytes. It also holds the filters, the indexes and the
+    /// catalogue of extents. redb gets a separate cache of the same size, but at most 32 MiB.
     pub cache_bytes: usize,
     /// The time limit for reading an outgoing snapshot. A snapshot that takes longer is aborted, because it
     /// keeps replaced rows on the disk. The limit must exceed the time that sending the largest group takes.

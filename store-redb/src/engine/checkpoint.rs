@@ -255,7 +255,7 @@ impl Engine {
     /// The caller keeps a reference to the frozen memtables, so that no worker spends time on freeing them.
     fn store(&self, plan: &CheckpointPlan, extents: &[NewExtent]) -> bool {
         let change = |next: &mut Publication| {
-            next.version.add(&self.runs, extents)?;
+            next.version.add(extents);
             (next.remembered.tail, next.remembered.reflected) = (plan.bound, plan.reflected);
             self.write_cold(&next.transaction, plan)?;
             write_rows(&next.transaction, plan)?;

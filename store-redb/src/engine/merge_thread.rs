@@ -151,6 +151,7 @@ impl Engine {
             return Ok(false);
         }
         ids.reverse();
+        self.runs.forget_summaries(&ids);
         self.writer()
             .commit_lazily(|transaction| delete_objects(transaction, &ids))?;
         self.space.note_freed(bytes);

@@ -42,7 +42,10 @@ impl Engine {
             lock(&self.snapshots.stagings).ended(pieces, true);
         }
         let (extents, writer) = (extents?, self.writer());
-        writer.publish(Durability::None, |next| next.version.add(&self.runs, &extents))?;
+        writer.publish(Durability::None, |next| {
+            next.version.add(&extents);
+            Ok(())
+        })?;
         lock(&self.snapshots.stagings).ended(pieces, false);
         Ok(())
     }

@@ -19,8 +19,12 @@ pub struct RunStats {
     pub runs_max: u64,
     /// The size of the runs that are due to be merged.
     pub merge_backlog_bytes: u64,
-    /// The memory that filters and indexes take.
+    /// The memory that the cached filters and indexes take.
     pub summary_bytes: u64,
+    /// The memory that the store takes to keep track of its extents, large values, filters and indexes.
+    pub catalogue_bytes: u64,
+    /// The number of times that a filter or an index was read from the state file.
+    pub summary_reads: u64,
     /// The memory that cached blocks and large values take.
     pub cache_bytes: u64,
     /// The bytes that checkpoints wrote.
@@ -59,6 +63,7 @@ impl Engine {
         let due = version
             .iter()
             .flat_map(|version| version.due_merges(self.geometry(), GarbageThreshold::Busy));
+        let (summary_bytes, catalogue_bytes) = self.runs.summary_and_catalogue_bytes();
         RunStats {
             stored_bytes: read(&self.runs.ledger.object_bytes),
             garbage_bytes: version
@@ -69,7 +74,9 @@ impl Engine {
             partitions: shape.partitions,
             runs_max: shape.runs_max as u64,
             merge_backlog_bytes: due.flatten().map(|(choice, _)| choice.bytes()).sum(),
-            summary_bytes: read(&self.runs.ledger.summary_bytes),
+            summary_bytes,
+            catalogue_bytes,
+            summary_reads: read(&self.runs.summary_reads),
             cache_bytes: self.runs.cached_bytes(),
             flushed_bytes: read(&counters.flushed_bytes),
             merged_bytes: read(&counters.merged_bytes),

@@ -3,14 +3,14 @@
 //! Such a read copies 4 KiB instead of a page of 16 KiB, and it can fail instead of waiting for the disk. A
 //! worker can therefore read the blocks in the page cache on its own thread.
 //!
-//! Addresses are only hints. They are found in redb's branch pages at first use, and are never stored. redb
+//! Addresses are only hints. They are found in redb's branch pages at first use, and cached with the index. redb
 //! moves a row when it rewrites a leaf that the row shares with others, and the old address may then hold
 //! anything. The reader detects this, because the checksum of a block covers its object and its offset. It
 //! then reads through redb, and only that read can report damage.
 
 use super::Runs;
 use super::access::Access;
-use super::addresses::UNKNOWN;
+use super::addresses::{Addresses, UNKNOWN};
 use super::block::Block;
 use super::extent::{Object, PAGE_NUMBER_BITS};
 use crate::database::pages::Commit;
@@ -27,17 +27,18 @@ impl Runs {
     pub(super) fn read_direct(
         &self,
         object: &Object,
+        addresses: &Addresses,
         place: Range<usize>,
         access: Access,
     ) -> Result<Option<Block>, StorageFailure> {
-        let block = unless_corrupt(self.read_at_addresses(object, place.clone(), access))?;
+        let block = unless_corrupt(self.read_at_addresses(object, addresses, place.clone(), access))?;
         if block.is_some() || access == Access::CacheOnly {
             return Ok(block);
         }
-        if !seeded::is_on(RunBug::TrustsAddresses) || object.addresses.0.get().is_none() {
-            unless_corrupt(self.locate(object).map(Some))?;
+        if !seeded::is_on(RunBug::TrustsAddresses) || addresses.0.get().is_none() {
+            unless_corrupt(self.locate(object, addresses).map(Some))?;
         }
-        unless_corrupt(self.read_at_addresses(object, place, access))
+        unless_corrupt(self.read_at_addresses(object, addresses, place, access))
     }
 
     /// Reads a block at the known addresses of its pages. Returns `None` if an address is unknown, or if
@@ -45,12 +46,13 @@ impl Runs {
     fn read_at_addresses(
         &self,
         object: &Object,
+        addresses: &Addresses,
         place: Range<usize>,
         access: Access,
     ) -> Result<Option<Block>, StorageFailure> {
         let mut stored = vec![0; place.len()];
         for (page, within, at) in object.pieces(place.clone()) {
-            let Some(address) = object.addresses.get(page) else {
+            let Some(address) = addresses.get(page) else {
                 return Ok(None);
             };
             let (offset, out) = (address + within.start as u64, &mut stored[at..][..within.len()]);
@@ -64,12 +66,12 @@ impl Runs {
     }
 
     /// Finds the addresses of all pages of an object in the last durable commit. A newer object has none yet.
-    fn locate(&self, object: &Object) -> Result<(), StorageFailure> {
+    fn locate(&self, object: &Object, addresses: &Addresses) -> Result<(), StorageFailure> {
         // redb may reuse the pages of this commit meanwhile, which their checksums then show.
         let header = self.file.head().bytes;
         let commit = Commit::decode(&header.ok_or(Malformed("redb's header is being written"))?)?;
         let (bytes, first) = (object.bytes as usize, object.id << PAGE_NUMBER_BITS);
-        let pages = bytes.div_ceil(object.page_bytes);
+        let pages = object.pages();
         let length_of = |key: u64| {
             object
                 .page_bytes
@@ -79,7 +81,7 @@ impl Runs {
         let table = commit.table::<StorageFailure>(commit.tables, PAGES.name(), &read)?;
         let found = commit.locate_values(table, first..first + pages as u64, length_of, &read)?;
         let unknown = || (0..pages).map(|_| AtomicU64::new(UNKNOWN)).collect();
-        let addresses = object.addresses.0.get_or_init(unknown);
+        let addresses = addresses.0.get_or_init(unknown);
         for (key, address) in found {
             addresses[(key - first) as usize].store(address, Ordering::Relaxed);
         }

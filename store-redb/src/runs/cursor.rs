@@ -6,6 +6,7 @@ use super::Runs;
 use super::access::{Access, Depth, ReadError};
 use super::block::{Block, Value};
 use super::extent::Extent;
+use super::index::BlockIndex;
 use super::legacy::{Legacy, LegacyCursor};
 use super::range::{Direction, KeyRange};
 use super::version::{Run, Version};
@@ -32,6 +33,7 @@ struct RunCursor {
     part: usize,
     /// The intersection of the cursor's key range with the current part.
     keys: KeyRange,
+    index: Option<Arc<BlockIndex>>,
     blocks: Range<usize>,
     block: Arc<Block>,
     rows: Range<usize>,
@@ -45,6 +47,10 @@ impl RunCursor {
         &self.run.parts[self.part].extent
     }
 
+    fn index(&self) -> &BlockIndex {
+        self.index.as_ref().expect("the cursor is in a part")
+    }
+
     fn step(&mut self, runs: &Runs, walk: &Walk) -> Result<bool, ReadError> {
         loop {
             if let Some(row) = walk.direction.next(&mut self.rows) {
@@ -53,7 +59,7 @@ impl RunCursor {
             } else if let Some(number) = walk.direction.next(&mut self.blocks) {
                 self.block = match (walk.access, walk.direction) {
                     (Access::Bulk, Direction::Forward) => self.read_ahead(runs, number)?,
-                    _ => runs.block(self.extent(), number, walk.access)?,
+                    _ => runs.block(self.extent(), self.index(), number, walk.access)?,
                 };
                 self.rows = self.block.rows_in(&self.keys);
             } else if let Some(part) = walk.direction.next(&mut self.parts) {
@@ -62,7 +68,8 @@ impl RunCursor {
                     .keys
                     .overlap(&walk.range)
                     .expect("`parts_in` chose it");
-                self.blocks = runs.summary(self.extent(), walk.access)?.blocks_of(&self.keys);
+                self.index = Some(runs.index(self.extent(), walk.access)?);
+                self.blocks = self.index().blocks_of(&self.keys);
                 self.window = (0, Vec::new());
             } else {
                 return Ok(false);
@@ -72,13 +79,10 @@ impl RunCursor {
 
     fn read_ahead(&mut self, runs: &Runs, number: usize) -> Result<Arc<Block>, StorageFailure> {
         let extent = &self.run.parts[self.part].extent;
-        let summary = runs.summary(extent, Access::Bulk)?;
-        let (place, rest) = (
-            summary.place(&(number..number + 1)),
-            summary.place(&(number..self.blocks.end)),
-        );
+        let place = self.index().place(number);
         if place.end > self.window.0 + self.window.1.len() {
-            let end = (place.start + READ_AHEAD_BYTES).clamp(place.end, rest.end);
+            let last = self.index().place(self.blocks.end - 1);
+            let end = (place.start + READ_AHEAD_BYTES).clamp(place.end, last.end);
             self.window = (place.start, runs.read(&extent.object, place.start..end)?);
         }
         let stored = &self.window.1[place.start - self.window.0..][..place.len()];

@@ -5,6 +5,8 @@
 
 use super::Runs;
 use super::access::Access;
+use super::extent::Extent;
+use super::index::BlockIndex;
 use super::policy::Choice;
 use super::range::KeyRange;
 use super::version::{Part, Partition, Run, Version};
@@ -23,14 +25,18 @@ impl Part {
         if keys == self.keys {
             return Ok(Some(self.clone()));
         }
-        let summary = runs.summary(&self.extent, Access::Bulk)?;
-        let blocks = summary.place(&summary.blocks_of(&keys)).len() as u128;
-        let bytes = u128::from(self.extent.bytes()) * blocks / self.extent.summary_at as u128;
-        Ok(Some(Part {
-            extent: Arc::clone(&self.extent),
+        let index = runs.index(&self.extent, Access::Bulk)?;
+        Ok(Some(Part::of(&self.extent, &index, keys)))
+    }
+
+    /// Returns the part of `extent` that has these `keys`.
+    fn of(extent: &Arc<Extent>, index: &BlockIndex, keys: KeyRange) -> Part {
+        let bytes = u128::from(extent.bytes()) * index.bytes_of(&keys) as u128 / extent.summary_at as u128;
+        Part {
+            extent: Arc::clone(extent),
             keys,
             bytes: bytes as u64,
-        }))
+        }
     }
 }
 
@@ -91,20 +97,20 @@ impl Partition {
 
 impl Version {
     /// Adds extents that are in key order, and newer than all rows of this version.
-    pub(crate) fn add(&mut self, runs: &Runs, extents: &[NewExtent]) -> Result<(), StorageFailure> {
+    pub(crate) fn add(&mut self, extents: &[NewExtent]) {
         for partition in &mut self.partitions {
             let first = extents.partition_point(|new| new.extent.keys.end <= partition.keys.start);
             let end = extents.partition_point(|new| new.extent.keys.start < partition.keys.end);
             if first < end {
                 let (partition, mut parts) = (Arc::make_mut(partition), Vec::new());
                 for new in &extents[first..end] {
-                    parts.extend(Part::whole(Arc::clone(&new.extent)).narrowed(runs, &partition.keys)?);
+                    let keys = new.extent.keys.overlap(&partition.keys);
+                    parts.extend(keys.map(|keys| Part::of(&new.extent, &new.index, keys)));
                     partition.garbage += new.garbage;
                 }
                 partition.add(parts);
             }
         }
-        Ok(())
     }
 
     /// Makes `key` the start of a partition.

@@ -5,18 +5,21 @@
 //! extent = first-key(length bytes) end-key(length bytes) rows summary-offset count large-value-ID*
 //! ```
 
-use super::addresses::Addresses;
-use super::index::Summary;
 use super::range::KeyRange;
 use crate::format::codec::{Malformed, Reader, put_bytes, put_varint};
 use crate::locks::lock;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 /// A key of the table `pages` holds the number of the page in this many bits, below the object's ID.
 pub(super) const PAGE_NUMBER_BITS: u32 = 24;
+
+/// The memory that an [`Object`] takes, with its reference counts and one reference.
+const OBJECT_MEMORY_BYTES: usize = 60;
+/// The further memory that an [`Extent`] takes without its two keys, including its part in a run.
+const EXTENT_MEMORY_BYTES: usize = 260;
 
 /// The totals of all objects (extents and large values) of a store. Objects update the totals when they are
 /// created and dropped.
@@ -26,8 +29,8 @@ pub(crate) struct Ledger {
     pub(crate) trash: Mutex<Vec<(u64, u64)>>,
     /// The length of all objects that are in use.
     pub(crate) object_bytes: AtomicU64,
-    /// The memory that indexes and filters take.
-    pub(crate) summary_bytes: AtomicU64,
+    /// The memory that the descriptions of all objects take.
+    pub(super) catalogue_bytes: AtomicUsize,
 }
 
 /// An immutable byte string in the table `pages`. Dropping it schedules its deletion.
@@ -36,20 +39,25 @@ pub(crate) struct Object {
     pub(crate) id: u64,
     pub(super) bytes: u64,
     pub(super) page_bytes: usize,
-    pub(super) addresses: Addresses,
     ledger: Arc<Ledger>,
 }
 
 impl Object {
     pub(super) fn new(id: u64, bytes: u64, page_bytes: usize, ledger: &Arc<Ledger>) -> Object {
         ledger.object_bytes.fetch_add(bytes, Ordering::Relaxed);
+        ledger
+            .catalogue_bytes
+            .fetch_add(OBJECT_MEMORY_BYTES, Ordering::Relaxed);
         Object {
             id,
             bytes,
             page_bytes,
-            addresses: Addresses::default(),
             ledger: Arc::clone(ledger),
         }
+    }
+
+    pub(super) fn pages(&self) -> usize {
+        (self.bytes as usize).div_ceil(self.page_bytes)
     }
 
     /// Splits a range of the object's bytes at page boundaries. Returns the page number of each piece, its
@@ -88,6 +96,9 @@ impl Object {
 impl Drop for Object {
     fn drop(&mut self) {
         self.ledger.object_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.ledger
+            .catalogue_bytes
+            .fetch_sub(OBJECT_MEMORY_BYTES, Ordering::Relaxed);
         lock(&self.ledger.trash).push((self.id, self.bytes));
     }
 }
@@ -102,11 +113,28 @@ pub(crate) struct Extent {
     pub(super) summary_at: usize,
     /// The large values that the extent's rows reference, sorted by ID.
     pub(super) large: Vec<Arc<Object>>,
-    /// The extent's block index and filter. They are read at first use, and then stay in memory.
-    pub(super) summary: OnceLock<Summary>,
 }
 
 impl Extent {
+    pub(super) fn new(
+        object: Object,
+        keys: KeyRange,
+        rows: u64,
+        summary_at: usize,
+        large: Vec<Arc<Object>>,
+    ) -> Extent {
+        let extent = Extent {
+            object,
+            keys,
+            rows,
+            summary_at,
+            large,
+        };
+        let catalogue = &extent.object.ledger.catalogue_bytes;
+        catalogue.fetch_add(extent.memory_bytes(), Ordering::Relaxed);
+        extent
+    }
+
     /// Returns the size of the extent together with its large values.
     pub(crate) fn bytes(&self) -> u64 {
         self.object.bytes + self.large.iter().map(|value| value.bytes).sum::<u64>()
@@ -120,16 +148,9 @@ impl Extent {
             .map_err(|_| Malformed("a row references a large value that its extent does not list"))
     }
 
-    /// Stores `summary` in the extent, unless another thread has already stored one. Returns the stored
-    /// summary.
-    pub(super) fn keep_summary(&self, summary: Summary) -> &Summary {
-        self.summary.get_or_init(|| {
-            self.object
-                .ledger
-                .summary_bytes
-                .fetch_add(summary.memory_bytes(), Ordering::Relaxed);
-            summary
-        })
+    /// Returns the memory that the extent takes in the catalogue, in addition to its object.
+    fn memory_bytes(&self) -> usize {
+        EXTENT_MEMORY_BYTES + self.keys.start.len() + self.keys.end.len()
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -160,23 +181,13 @@ impl Extent {
         if keys.is_empty() || rows == 0 || summary_at >= object.bytes || object.bytes > u64::from(u32::MAX) {
             return Err(Malformed("an extent has impossible sizes"));
         }
-        Ok(Extent {
-            object,
-            keys,
-            rows,
-            summary_at: summary_at as usize,
-            large,
-            summary: OnceLock::new(),
-        })
+        Ok(Extent::new(object, keys, rows, summary_at as usize, large))
     }
 }
 
 impl Drop for Extent {
     fn drop(&mut self) {
-        let bytes = self.summary.get().map_or(0, Summary::memory_bytes);
-        self.object
-            .ledger
-            .summary_bytes
-            .fetch_sub(bytes, Ordering::Relaxed);
+        let catalogue = &self.object.ledger.catalogue_bytes;
+        catalogue.fetch_sub(self.memory_bytes(), Ordering::Relaxed);
     }
 }

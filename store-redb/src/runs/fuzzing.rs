@@ -85,7 +85,7 @@ fn summary(data: &[u8]) -> bool {
     let keys = KeyRange::new("a", "z");
     Summary::decode(1, &keys, SUMMARY_AT, &with_checksum(SUMMARY_AT, data)).is_ok_and(|summary| {
         std::hint::black_box(summary.filter.may_contain(hash_of(data)));
-        assert!(summary.place(&summary.blocks_of(&keys)).end <= SUMMARY_AT);
+        assert!(summary.index.bytes_of(&keys) <= SUMMARY_AT);
         true
     })
 }

@@ -54,11 +54,11 @@ impl Runs {
         hash: u64,
         access: Access,
     ) -> Result<Option<(Arc<Block>, usize)>, ReadError> {
-        let summary = self.summary(extent, access)?;
-        if !summary.filter.may_contain(hash) {
+        if !self.may_contain(extent, hash, access)? {
             return Ok(None);
         }
-        let block = self.block(extent, summary.block_of(key), access)?;
+        let index = self.index(extent, access)?;
+        let block = self.block(extent, &index, index.block_of(key), access)?;
         Ok(block.find(key).map(|row| (block, row)))
     }
 
@@ -99,7 +99,7 @@ impl Runs {
         for extent in runs.iter().filter_map(|run| Some(&run.part_of(key)?.extent)) {
             if extent.large.is_empty() {
                 let mean = (extent.object.bytes / extent.rows).cast_signed().max(1);
-                hidden.may_exist = self.summary(extent, Access::Bulk)?.filter.may_contain(hash);
+                hidden.may_exist = self.may_contain(extent, hash, Access::Bulk)?;
                 hidden.bytes += if hidden.may_exist {
                     mean
                 } else {

@@ -27,7 +27,7 @@
 //! * `lookup.rs` finds one key, and `cursor.rs` walks a range. `range.rs` and `access.rs` have their
 //!   arguments.
 //! * `objects.rs` reads objects through redb and `cache.rs`. `by_address.rs` reads blocks directly from the
-//!   file, at the offsets in `addresses.rs`.
+//!   file, at the offsets in `addresses.rs`. `summaries.rs` caches filters and indexes.
 //! * `legacy.rs` and `recent.rs` read the rows of formats 1 and 2.
 //! * `fuzzing.rs` exposes the decoders to fuzzers.
 
@@ -51,6 +51,7 @@ mod objects;
 mod policy;
 mod range;
 mod recent;
+mod summaries;
 mod version;
 mod writer;
 
@@ -74,6 +75,8 @@ use block::Block;
 use bytes::Bytes;
 use cache::Cache;
 use extent::Ledger;
+use filter::Filter;
+use index::BlockIndex;
 use recent::RecentScans;
 use redb::{ReadOnlyTable, TableError};
 use std::sync::atomic::AtomicU64;
@@ -111,9 +114,12 @@ pub(crate) struct Runs {
     pub(crate) ledger: Arc<Ledger>,
     next_id: AtomicU64,
     cache_bytes: usize,
+    filters: Cache<Filter>,
+    indexes: Cache<Arc<BlockIndex>>,
     blocks: Cache<Arc<Block>>,
     large_values: Cache<Bytes>,
     recent_scans: Mutex<RecentScans>,
     pub(crate) hits: AtomicU64,
     pub(crate) misses: AtomicU64,
+    pub(crate) summary_reads: AtomicU64,
 }

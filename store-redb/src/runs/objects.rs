@@ -7,7 +7,7 @@ use super::access::{Access, ReadError};
 use super::block::{Block, LargeValue, checksum};
 use super::cache::Cache;
 use super::extent::{Extent, Object, PAGE_NUMBER_BITS};
-use super::index::Summary;
+use super::index::BlockIndex;
 use super::version::Shape;
 use super::{Runs, View};
 use crate::database::file::StateFile;
@@ -22,8 +22,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 const CACHE_SHARDS: usize = 16;
-/// Large values get one part in this many of the cache.
-const LARGE_VALUE_SHARE: usize = 4;
 
 /// Converts the error of a reader that may wait for the disk, and therefore never gets [`ReadError::Miss`].
 impl From<ReadError> for StorageFailure {
@@ -48,11 +46,14 @@ impl Runs {
             ledger: Arc::default(),
             next_id: AtomicU64::new(1),
             cache_bytes,
+            filters: Cache::new(CACHE_SHARDS),
+            indexes: Cache::new(CACHE_SHARDS),
             blocks: Cache::new(CACHE_SHARDS),
             large_values: Cache::new(1),
             recent_scans: Mutex::default(),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
+            summary_reads: AtomicU64::new(0),
         }
     }
 
@@ -81,13 +82,6 @@ impl Runs {
         (self.blocks.bytes() + self.large_values.bytes()) as u64
     }
 
-    /// Returns the cache capacity for blocks. It is the size of the cache minus the summaries and large
-    /// values, but at least a quarter of the cache.
-    fn block_capacity(&self) -> usize {
-        let taken = self.ledger.summary_bytes.load(Ordering::Relaxed) as usize + self.large_values.bytes();
-        self.cache_bytes.saturating_sub(taken).max(self.cache_bytes / 4)
-    }
-
     /// Reads a range of an object's bytes.
     pub(super) fn read(&self, object: &Object, range: Range<usize>) -> Result<Vec<u8>, StorageFailure> {
         const MISSING: Malformed = Malformed("a page of an object is missing or has the wrong length");
@@ -101,25 +95,11 @@ impl Runs {
         Ok(bytes)
     }
 
-    pub(super) fn summary<'e>(&self, extent: &'e Extent, access: Access) -> Result<&'e Summary, ReadError> {
-        if let Some(summary) = extent.summary.get() {
-            return Ok(summary);
-        }
-        self.begin_read(access)?;
-        let Extent {
-            object,
-            keys,
-            summary_at,
-            ..
-        } = extent;
-        let stored = self.read(object, *summary_at..object.bytes as usize)?;
-        Ok(extent.keep_summary(Summary::decode(object.id, keys, *summary_at, &stored)?))
-    }
-
     /// Returns the block with this `number`, from the cache if it is there.
     pub(super) fn block(
         &self,
         extent: &Extent,
+        index: &BlockIndex,
         number: usize,
         access: Access,
     ) -> Result<Arc<Block>, ReadError> {
@@ -128,8 +108,7 @@ impl Runs {
             self.hits.fetch_add(1, Ordering::Relaxed);
             return Ok(block);
         }
-        let place = self.summary(extent, access)?.place(&(number..number + 1));
-        let block = Arc::new(self.read_block(&extent.object, place, access)?);
+        let block = Arc::new(self.read_block(&extent.object, index, number, access)?);
         if access != Access::Bulk {
             self.blocks.insert(
                 key,
@@ -141,8 +120,15 @@ impl Runs {
         Ok(block)
     }
 
-    fn read_block(&self, object: &Object, place: Range<usize>, access: Access) -> Result<Block, ReadError> {
-        if let Some(block) = self.read_direct(object, place.clone(), access)? {
+    fn read_block(
+        &self,
+        object: &Object,
+        index: &BlockIndex,
+        number: usize,
+        access: Access,
+    ) -> Result<Block, ReadError> {
+        let place = index.place(number);
+        if let Some(block) = self.read_direct(object, &index.addresses, place.clone(), access)? {
             self.misses
                 .fetch_add(u64::from(access != Access::Bulk), Ordering::Relaxed);
             return Ok(block);
@@ -174,9 +160,10 @@ impl Runs {
         }
         let value = Bytes::from([large.head, &rest].concat());
         if access != Access::Bulk {
-            let capacity = self.cache_bytes / LARGE_VALUE_SHARE;
+            let capacity = self.large_value_capacity();
             self.large_values
                 .insert((large.id, 0), value.clone(), value.len(), capacity);
+            self.shrink_rows();
         }
         Ok(value)
     }
@@ -203,7 +190,7 @@ impl Runs {
     }
 
     /// Counts a miss of the cache, or fails if the reader must not wait.
-    fn begin_read(&self, access: Access) -> Result<(), ReadError> {
+    pub(super) fn begin_read(&self, access: Access) -> Result<(), ReadError> {
         match access {
             Access::CacheOnly => return Err(ReadError::Miss),
             Access::Blocking => drop(self.misses.fetch_add(1, Ordering::Relaxed)),

@@ -8,20 +8,22 @@ use super::block::{BlockBuilder, LargeValue, Value, checksum};
 use super::extent::{Extent, Object};
 use super::filter::{Filter, hash_of};
 use super::geometry::Geometry;
-use super::index::Summary;
+use super::index::{BlockIndex, Summary};
 use super::objects::page_key;
 use super::range::{KeyRange, key_after, shared_bytes};
 use crate::database::tables::{OBJECTS, PAGES, StorageFailure, seal};
 use crate::format::codec::Malformed;
 use crate::limits::PAGE_BYTES;
 use redb::WriteTransaction;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 
 /// A finished extent that is not part of any version yet.
 #[derive(Debug)]
 pub(crate) struct NewExtent {
     pub(crate) extent: Arc<Extent>,
+    /// The extent's index. If the cache evicts it, it cannot be read back until the extent is published.
+    pub(super) index: Arc<BlockIndex>,
     /// An estimate of the bytes of garbage that the extent's rows cause, as tombstones or by hiding older
     /// rows.
     pub(crate) garbage: u64,
@@ -204,18 +206,14 @@ impl<'r> RunWriter<'r> {
         let summary = Summary::decode(id, &keys, summary_at, &content[summary_at..]);
         large.sort_by_key(|value| value.id);
         let object = self.new_object(id, &content);
-        let extent = Extent {
-            object,
-            keys,
-            rows: hashes.len() as u64,
-            summary_at,
-            large,
-            summary: OnceLock::new(),
-        };
-        extent.keep_summary(summary.expect("it was just encoded"));
+        let extent = Extent::new(object, keys, hashes.len() as u64, summary_at, large);
+        let Summary { filter, index } = summary.expect("it was just encoded");
+        self.runs.keep_filter(&extent, filter);
+        let index = self.runs.keep_index(&extent, index);
         self.batch.push(&extent.object, extent.encode(), content);
         self.finished.push(NewExtent {
             extent: Arc::new(extent),
+            index,
             garbage: garbage.max(0).cast_unsigned(),
         });
     }

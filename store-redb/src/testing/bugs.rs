@@ -342,7 +342,8 @@ impl Sabotage {
             // Ignore errors. If the power was cut, the next operation fails too.
             if let Ok(extents) = engine.flush(&frozen) {
                 let _ = engine.writer().publish(redb::Durability::Immediate, |next| {
-                    next.version.add(&engine.runs, &extents)
+                    next.version.add(&extents);
+                    Ok(())
                 });
             }
         }

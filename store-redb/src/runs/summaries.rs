@@ -1,0 +1,129 @@
+//! Caches the filters and indexes of extents, and divides the cache's budget among its users.
+//!
+//! The *catalogue*, which describes all extents and large values, cannot be evicted and is deducted first.
+//! Filters come next, because even a write checks one in each run, whereas an index serves only the run that
+//! has the key. Blocks and large values get the rest, and at least an eighth of the budget.
+
+use super::Runs;
+use super::access::{Access, ReadError};
+use super::cache::ENTRY_OVERHEAD;
+use super::extent::Extent;
+use super::filter::Filter;
+use super::index::{BlockIndex, Summary};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The least memory for filters and indexes, which lets one lookup keep all that it needs.
+const SUMMARY_BYTES_MIN: usize = 2 << 20;
+/// Each user of the cache leaves one part in this many to the next one.
+const RESERVED_SHARE: usize = 8;
+
+impl Runs {
+    /// Returns `false` if `extent` has no key with this `hash`.
+    pub(super) fn may_contain(&self, extent: &Extent, hash: u64, access: Access) -> Result<bool, ReadError> {
+        if let Some(found) = self
+            .filters
+            .with((extent.object.id, 0), |filter| filter.may_contain(hash))
+        {
+            return Ok(found);
+        }
+        let filter = self.read_summary(extent, access)?.filter;
+        let found = filter.may_contain(hash);
+        self.keep_filter(extent, filter);
+        Ok(found)
+    }
+
+    pub(super) fn index(&self, extent: &Extent, access: Access) -> Result<Arc<BlockIndex>, ReadError> {
+        match self.indexes.get((extent.object.id, 0)) {
+            Some(index) => Ok(index),
+            None => Ok(self.keep_index(extent, self.read_summary(extent, access)?.index)),
+        }
+    }
+
+    fn read_summary(&self, extent: &Extent, access: Access) -> Result<Summary, ReadError> {
+        self.begin_read(access)?;
+        self.summary_reads.fetch_add(1, Ordering::Relaxed);
+        let (object, offset) = (&extent.object, extent.summary_at);
+        let stored = self.read(object, offset..object.bytes as usize)?;
+        Ok(Summary::decode(object.id, &extent.keys, offset, &stored)?)
+    }
+
+    pub(super) fn keep_filter(&self, extent: &Extent, filter: Filter) {
+        let (bytes, capacity) = (filter.bytes().len(), self.summary_capacity());
+        let capacity = capacity - self.indexes.bytes().min(capacity / RESERVED_SHARE);
+        self.filters
+            .insert((extent.object.id, 0), filter, bytes, capacity);
+        self.indexes.shrink_to(self.index_capacity());
+        self.shrink_rows();
+    }
+
+    pub(super) fn keep_index(&self, extent: &Extent, index: BlockIndex) -> Arc<BlockIndex> {
+        let bytes = index.memory_bytes() + extent.object.pages() * size_of::<u64>();
+        let index = Arc::new(index);
+        self.indexes.insert(
+            (extent.object.id, 0),
+            Arc::clone(&index),
+            bytes,
+            self.index_capacity(),
+        );
+        self.filters
+            .shrink_to(self.summary_capacity().saturating_sub(self.indexes.bytes()));
+        self.shrink_rows();
+        index
+    }
+
+    /// Drops the filters and indexes of the objects with these IDs.
+    pub(crate) fn forget_summaries(&self, ids: &[u64]) {
+        for id in ids {
+            self.filters.remove((*id, 0));
+            self.indexes.remove((*id, 0));
+        }
+    }
+
+    /// Returns the memory that the cached filters and indexes take, and the memory of the catalogue. The
+    /// latter includes the cache's own entry for each filter and index.
+    pub(crate) fn summary_and_catalogue_bytes(&self) -> (u64, u64) {
+        let overhead = (self.filters.entries() + self.indexes.entries()) * ENTRY_OVERHEAD;
+        let summaries = (self.filters.bytes() + self.indexes.bytes()).saturating_sub(overhead);
+        (summaries as u64, (self.catalogue_bytes() + overhead) as u64)
+    }
+
+    fn catalogue_bytes(&self) -> usize {
+        self.ledger.catalogue_bytes.load(Ordering::Relaxed)
+    }
+
+    fn summary_capacity(&self) -> usize {
+        let reserved = self.cache_bytes / RESERVED_SHARE;
+        let left = (self.cache_bytes - reserved).saturating_sub(self.catalogue_bytes());
+        left.max(reserved).max(SUMMARY_BYTES_MIN)
+    }
+
+    fn index_capacity(&self) -> usize {
+        let capacity = self.summary_capacity();
+        capacity
+            .saturating_sub(self.filters.bytes())
+            .max(capacity / RESERVED_SHARE)
+    }
+
+    /// Returns the capacity that blocks and large values share.
+    fn row_capacity(&self) -> usize {
+        let taken = self.catalogue_bytes() + self.filters.bytes() + self.indexes.bytes();
+        self.cache_bytes
+            .saturating_sub(taken)
+            .max(self.cache_bytes / RESERVED_SHARE)
+    }
+
+    pub(super) fn large_value_capacity(&self) -> usize {
+        (self.cache_bytes / 4).min(self.row_capacity() / 2)
+    }
+
+    pub(super) fn block_capacity(&self) -> usize {
+        let capacity = self.row_capacity();
+        capacity - self.large_values.bytes().min(capacity / 2)
+    }
+
+    pub(super) fn shrink_rows(&self) {
+        self.large_values.shrink_to(self.large_value_capacity());
+        self.blocks.shrink_to(self.block_capacity());
+    }
+}
