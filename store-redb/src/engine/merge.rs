@@ -118,7 +118,6 @@ impl Engine {
         if !choice.converts && version.legacy_of(key).is_some() {
             return Ok(true);
         }
-        let hidden = self.runs.hidden_by(choice.older(), key, hash_of(key))?;
-        Ok(hidden.may_exist && !seeded::is_on(RunBug::DropsTombstones))
+        Ok(self.runs.may_have(choice.older(), key)? && !seeded::is_on(RunBug::DropsTombstones))
     }
 }

@@ -237,6 +237,17 @@ impl Block {
         allocated(self.bytes.capacity()) + allocated(self.keys.capacity()) + allocated(rows)
     }
 
+    /// Returns the size of all rows before compression.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Returns the size of one row before compression.
+    pub(super) fn row_bytes(&self, row: usize) -> usize {
+        let start = row.checked_sub(1).map_or(0, |before| self.rows[before].value.end);
+        (self.rows[row].value.end - start) as usize
+    }
+
     pub(super) fn key(&self, row: usize) -> &[u8] {
         slice(&self.keys, &self.rows[row].key)
     }

@@ -6,10 +6,14 @@ use super::access::{Access, Depth, ReadError};
 use super::block::{Block, Value};
 use super::extent::Extent;
 use super::filter::{FALSE_POSITIVE_ONE_IN, hash_of};
+use super::geometry::BLOCK_BYTES_MAX;
 use super::version::{Run, Version};
 use crate::database::tables::{Head, StorageFailure};
 use bytes::Bytes;
 use std::sync::Arc;
+
+/// The estimate of garbage reads one in this many of the hidden rows in blocks of the usual size.
+const READ_ONE_IN: u64 = 16;
 
 /// An estimate of the older rows that a new row hides.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,10 +89,20 @@ impl Runs {
         }))
     }
 
+    /// Returns `false` if none of `runs` has a row with this key.
+    pub(crate) fn may_have(&self, runs: &[Arc<Run>], key: &[u8]) -> Result<bool, StorageFailure> {
+        let hash = hash_of(key);
+        for part in runs.iter().filter_map(|run| run.part_of(key)) {
+            if self.may_contain(&part.extent, hash, Access::Bulk)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Estimates the size of the rows in `runs` that a new row with this key hides.
     ///
-    /// The estimate uses the mean row size of the extent. If the extent has large values, the mean is
-    /// meaningless, so the row itself is read.
+    /// If an extent has large values, the mean size of its rows is meaningless, so the row itself is read.
     pub(crate) fn hidden_by(
         &self,
         runs: &[Arc<Run>],
@@ -98,12 +112,11 @@ impl Runs {
         let mut hidden = HiddenRows::default();
         for extent in runs.iter().filter_map(|run| Some(&run.part_of(key)?.extent)) {
             if extent.large.is_empty() {
-                let mean = (extent.object.bytes / extent.rows).cast_signed().max(1);
+                let mean = (extent.object.bytes / extent.rows).max(1);
                 hidden.may_exist = self.may_contain(extent, hash, Access::Bulk)?;
-                hidden.bytes += if hidden.may_exist {
-                    mean
-                } else {
-                    -mean / FALSE_POSITIVE_ONE_IN.cast_signed()
+                hidden.bytes += match hidden.may_exist {
+                    true => self.estimate_row(extent, key, hash, mean)?.cast_signed(),
+                    false => -(mean / FALSE_POSITIVE_ONE_IN).cast_signed(),
                 };
             } else if let Some((block, row)) = self.find(extent, key, hash, Access::Bulk)? {
                 hidden.may_exist = true;
@@ -114,5 +127,29 @@ impl Runs {
             }
         }
         Ok(hidden)
+    }
+
+    /// Estimates the stored size of the row with this `key`, in an extent whose rows have this `mean` size.
+    ///
+    /// The mean is far too low if clients delete only the large rows among many small ones. So the row is read
+    /// if its block is unusually long, and otherwise in a sample that stands for the rows that are not read.
+    /// The block is usually in memory, because the state machine has read the row before it replaced it.
+    fn estimate_row(&self, extent: &Extent, key: &[u8], hash: u64, mean: u64) -> Result<u64, ReadError> {
+        let index = self.index(extent, Access::Bulk)?;
+        let number = index.block_of(key);
+        let stored = index.place(number).len() as u64;
+        let is_long = stored > 2 * BLOCK_BYTES_MAX as u64;
+        let is_sampled = (hash >> 8 ^ extent.object.id).is_multiple_of(READ_ONE_IN);
+        if stored <= 2 * mean || !is_long && !is_sampled {
+            return Ok(mean);
+        }
+        let block = self.block(extent, &index, number, Access::Bulk)?;
+        let length = block.find(key).map_or(0, |row| block.row_bytes(row));
+        let bytes = (length as u64 * stored).div_ceil(block.bytes().max(1) as u64);
+        Ok(match is_long {
+            true => bytes,
+            false if bytes > 2 * mean => mean + (bytes - mean) * READ_ONE_IN,
+            false => mean,
+        })
     }
 }
