@@ -20,6 +20,7 @@ use crate::log::record::{
 };
 use crate::options::{ClusterId, Identity};
 use crate::runs::fuzzing::legacy_row;
+use crate::scrub::Tables;
 use bytes::Bytes;
 use multiraft::{
     Birth, Entry, EntryId, GroupId, GroupWrite, HardState, Index, Install, Life, Membership, NodeId, Payload,
@@ -139,6 +140,19 @@ pub fn free_pages(data: &[u8]) -> bool {
 pub fn free_pages_seeds() -> Vec<Vec<u8>> {
     let stretch = [0, 3, 32, 1, 20, 3, 0b101, 0].map(u32::to_le_bytes).concat();
     vec![stretch, vec![1, 0, 9, 0, 0, 0, 0, 0, 0, 0]]
+}
+
+/// Decodes `data` as the stored position of the scrubber. Returns `true` if it is well-formed.
+pub fn bookmark(data: &[u8]) -> bool {
+    let encoded = |row: &[u8]| Tables::from_bookmark(row).map(|tables| tables.bookmark());
+    let row = encoded(data);
+    row.inspect(|row| assert_eq!(encoded(row).as_ref(), Ok(row)))
+        .is_ok()
+}
+
+/// Returns a seed input for [`bookmark`].
+pub fn bookmark_seeds() -> Vec<Vec<u8>> {
+    vec![b"\0\0\0\0\x09\0\0\0\x07objects\x05pages\0\0\0\0\x03\0\0\x01".to_vec()]
 }
 
 fn membership() -> Membership {

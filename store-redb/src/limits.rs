@@ -224,8 +224,7 @@ const _: () = assert!(
     DIRECT_BYTES_MAX > RECORD_BYTES_SOFT,
     "sealed records are written directly"
 );
-/// The default read rate of the scrubber, in bytes per second. At this rate, 1 GB takes four minutes and 300
-/// GB takes a day.
+/// The default read rate of the scrubber, in bytes per second. At this rate, 1 GB takes four minutes.
 pub(crate) const SCRUB_RATE: u64 = 4 << 20;
 
 /// The default interval between the starts of two scrubber passes.

@@ -114,7 +114,8 @@ pub struct Options {
     /// The time limit for reading an outgoing snapshot. A snapshot that takes longer is aborted, because it
     /// keeps replaced rows on the disk. The limit must exceed the time that sending the largest group takes.
     pub snapshot_time: Duration,
-    /// The maximum read rate of the scrubber, in bytes per second. 0 disables the scrubber.
+    /// The read rate of the scrubber, in bytes per second. 0 disables the scrubber. It reads faster if a pass
+    /// would take more than half of a `scrub_interval` of at least 10 seconds.
     pub scrub_rate: u64,
     /// The interval between the starts of two scrubber passes.
     pub scrub_interval: Duration,

@@ -16,7 +16,7 @@
 use crate::database::file::StateFile;
 use crate::database::pages::{Commit, DEPTH_MAX, EachRow, Node, PageRef, RowPlace, Tree, Widths, verify};
 use crate::database::tables::{PAGES, unseal};
-use crate::format::codec::Malformed;
+use crate::format::codec::{self, Malformed, put_bytes};
 use crate::format::header::Position;
 use Fault::Damage;
 use std::io;
@@ -60,6 +60,50 @@ pub(crate) struct Tables {
     done: Option<Vec<u8>>,
     /// The progress within the table that is being verified.
     rest: Option<TableProgress>,
+    /// The key of the table `pages` at which the objects begin that are newer than the pass. New objects get
+    /// larger keys, so a pass without this limit would never end while they are written faster than it reads.
+    pages_end: Option<[u8; 8]>,
+}
+
+impl Tables {
+    pub(crate) fn before(pages_end: [u8; 8]) -> Tables {
+        Tables {
+            pages_end: Some(pages_end),
+            ..Tables::default()
+        }
+    }
+
+    /// Encodes the position from which a later process can continue the pass.
+    ///
+    /// ```text
+    /// bookmark = pages-end(8) verified-table(length bytes) current-table(length bytes) last-key
+    /// ```
+    pub(crate) fn bookmark(&self) -> Vec<u8> {
+        let mut row = self.pages_end.unwrap_or([0xff; 8]).to_vec();
+        put_bytes(&mut row, self.done.as_deref().unwrap_or_default());
+        let rest = self
+            .rest
+            .as_ref()
+            .and_then(|rest| Some((&rest.name[..], rest.after.as_deref()?)));
+        let (name, after) = rest.unwrap_or_default();
+        put_bytes(&mut row, name);
+        row.extend_from_slice(after);
+        row
+    }
+
+    pub(crate) fn from_bookmark(row: &[u8]) -> Result<Tables, Malformed> {
+        let mut reader = codec::Reader::new(row);
+        Ok(Tables {
+            pages_end: reader.take(8)?.try_into().ok(),
+            done: Some(reader.bytes()?.to_vec()),
+            rest: Some(TableProgress {
+                name: reader.bytes()?.to_vec(),
+                after: Some(reader.rest().to_vec()),
+                rows: 0,
+                since: None,
+            }),
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -68,8 +112,9 @@ struct TableProgress {
     /// The last key that was verified in this table.
     after: Option<Vec<u8>>,
     rows: u64,
-    /// The value of `RedbHeader::changes` when the scrubber started on this table.
-    since: u64,
+    /// The value of `RedbHeader::changes` when the scrubber started on this table, or `None` if an earlier
+    /// process did.
+    since: Option<u64>,
 }
 
 /// The result of one slice, which is a small step of a scrubber pass.
@@ -170,9 +215,13 @@ impl Reader<'_> {
                 name,
                 after: None,
                 rows: 0,
-                since: self.changes,
+                since: Some(self.changes),
             }));
-            if !self.verify_table(tree, rest, budget, row)? {
+            let is_done = self.verify_table(tree, rest, budget, row)?;
+            let end = tables
+                .pages_end
+                .filter(|_| rest.name == redb::TableHandle::name(&PAGES).as_bytes());
+            if !is_done && end.is_none_or(|end| rest.after.as_deref() < Some(&end)) {
                 return Ok(false);
             }
             tables.done = tables.rest.take().map(|rest| rest.name);
@@ -246,7 +295,7 @@ impl Reader<'_> {
             unreadable => unreadable,
         })?;
         // The row count can only be compared if no commit happened while the table was being verified.
-        if is_done && rest.since == self.changes {
+        if is_done && rest.since == Some(self.changes) {
             same_rows(&name, rest.rows, tree.rows)?;
         }
         Ok(is_done)

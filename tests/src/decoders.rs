@@ -275,6 +275,7 @@ pub const TARGETS: &[Target] = &[
     target("store_group_row", store::group_row, store::group_row_seeds),
     target("store_data_row", store::data_row, store::data_row_seeds),
     target("store_free_pages", store::free_pages, store::free_pages_seeds),
+    target("store_bookmark", store::bookmark, store::bookmark_seeds),
     target("store_runs", store::runs, store::runs_seeds),
 ];
 

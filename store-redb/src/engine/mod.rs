@@ -75,8 +75,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, RwLock};
 /// 2. the locks in `log`, in the order of its fields
 /// 3. the memtables of one worker, and never those of two workers at once
 /// 4. `database`
-/// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, `scrub_sleep`, and the locks
-///    in `runs`, `read_holds` and `snapshots.pins`
+/// 5. `snapshots.stagings`, `merge_work`, `loads`, `remembered`, `space.hurry`, `scrub_sleep`,
+///    `scrub_bookmark`, and the locks in `runs`, `read_holds` and `snapshots.pins`
 ///
 /// The log thread holds `log.writing` while it delivers completions. No other lock is held during a delivery.
 pub(crate) struct Engine {
@@ -90,6 +90,8 @@ pub(crate) struct Engine {
     /// The lock with which the scrubber sleeps. It is separate from `scrub`, which is held during disk calls,
     /// so that stopping the store never waits for the disk.
     pub(crate) scrub_sleep: Mutex<()>,
+    /// The scrubber's position, if the next durable commit should store it.
+    scrub_bookmark: Mutex<Option<Vec<u8>>>,
     /// Wakes the scrubber when the store stops.
     pub(crate) scrub_wake: Condvar,
     /// Held during a transaction that writes to the state file.
@@ -155,6 +157,7 @@ impl Engine {
             incarnation: header.incarnation,
             scrub: Mutex::default(),
             scrub_sleep: Mutex::default(),
+            scrub_bookmark: Mutex::default(),
             scrub_wake: Condvar::new(),
             state_writer: Mutex::default(),
             runs: parts.runs,

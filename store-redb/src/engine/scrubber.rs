@@ -2,9 +2,13 @@
 //!
 //! A *pass* verifies the log's headers, the tables of the state file and the live log records. The thread
 //! verifies one small *slice* at a time with the readers in `scrub.rs`, and reports the results.
+//!
+//! Durable commits also store the position in the tables as a *bookmark*, so that a node that restarts often
+//! still reaches the end of its data.
 
 use super::Engine;
 use crate::database::pages::{Commit, Tree};
+use crate::database::tables::{BOOKMARK_KEY, IDENTITY, StorageFailure, seal, unseal};
 use crate::format::header::Position;
 use crate::limits::{
     BLOCK_BYTES, PAGE_BYTES, SCRUB_BYTES_MAX, SCRUB_BYTES_MIN, SCRUB_DELAY, SCRUB_NICE, SCRUB_READ_ATTEMPTS,
@@ -15,9 +19,24 @@ use crate::log::record::{HEADER_BYTES, RecordHeader};
 use crate::options::Scrubbed;
 use crate::scrub::Fault::Damage;
 use crate::scrub::{Budget, CheckRow, Fault, Reader, Scrub, Slice, Stage, Tables, unsealed};
+use redb::WriteTransaction;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
+
+/// A shorter interval than this only asks for one pass after another, and does not raise the rate.
+const PACED_INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// The longest time after which a running pass asks for a commit that stores its bookmark.
+const BOOKMARK_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the bytes per second at which to read a store of this size. A pass takes at most half of its
+/// `interval`, which leaves the other half for restarts and for a busy disk.
+fn rate_for(store_bytes: u64, rate_min: u64, interval: Duration) -> u64 {
+    match interval >= PACED_INTERVAL_MIN {
+        true => rate_min.max(2 * store_bytes / interval.as_secs()),
+        false => rate_min,
+    }
+}
 
 impl Engine {
     /// Verifies the next slice of about `bytes_max` bytes. Starts a new pass if none is in progress.
@@ -47,6 +66,8 @@ impl Engine {
         });
         if is_last {
             self.end_pass(&mut scrub, began);
+        } else if let Stage::Tables(tables) = &scrub.stage {
+            *lock(&self.scrub_bookmark) = Some(tables.bookmark());
         }
         Slice {
             bytes: budget.read,
@@ -65,6 +86,35 @@ impl Engine {
             took: began.elapsed(),
         });
         (scrub.stage, scrub.bytes, scrub.began) = (Stage::Headers, 0, None);
+        *lock(&self.scrub_bookmark) = Some(Vec::new());
+    }
+
+    /// Adds the scrubber's position to `transaction`, if it has changed.
+    pub(super) fn store_bookmark(&self, transaction: &WriteTransaction) -> Result<(), StorageFailure> {
+        let bookmark = lock(&self.scrub_bookmark).take();
+        if let Some(row) = bookmark.map(|bookmark| seal(BOOKMARK_KEY, &bookmark)) {
+            transaction.open_table(IDENTITY)?.insert(BOOKMARK_KEY, &row[..])?;
+        }
+        Ok(())
+    }
+
+    /// Returns the position that the state file holds, or `None` if it holds no unfinished pass.
+    fn stored_bookmark(&self) -> Option<Tables> {
+        let read = || -> Result<Option<Tables>, StorageFailure> {
+            let transaction = self.begin_read()?;
+            let Some(row) = transaction.open_table(IDENTITY)?.get(BOOKMARK_KEY)? else {
+                return Ok(None);
+            };
+            Ok(Tables::from_bookmark(unseal(BOOKMARK_KEY, row.value())?).ok())
+        };
+        self.outcome("read the scrubber's position", read()).flatten()
+    }
+
+    /// Continues the pass that an earlier process has left unfinished, if there is one.
+    pub(crate) fn resume_scrub(&self) {
+        if let Some(tables) = self.stored_bookmark() {
+            lock(&self.scrub).stage = Stage::Tables(tables);
+        }
     }
 
     fn report_scrub(&self, scrubbed: Scrubbed) {
@@ -78,7 +128,7 @@ impl Engine {
         match stage {
             Stage::Headers => {
                 self.scrub_headers(budget)?;
-                *stage = Stage::Tables(Tables::default());
+                *stage = Stage::Tables(Tables::before(self.runs.pages_end()));
             }
             Stage::Tables(tables) => {
                 if self.scrub_tables(tables, budget, |commit| commit.tables, Some(unsealed))? {
@@ -235,19 +285,28 @@ impl Engine {
             return;
         }
         crate::disk::system::lower_priority(SCRUB_NICE);
-        let slice_bytes = (rate / SCRUB_SLICES).clamp(SCRUB_BYTES_MIN, SCRUB_BYTES_MAX);
-        self.rest_from_scrubbing(SCRUB_DELAY.min(interval));
+        self.resume_scrub();
+        self.rest_from_scrubbing(SCRUB_DELAY.min(interval / 4));
         while !self.is_stopping() {
             let began = Instant::now();
-            self.scrub_pass(slice_bytes, rate);
+            let state_bytes = self.space.used().max(self.runs.shape().bytes);
+            let log_bytes = lock(&self.log.ring).ring.used();
+            self.scrub_pass(rate_for(state_bytes + log_bytes, rate, interval));
             self.rest_from_scrubbing(interval.saturating_sub(began.elapsed()));
         }
     }
 
-    fn scrub_pass(&self, slice_bytes: u64, rate: u64) {
+    fn scrub_pass(&self, rate: u64) {
+        let slice_bytes = (rate / SCRUB_SLICES).clamp(SCRUB_BYTES_MIN, SCRUB_BYTES_MAX);
+        let interval = (self.options.scrub_interval.max(PACED_INTERVAL_MIN) / 16).min(BOOKMARK_INTERVAL_MAX);
+        let mut bookmarked = Instant::now();
         while !self.is_stopping() {
             let began = Instant::now();
             let slice = self.scrub_once(slice_bytes);
+            if bookmarked.elapsed() >= interval || slice.is_last && self.stored_bookmark().is_some() {
+                self.schedule_sync();
+                bookmarked = began;
+            }
             if slice.is_last {
                 return;
             }
@@ -263,5 +322,19 @@ impl Engine {
             .scrub_wake
             .wait_timeout_while(lock(&self.scrub_sleep), time, |_| !self.is_stopping());
         drop(waited.unwrap_or_else(PoisonError::into_inner));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::{SCRUB_INTERVAL, SCRUB_RATE};
+
+    #[test]
+    fn a_pass_over_any_store_fits_into_its_interval() {
+        assert_eq!(rate_for(1 << 30, SCRUB_RATE, SCRUB_INTERVAL), SCRUB_RATE);
+        for bytes in [1 << 40, 10 << 40] {
+            assert_eq!(bytes / rate_for(bytes, SCRUB_RATE, SCRUB_INTERVAL), 12 * 60 * 60);
+        }
     }
 }

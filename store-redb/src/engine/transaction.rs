@@ -249,6 +249,7 @@ impl Writer<'_> {
     fn commit_durably(&self, transaction: WriteTransaction) -> Result<(), StorageFailure> {
         let engine = self.engine;
         lock(&engine.merge_work).unsynced_since = None;
+        engine.store_bookmark(&transaction)?;
         let commit = || transaction.commit().map_err(StorageFailure::from);
         engine.state.combine_writes(commit)?;
         engine.read_holds.renew();

@@ -78,6 +78,11 @@ impl Runs {
         *lock(&self.shape)
     }
 
+    /// Returns the key of the table `pages` that follows all objects that exist now.
+    pub(crate) fn pages_end(&self) -> [u8; 8] {
+        page_key(self.next_id.load(Ordering::Relaxed), 0)
+    }
+
     pub(crate) fn cached_bytes(&self) -> u64 {
         (self.blocks.bytes() + self.large_values.bytes()) as u64
     }
