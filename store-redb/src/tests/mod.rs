@@ -24,6 +24,7 @@ mod readers;
 mod reads;
 mod room;
 mod runs;
+mod scale;
 mod scrub;
 mod space;
 mod threads;

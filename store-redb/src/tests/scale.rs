@@ -1,0 +1,195 @@
+//! Tests that commits, memory, garbage and background work do not grow with the size of the store.
+
+use super::reads::{GROUPS, Node};
+use super::world::{IDENTITY, Model, Random, World, options};
+use crate::locks::lock;
+use crate::testing::{Task, simulate_large_file, tidy_step};
+use crate::{Options, SimDisk, Store};
+use bytes::{BufMut, Bytes};
+use std::sync::Arc;
+
+const GROUP: multiraft::GroupId = GROUPS[0];
+
+fn durable_commits(store: &Store) -> u64 {
+    lock(&store.engine().remembered).commits
+}
+
+fn random_bytes(random: &mut Random, length: usize) -> Bytes {
+    (0..length).map(|_| random.any() as u8).collect()
+}
+
+fn node_with_memtables(memtable_bytes: u64) -> Node {
+    Node::open_with(Options {
+        memtable_bytes,
+        ..options(1)
+    })
+}
+
+fn checkpoint(node: &mut Node) {
+    node.freeze();
+    assert!(node.store.checkpoint_once());
+}
+
+/// Writes and flushes `count` new keys with values of 1,000 bytes.
+fn fill(node: &mut Node, random: &mut Random, count: usize) {
+    for _ in 0..count {
+        node.state
+            .put(GROUP, &random_bytes(random, 8), random_bytes(random, 1000));
+    }
+    checkpoint(node);
+}
+
+#[test]
+fn merges_and_splits_of_partitions_make_no_durable_commit() {
+    let (mut node, mut random) = (Node::open(), Random::new(1));
+    let before = durable_commits(&node.store);
+    for _ in 0..12 {
+        fill(&mut node, &mut random, 50);
+        while tidy_step(&node.store, false).is_some() {}
+    }
+    let stats = node.store.run_stats();
+    assert!(stats.merges > 12 && stats.partitions > 12, "INVALID: {stats:?}");
+    assert_eq!(durable_commits(&node.store) - before, 12);
+}
+
+#[test]
+fn a_streamed_snapshot_makes_one_durable_commit() {
+    let node = node_with_memtables(128 << 20);
+    let before = durable_commits(&node.store);
+    let mut writer = node.store.staging().stage().unwrap();
+    for key in 0..5 {
+        let mut row = [1, 1 << 20].map(u32::to_le_bytes).concat();
+        row.put_bytes(key, 1 + (1 << 20));
+        writer.piece(row.into()).unwrap();
+        assert_eq!(tidy_step(&node.store, false), Some(Task::Staging));
+    }
+    writer.finish().unwrap();
+    assert_eq!(durable_commits(&node.store) - before, 1);
+}
+
+#[test]
+fn only_a_large_file_makes_checkpoints_lazy_and_a_requested_one_is_durable() {
+    for is_large in [false, true] {
+        let mut world = World::open(Arc::new(SimDisk::new()), Model::new(1)).unwrap();
+        if is_large {
+            simulate_large_file(world.store());
+        }
+        let before = durable_commits(world.store());
+        (0..200).for_each(|_| world.step());
+        let durable = durable_commits(world.store()) - before;
+        assert_eq!(durable < world.model.checkpoints, is_large);
+        world.checkpoint();
+        assert_eq!(durable_commits(world.store()) - before, durable + 1);
+    }
+}
+
+#[test]
+fn large_values_among_small_rows_are_merged_away() {
+    for (length, count, is_deleted) in [(30_000, 100, true), (30_000, 100, false), (2500, 1200, true)] {
+        let (mut node, mut random) = (node_with_memtables(128 << 20), Random::new(1));
+        let key = |page: u32, field: u32| [page, field].map(u32::to_be_bytes).concat();
+        for page in 0..count {
+            node.state
+                .put(GROUP, &key(page, 0), random_bytes(&mut random, length));
+            (1..20).for_each(|field| node.state.put(GROUP, &key(page, field), "small".into()));
+        }
+        checkpoint(&mut node);
+        let full = node.store.run_stats().stored_bytes;
+        (0..count).for_each(|page| match is_deleted {
+            true => node.state.delete(GROUP, &key(page, 0)),
+            false => node.state.put(GROUP, &key(page, 0), "archived".into()),
+        });
+        checkpoint(&mut node);
+        while node.store.tidy_once() {}
+        let left = node.store.run_stats().stored_bytes;
+        assert!(left < full / 4, "{left} of {full} bytes with values of {length}");
+    }
+}
+
+#[test]
+fn indexes_that_exceed_the_cache_are_evicted_and_read_again() {
+    let cache_bytes = 3 << 20;
+    let mut node = Node::open_with(Options {
+        cache_bytes,
+        memtable_bytes: 16 << 20,
+        ..options(1)
+    });
+    // Each row fills a block, and differs from its twin only in the last byte, so the indexes take 5 MB.
+    let mut random = Random::new(1);
+    let names = (0..1200).map(|_| random_bytes(&mut random, 4200));
+    let keys = Vec::from_iter(names.flat_map(|name| [0, 1].map(|last| [&name[..], &[last]].concat())));
+    let value = |key: &[u8]| Bytes::copy_from_slice(&key[4190..]);
+    keys.iter().for_each(|key| node.state.put(GROUP, key, value(key)));
+    checkpoint(&mut node);
+    for key in keys.iter().step_by(7) {
+        let found = node.state.try_get(GROUP, key).or_else(|_| {
+            assert!(node.store.load_once());
+            node.state.try_get(GROUP, key)
+        });
+        assert_eq!(found, Ok(Some(value(key))));
+        let stats = node.store.run_stats();
+        let used = stats.summary_bytes + stats.catalogue_bytes + stats.cache_bytes;
+        assert!(used <= cache_bytes as u64, "{stats:?}");
+    }
+    assert!(
+        node.store.run_stats().summary_reads > 50,
+        "INVALID: nothing was evicted"
+    );
+    keys.iter().for_each(|key| node.state.delete(GROUP, key));
+    checkpoint(&mut node);
+    while node.store.tidy_once() {}
+    let stats = node.store.run_stats();
+    assert_eq!((stats.summary_bytes, stats.catalogue_bytes), (0, 0));
+}
+
+/// Returns a store that holds 2 MB in small pages. The rows are staged, so they need no group.
+fn staged(disk: &Arc<SimDisk>) -> (Store, crate::Staging) {
+    let store = Store::open_on(Arc::clone(disk) as _, IDENTITY, options(1))
+        .unwrap()
+        .store;
+    let (mut staging, mut random) = (store.stage().unwrap(), Random::new(1));
+    let rows = (0..2000).map(|_| (random_bytes(&mut random, 8), random_bytes(&mut random, 1000)));
+    staging.offer(rows.collect()).unwrap();
+    assert!(staging.wait_until_durable());
+    (store, staging)
+}
+
+#[test]
+fn a_sweep_reads_no_page_of_the_data() {
+    let disk = Arc::new(SimDisk::new());
+    let (store, _staging) = staged(&disk);
+    store.engine().writer().sync().unwrap();
+    let before = disk.reads();
+    while store.run_stats().sweeps == 0 {
+        assert!(store.engine().sweep().unwrap());
+    }
+    assert!(disk.reads() - before < 16, "{} reads", disk.reads() - before);
+}
+
+#[test]
+fn a_scrubber_pass_ends_although_the_node_crashes_after_every_few_slices() {
+    let mut disk = Arc::new(SimDisk::new());
+    let (mut store, _staging) = staged(&disk);
+    let (mut starts, mut bytes) = (0, 0);
+    while !(0..8).any(|_| store.engine().scrub_once(64 << 10).is_last) {
+        (starts, bytes) = (starts + 1, bytes + store.stats().scrub_bytes);
+        assert!(starts < 20, "every start begins the pass again");
+        store.engine().writer().sync().unwrap();
+        disk = Arc::new(disk.crash(starts));
+        store = Store::open_on(Arc::clone(&disk) as _, IDENTITY, options(1))
+            .unwrap()
+            .store;
+        store.engine().resume_scrub();
+    }
+    assert!(starts >= 3 && bytes + store.stats().scrub_bytes > 2_000_000);
+}
+
+#[test]
+fn a_scrubber_pass_ends_although_data_arrives_faster_than_it_reads() {
+    let (mut node, mut random) = (node_with_memtables(128 << 20), Random::new(1));
+    let has_ended = (0..60).any(|_| {
+        fill(&mut node, &mut random, 100);
+        node.store.engine().scrub_once(16 << 10).is_last
+    });
+    assert!(has_ended);
+}
