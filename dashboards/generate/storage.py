@@ -95,11 +95,16 @@ loads = each_node("Reads from the disk", (
     "check *Cache hits*, and consider the option `storage.cache_bytes`.",
 ), q.rate("flotilla_storage_loads_total"), "ops")
 summaries = each_node("Filters and indexes", (
-    "Memory for the filters and indexes of the sorted runs. It grows with the data, and leaves less memory for the block "
-    "cache.",
-    "more than half of `storage.cache_bytes`.",
+    "Memory for the cached filters and indexes of the sorted runs, and for their catalogue. It grows with the data up to "
+    "seven eighths of the cache.",
+    "more than three quarters of `storage.cache_bytes`.",
     "see docs/operating/sizing.md, section 'Size the cache for large data'.",
-), "flotilla_storage_index_bytes", "bytes")
+), "flotilla_storage_index_bytes + flotilla_storage_catalogue_bytes", "bytes")
+summary_reads = each_node("Reads of filters and indexes", (
+    "Filters and indexes per second that were not cached. After a start, each is read once.",
+    "a line that stays high, which means that they do not fit into the cache.",
+    "see docs/operating/sizing.md, section 'Size the cache for large data'.",
+), q.rate("flotilla_storage_index_reads_total"), "ops")
 stored = each_node("Stored data", (
     "Bytes in sorted runs, including overwritten and deleted data that no merge has removed yet.",
     "one node far above the median, although it has the same number of replicas.",
@@ -190,7 +195,8 @@ BOARD = board("storage", "Storage and network", "Slow and refused writes, the us
     (7, each_node(**figures.LOG_WRITES), written, checkpoints),
     "Merges and cache",
     (7, backlog, runs, throttled, amplification),
-    (7, cache_hits, loads, summaries, converting),
+    (7, cache_hits, loads, converting),
+    (7, summaries, summary_reads),
     "How full",
     (7, each_node(**figures.DISK), file, each_node(**figures.MEMORY)),
     (7, stored, reclaimable, each_node(**figures.LOG), each_node(**figures.MEMTABLES)),

@@ -422,9 +422,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.cache_bytes",
         form: SIZE,
         default: "256MiB",
-        doc: "The amount of memory for reading the state file. Filters and indexes use 1.5 bytes per key \
-             plus 0.3 % of the data size, and the rest caches blocks. Blocks always get at least a quarter, \
-             so the node exceeds this size if filters and indexes need more than three quarters of it.",
+        doc: "The amount of memory for reading the state file. It caches filters, indexes and blocks, in that \
+             order of priority. Allow at least 0.5 % of the node's data, because reads and writes slow \
+             down if the filters and indexes do not fit. See docs/operating/sizing.md.",
         scope: Scope::Any,
         set: |o, v| size(v, MIB, TIB).map(|n| o.storage.cache_bytes = n),
     },
@@ -444,7 +444,7 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.scrub_rate",
         form: SIZE,
         default: "4MiB",
-        doc: "The maximum bytes per second that the scrubber reads, or 0 to disable it. The scrubber \
+        doc: "The usual bytes per second that the scrubber reads, or 0 to disable it. The scrubber \
              verifies all checksums in the state file and the log while the node runs. If it finds \
              corruption, the node exits with code 71. Without the scrubber, corruption in data that is \
              never read goes undetected. See docs/operating/disks.md.",
@@ -455,8 +455,9 @@ pub const TABLE: &[OptionSpec] = &[
         key: "storage.scrub_interval",
         form: TIME,
         default: "24h",
-        doc: "The time from the start of one scrubber pass to the start of the next. If a pass takes \
-             longer, the next one starts immediately.",
+        doc: "The time from the start of one scrubber pass to the start of the next. The scrubber \
+             exceeds storage.scrub_rate if a pass would take more than half of this time. With less than \
+             10s, it keeps that rate and runs one pass after another. A pass continues after a restart.",
         scope: Scope::Any,
         set: |o, v| values::some_time(v).map(|d| o.storage.scrub_interval = d),
     },

@@ -6,7 +6,7 @@ use store_redb::RunStats;
 /// A metric's name and help text, and the function that reads its value.
 type Definition = (&'static str, &'static str, fn(&RunStats) -> u64);
 
-const GAUGES: [Definition; 9] = [
+const GAUGES: [Definition; 10] = [
     (
         "flotilla_storage_stored_bytes",
         "Bytes in the sorted runs of the state file, including garbage.",
@@ -34,8 +34,13 @@ const GAUGES: [Definition; 9] = [
     ),
     (
         "flotilla_storage_index_bytes",
-        "Memory used by the filters and indexes of the sorted runs. It counts against storage.cache_bytes.",
+        "Memory used by the cached filters and indexes of the sorted runs. It counts against storage.cache_bytes.",
         |stats| stats.summary_bytes,
+    ),
+    (
+        "flotilla_storage_catalogue_bytes",
+        "Memory used to keep track of the sorted runs and large values. It counts against storage.cache_bytes.",
+        |stats| stats.catalogue_bytes,
     ),
     (
         "flotilla_storage_cache_bytes",
@@ -54,7 +59,7 @@ const GAUGES: [Definition; 9] = [
     ),
 ];
 
-const COUNTERS: [Definition; 9] = [
+const COUNTERS: [Definition; 10] = [
     (
         "flotilla_storage_flushed_bytes_total",
         "Bytes that checkpoints wrote from memtables into sorted runs.",
@@ -94,6 +99,11 @@ const COUNTERS: [Definition; 9] = [
         "flotilla_storage_cache_misses_total",
         "Number of reads that missed the block cache.",
         |stats| stats.cache_misses,
+    ),
+    (
+        "flotilla_storage_index_reads_total",
+        "Number of times that a filter or an index was not cached, and was read from the state file.",
+        |stats| stats.summary_reads,
     ),
     (
         "flotilla_storage_loads_total",
