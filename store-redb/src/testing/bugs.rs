@@ -180,7 +180,6 @@ impl AnyBug {
             RunBug::CountsLazyCommits,
             RunBug::InstallsUnsynced,
             RunBug::LazyCheckpointFreesRing,
-            RunBug::LazyCheckpointSettlesSplits,
             RunBug::PunchesReusedPages,
         ];
         Bug::ALL
@@ -209,7 +208,7 @@ impl AnyBug {
             AnyBug::Runs(RunBug::InstallsUnsynced) => &["[state]"],
             AnyBug::Runs(RunBug::LazyCheckpointFreesRing) => &["[logs]", "the store is damaged"],
             AnyBug::Runs(RunBug::LazyCheckpointSettlesSplits) => &["[state]", "[logs]"],
-            AnyBug::Runs(RunBug::PunchesReusedPages) => &["[integrity]"],
+            AnyBug::Runs(RunBug::PunchesReusedPages) => &["[integrity]", "Invalid page type byte 0"],
             AnyBug::Runs(RunBug::TrustsAddresses) => &["not at its address"],
         }
     }

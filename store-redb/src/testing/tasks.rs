@@ -168,7 +168,8 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
     })
 }
 
-/// Makes the store skip the durable commit of up to three checkpoints in a row, as one with a large file does.
+/// Makes the store skip the durable commit of up to three checkpoints in a row, as one with a large file
+/// does.
 pub fn simulate_large_file(store: &Store) {
     lock(&store.engine.checkpoints.cuts).simulated_commit_bytes = 2 * store.engine.options.memtable_bytes;
 }
@@ -201,8 +202,8 @@ impl World {
     pub(crate) fn tidy(&mut self, is_idle: bool) -> bool {
         self.setting.progress.enter(Phase::Tidying);
         let task = tidy_step(&self.store, is_idle);
-        // The timer expires after every third step. Its commit counts as a part of that step, because the step
-        // itself may write nothing to the disk.
+        // The timer expires after every third step. Its commit counts as a part of that step, because the
+        // step itself may write nothing to the disk.
         if task.is_some() && self.lived.tidied % 3 == 2 {
             let engine = &self.store.engine;
             engine.outcome("sync the state file", engine.sync_after(Duration::ZERO));

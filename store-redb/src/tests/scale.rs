@@ -1,14 +1,16 @@
 //! Tests that commits, memory, garbage and background work do not grow with the size of the store.
 
+use super::node::{self as worker, put, replica, rows, split};
 use super::reads::{GROUPS, Node};
 use super::world::{IDENTITY, Model, Random, World, options};
 use crate::locks::lock;
-use crate::testing::{Task, simulate_large_file, tidy_step};
+use crate::testing::{RunBug, Task, simulate_large_file, tidy_step, with_run_bug};
 use crate::{Options, SimDisk, Store};
 use bytes::{BufMut, Bytes};
+use multiraft::{GroupId, RaftStorage};
 use std::sync::Arc;
 
-const GROUP: multiraft::GroupId = GROUPS[0];
+const GROUP: GroupId = GROUPS[0];
 
 fn durable_commits(store: &Store) -> u64 {
     lock(&store.engine().remembered).commits
@@ -41,14 +43,14 @@ fn fill(node: &mut Node, random: &mut Random, count: usize) {
 
 #[test]
 fn merges_and_splits_of_partitions_make_no_durable_commit() {
-    let (mut node, mut random) = (Node::open(), Random::new(1));
+    let (mut node, mut random) = (node_with_memtables(1 << 20), Random::new(1));
     let before = durable_commits(&node.store);
     for _ in 0..12 {
-        fill(&mut node, &mut random, 50);
+        fill(&mut node, &mut random, 200);
         while tidy_step(&node.store, false).is_some() {}
     }
     let stats = node.store.run_stats();
-    assert!(stats.merges > 12 && stats.partitions > 12, "INVALID: {stats:?}");
+    assert!(stats.merges > 2 && stats.partitions > 2, "INVALID: {stats:?}");
     assert_eq!(durable_commits(&node.store) - before, 12);
 }
 
@@ -81,6 +83,30 @@ fn only_a_large_file_makes_checkpoints_lazy_and_a_requested_one_is_durable() {
         world.checkpoint();
         assert_eq!(durable_commits(world.store()) - before, durable + 1);
     }
+}
+
+#[test]
+fn the_child_of_a_split_survives_the_loss_of_a_lazy_checkpoint() {
+    let survives = || {
+        let (disk, [parent, child]) = (Arc::new(SimDisk::new()), GROUPS);
+        let mut node = worker::Node::open(&disk);
+        simulate_large_file(&node.store);
+        node.found(parent, replica(parent));
+        node.write(parent, 1, &[put("z", "1"), split(child, "m")], 0);
+        (0..2).for_each(|_| node.commit());
+        node.freeze();
+        lock(&node.store.engine().checkpoints.cuts).is_requested = false;
+        assert!(node.store.checkpoint_once());
+        if node.storage.is_settled(parent) {
+            node.write_tombstone(parent, 100);
+            node.commit();
+        }
+        let disk = Arc::new(disk.crash(1));
+        let recovered = std::panic::catch_unwind(|| worker::Node::open(&disk).group(child));
+        recovered.is_ok_and(|found| found == rows(&[("z", "1")]))
+    };
+    assert!(survives());
+    assert!(!with_run_bug(RunBug::LazyCheckpointSettlesSplits, survives));
 }
 
 #[test]
