@@ -9,10 +9,14 @@ pub(super) const UNKNOWN: u64 = 0;
 
 /// The offsets in the state file at which the pages of an object were last found.
 #[derive(Debug, Default)]
-pub(super) struct Addresses(pub(super) OnceLock<Box<[AtomicU64]>>);
+pub(super) struct Addresses {
+    pub(super) pages: OnceLock<Box<[AtomicU64]>>,
+    /// The value of `RedbHeader::changes` at the last search. Only a durable commit can change its result.
+    pub(super) searched_at: AtomicU64,
+}
 
 impl Addresses {
     pub(super) fn get(&self, page: usize) -> Option<u64> {
-        Some(self.0.get()?.get(page)?.load(Ordering::Relaxed)).filter(|address| *address != UNKNOWN)
+        Some(self.pages.get()?.get(page)?.load(Ordering::Relaxed)).filter(|address| *address != UNKNOWN)
     }
 }

@@ -3,10 +3,10 @@
 //! Such a read copies 4 KiB instead of a page of 16 KiB, and it can fail instead of waiting for the disk. A
 //! worker can therefore read the blocks in the page cache on its own thread.
 //!
-//! Addresses are only hints. They are found in redb's branch pages at first use, and cached with the index. redb
-//! moves a row when it rewrites a leaf that the row shares with others, and the old address may then hold
-//! anything. The reader detects this, because the checksum of a block covers its object and its offset. It
-//! then reads through redb, and only that read can report damage.
+//! Addresses are only hints. They are found in redb's branch pages at first use, and cached with the index.
+//! redb moves a row when it rewrites a leaf that the row shares with others, and the old address may then
+//! hold anything. The reader detects this, because the checksum of a block covers its object and its offset.
+//! It then reads through redb, and only that read can report damage.
 
 use super::Runs;
 use super::access::Access;
@@ -35,7 +35,7 @@ impl Runs {
         if block.is_some() || access == Access::CacheOnly {
             return Ok(block);
         }
-        if !seeded::is_on(RunBug::TrustsAddresses) || addresses.0.get().is_none() {
+        if !seeded::is_on(RunBug::TrustsAddresses) || addresses.pages.get().is_none() {
             unless_corrupt(self.locate(object, addresses).map(Some))?;
         }
         unless_corrupt(self.read_at_addresses(object, addresses, place, access))
@@ -68,8 +68,11 @@ impl Runs {
     /// Finds the addresses of all pages of an object in the last durable commit. A newer object has none yet.
     fn locate(&self, object: &Object, addresses: &Addresses) -> Result<(), StorageFailure> {
         // redb may reuse the pages of this commit meanwhile, which their checksums then show.
-        let header = self.file.head().bytes;
-        let commit = Commit::decode(&header.ok_or(Malformed("redb's header is being written"))?)?;
+        let header = self.file.head();
+        if addresses.searched_at.swap(header.changes, Ordering::Relaxed) == header.changes {
+            return Ok(());
+        }
+        let commit = Commit::decode(&header.bytes.ok_or(Malformed("redb's header is being written"))?)?;
         let (bytes, first) = (object.bytes as usize, object.id << PAGE_NUMBER_BITS);
         let pages = object.pages();
         let length_of = |key: u64| {
@@ -81,7 +84,7 @@ impl Runs {
         let table = commit.table::<StorageFailure>(commit.tables, PAGES.name(), &read)?;
         let found = commit.locate_values(table, first..first + pages as u64, length_of, &read)?;
         let unknown = || (0..pages).map(|_| AtomicU64::new(UNKNOWN)).collect();
-        let addresses = addresses.0.get_or_init(unknown);
+        let addresses = addresses.pages.get_or_init(unknown);
         for (key, address) in found {
             addresses[(key - first) as usize].store(address, Ordering::Relaxed);
         }

@@ -154,7 +154,8 @@ impl BlockIndex {
         };
         let restart = self.restarts.partition_point(is_reached) - 1;
         // `matched` is the number of bytes that the key shares with the last separator that it has reached. A
-        // separator that shares more with that one is also smaller than the key, and one that shares less is larger.
+        // separator that shares more with that one is also smaller than the key, and one that shares less is
+        // larger.
         let mut matched = 0;
         let entries = self.entries_from(self.restarts[restart]).take(RESTART_INTERVAL);
         let reached = entries.take_while(|entry| match entry.shared.cmp(&matched) {

@@ -131,9 +131,10 @@ impl Runs {
 
     /// Estimates the stored size of the row with this `key`, in an extent whose rows have this `mean` size.
     ///
-    /// The mean is far too low if clients delete only the large rows among many small ones. So the row is read
-    /// if its block is unusually long, and otherwise in a sample that stands for the rows that are not read.
-    /// The block is usually in memory, because the state machine has read the row before it replaced it.
+    /// The mean is far too low if clients delete only the large rows among many small ones. So the row is
+    /// read if its block is unusually long, and otherwise in a sample that stands for the rows that are not
+    /// read. The block is usually in memory, because the state machine has read the row before it replaced
+    /// it.
     fn estimate_row(&self, extent: &Extent, key: &[u8], hash: u64, mean: u64) -> Result<u64, ReadError> {
         let index = self.index(extent, Access::Bulk)?;
         let number = index.block_of(key);
@@ -143,7 +144,9 @@ impl Runs {
         if stored <= 2 * mean || !is_long && !is_sampled {
             return Ok(mean);
         }
-        let block = self.block(extent, &index, number, Access::Bulk)?;
+        // Keep a long block in the cache, because each of its hidden rows reads it.
+        let access = if is_long { Access::Blocking } else { Access::Bulk };
+        let block = self.block(extent, &index, number, access)?;
         let length = block.find(key).map_or(0, |row| block.row_bytes(row));
         let bytes = (length as u64 * stored).div_ceil(block.bytes().max(1) as u64);
         Ok(match is_long {

@@ -27,8 +27,11 @@ impl Runs {
         {
             return Ok(found);
         }
-        let filter = self.read_summary(extent, access)?.filter;
+        let Summary { filter, index } = self.read_summary(extent, access)?;
         let found = filter.may_contain(hash);
+        if found {
+            self.keep_index(extent, index);
+        }
         self.keep_filter(extent, filter);
         Ok(found)
     }
