@@ -136,7 +136,8 @@ pub fn free_pages(data: &[u8]) -> bool {
     is_stretch.is_ok() | decode_list(data, &mut |_| Ok(())).is_ok()
 }
 
-/// Returns seed inputs for [`free_pages`]: a stretch of three pages of which one is free, and a list of one page.
+/// Returns seed inputs for [`free_pages`]: a stretch of three pages of which one is free, and a list of one
+/// page.
 pub fn free_pages_seeds() -> Vec<Vec<u8>> {
     let stretch = [0, 3, 32, 1, 20, 3, 0b101, 0].map(u32::to_le_bytes).concat();
     vec![stretch, vec![1, 0, 9, 0, 0, 0, 0, 0, 0, 0]]

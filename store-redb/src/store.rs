@@ -80,7 +80,8 @@ pub struct Stats {
     pub entries: u64,
     /// The number of bytes written to the log, including padding.
     pub log_bytes: u64,
-    /// The number of committed checkpoints.
+    /// The number of committed checkpoints. In a large state file, only the requested ones are certain to be
+    /// durable at once.
     pub checkpoints: u64,
     /// The number of entries that were read back from disk for lagging peers.
     pub fetched: u64,
@@ -295,7 +296,7 @@ impl Store {
         Arc::new(StagingHandle(Arc::downgrade(&self.engine)))
     }
 
-    /// Starts to read a snapshot of the state of `group`, as of its last durable checkpoint.
+    /// Starts to read a snapshot of the state of `group`, as of its last checkpoint.
     ///
     /// # Errors
     ///

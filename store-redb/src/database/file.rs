@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_punched_once_for_each_write_and_workers_do_not_read_meanwhile() {
+    fn a_hole_is_punched_again_only_after_a_write_and_workers_do_not_read_meanwhile() {
         let disk = Arc::new(HookedDisk::default());
         let file = StateFile::new(Guard::new().over(Arc::clone(&disk) as _), 0);
         let backend = Backend(Arc::clone(&file));
@@ -432,7 +432,7 @@ mod tests {
         assert!(file.read_cached(0, &mut [0]));
         assert_eq!(sweep(), None);
         backend.write(3 * PAGE_BYTES, &[1; PAGE_BYTES as usize]).unwrap();
-        assert_eq!(sweep(), Some(3 * PAGE_BYTES..4 * PAGE_BYTES));
+        assert_eq!(sweep(), Some(PAGE_BYTES..9 * PAGE_BYTES));
     }
 
     /// redb may write from a thread that only reads, even while another thread syncs. Such a write must not

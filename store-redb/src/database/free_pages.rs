@@ -1,7 +1,7 @@
 //! Finds the pages that a commit of redb cannot reach, from three of redb's system tables.
 //!
-//! The allocator state lists the free pages, with one row for each stretch of the file. Two further tables list
-//! the pages that are no longer used, but that redb keeps allocated for older transactions.
+//! The allocator state lists the free pages, with one row for each stretch of the file. Two further tables
+//! list the pages that are no longer used, but that redb keeps allocated for older transactions.
 //!
 //! ```text
 //! stretch = largest-order(u8) padding(3) pages(u32) end(u32)* tree*      one tree for each order

@@ -34,7 +34,9 @@ impl Holes {
 
     pub(super) fn set_free(&mut self, mut free: PageSet) {
         free.subtract(&self.written.take().expect("the sweep records writes"));
-        free.subtract(&self.punched);
+        // Old holes beside a new one are punched again, because a file system with large blocks frees a block
+        // only if one call covers all of it.
+        free.subtract_coarsely(&self.punched);
         self.due = free;
     }
 

@@ -42,6 +42,15 @@ impl PageSet {
         }
     }
 
+    /// Removes the pages of each aligned 256 KiB in which `other` has all pages that this set has.
+    pub(crate) fn subtract_coarsely(&mut self, other: &PageSet) {
+        for (word, other) in self.0.iter_mut().zip(&other.0) {
+            if *word & !other == 0 {
+                *word = 0;
+            }
+        }
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.0
             .iter()

@@ -1,8 +1,8 @@
 //! Parses redb's file format: the file header, the page checksums, and the children and rows of a page.
 //!
 //! Only this module and `free_pages.rs` depend on version 3 of that format. This one parses enough to verify
-//! pages, and to locate a row in the file. The version of redb is pinned, and a test compares this parser with
-//! redb. The module does no I/O itself.
+//! pages, and to locate a row in the file. The version of redb is pinned, and a test compares this parser
+//! with redb. The module does no I/O itself.
 
 use crate::format::codec::Malformed;
 use crate::limits::PAGE_BYTES;

@@ -9,11 +9,13 @@ use multiraft::{GroupId, Index};
 use redb::{TableDefinition, WriteTransaction};
 use std::io::ErrorKind;
 
-/// The table with the row that identifies the state file (`header::IdentityRow`), and the scrubber's bookmark.
+/// The table with the row that identifies the state file (`header::IdentityRow`), and the scrubber's
+/// bookmark.
 pub(crate) const IDENTITY: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("identity");
 /// The key of the identity row.
 pub(crate) const IDENTITY_KEY: &[u8] = b"node";
-/// The key of the position at which the scrubber continues after a start. The row is optional, and may be empty.
+/// The key of the position at which the scrubber continues after a start. The row is optional, and may be
+/// empty.
 pub(crate) const BOOKMARK_KEY: &[u8] = b"scrub";
 
 /// Maps a group ID, in big endian, to the group's row. See `GroupLog::encode_row`.

@@ -3,11 +3,12 @@
 //! A checkpoint starts with a *cut*: every worker freezes its memtable at the end of a turn, and submits a
 //! *group row* (applied index, descriptor and other metadata) for each group that changed. The checkpoint
 //! thread flushes the frozen memtables as extents, and publishes them together with the group rows in one
-//! commit. Unless the checkpoint is lazy (see `lazy_checkpoint.rs`), that commit is durable, and the thread then
-//! advances the tail of the log ring.
+//! commit. Unless the checkpoint is lazy (see `lazy_checkpoint.rs`), that commit is durable, and the thread
+//! then advances the tail of the log ring.
 //!
-//! The tail moves to the cut of the previous durable checkpoint. Live entries that the tail passes must be copied
-//! to the cold table, and the delay gives the groups a whole checkpoint interval to truncate them first.
+//! The tail moves to the cut of the previous durable checkpoint. Live entries that the tail passes must be
+//! copied to the cold table, and the delay gives the groups a whole checkpoint interval to truncate them
+//! first.
 //!
 //! A clean shutdown writes a final checkpoint, which does not move the tail.
 //!

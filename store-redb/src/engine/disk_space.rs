@@ -73,7 +73,9 @@ impl Engine {
     /// Free pages that cannot be punched count only if the file system could also fill all holes in the state
     /// file, because redb may use the holes first.
     fn available(&self) -> u64 {
-        let (free, unpunched) = (self.space.free(), self.unpunched());
+        let dirty_max = self.options.redb_cache_bytes() as u64 / 2;
+        let dirty = self.space.unsynced.load(Ordering::Relaxed).min(dirty_max);
+        let (free, unpunched) = (self.space.free().saturating_sub(dirty), self.unpunched());
         let holes = self.state.bytes().saturating_sub(self.space.used());
         match unpunched > 0 && free >= holes + self.commit_reserve() {
             true => free.saturating_add(unpunched),
@@ -341,13 +343,18 @@ impl Engine {
         self.available().saturating_sub(self.needed()) < 4 * self.geometry().partition_bytes
     }
 
+    /// Returns `true` if a sweep would return enough to be worth its commit on a disk that is short of space.
+    pub(crate) fn has_freed_pages(&self) -> bool {
+        self.space.freed() > self.state.allocator_bytes() / 16
+    }
+
     /// Returns `true` if enough pages are free to be worth a sweep.
     pub(crate) fn is_sweep_due(&self, is_idle: bool) -> bool {
         let (reusable, geometry) = (self.reusable(), self.geometry());
         let is_wanted = self.space.wants_sweep.swap(false, Ordering::Relaxed) || is_idle;
         // A sweep starts with a durable commit, and should return more than that commit writes.
         let least = geometry.batch_bytes().max(2 * self.state.allocator_bytes());
-        if self.space.freed() == 0 || self.is_sweeping() {
+        if !self.has_freed_pages() || self.is_sweeping() {
             false
         } else if !self.is_space_ample() {
             // While merges have work to do, sweep only once enough pages are free. Every

@@ -2,8 +2,8 @@
 //!
 //! A *lazy* checkpoint only frees the memtables. It publishes their rows together with the group rows, so the
 //! state file is consistent whenever a later commit makes them durable. Everything that depends on durability
-//! waits for the next durable checkpoint: the ring's tail stays, the parents of splits stay unsettled, no rows
-//! are deleted, and the workers are not notified.
+//! waits for the next durable checkpoint: the ring's tail stays, the parents of splits stay unsettled, no
+//! rows are deleted, and the workers are not notified.
 
 use super::Engine;
 use crate::limits::CUT_SHARE;

@@ -40,8 +40,8 @@ impl Drop for RunningGuard<'_> {
 impl Engine {
     /// Returns the merges of the next batch, the most urgent first.
     ///
-    /// Choosing and publishing a batch takes a pass over all partitions, and a checkpoint of random keys makes
-    /// a third of them due. A large store therefore adds small merges to the one that each thread gets.
+    /// Choosing and publishing a batch takes a pass over all partitions, and a checkpoint of random keys
+    /// makes a third of them due. A large store therefore adds small merges to the one that each thread gets.
     pub(super) fn next_batch(&self, version: &Version, eagerness: GarbageThreshold) -> Vec<Choice> {
         let geometry = self.geometry();
         let threads = self.merges_at_once(geometry);
@@ -51,12 +51,13 @@ impl Engine {
             0
         };
         let mut choices = version.next_merges(geometry, eagerness, threads + small);
-        let (budget, mut bytes) = (self.merge_budget() / 16, 0);
-        let fitting = choices.iter().skip(threads).take_while(|choice| {
-            bytes += choice.bytes();
-            bytes <= budget
-        });
-        choices.truncate(threads + fitting.count());
+        let mut budget = self.merge_budget() / 16;
+        for choice in choices.split_off(threads.min(choices.len())) {
+            if let Some(left) = budget.checked_sub(choice.bytes()) {
+                budget = left;
+                choices.push(choice);
+            }
+        }
         choices
     }
 
@@ -97,8 +98,8 @@ impl Engine {
         }
     }
 
-    /// Calls `write` for all `choices` on several threads, and returns the outputs of those that completed. The
-    /// second argument of `write` is `true` on the merge thread, which alone stages incoming snapshots.
+    /// Calls `write` for all `choices` on several threads, and returns the outputs of those that completed.
+    /// The second argument of `write` is `true` on the merge thread, which alone stages incoming snapshots.
     fn write_in_parallel(
         &self,
         choices: Vec<Choice>,
@@ -124,9 +125,10 @@ impl Engine {
             };
             let threads: Vec<_> = (0..extra_threads).filter_map(spawn).collect();
             let mut outputs = write_all(true);
-            // An incoming snapshot must not wait for the slowest merge.
+            // Incoming snapshots and the sweep must not wait for the slowest merge.
             while running.load(Ordering::SeqCst) > 0 && !self.is_stopping() {
-                if !self.stage_once() {
+                let has_swept = self.outcome("return disk space", self.continue_sweep()) == Some(true);
+                if !self.stage_once() && !has_swept {
                     self.wait_for_upkeep();
                 }
             }

@@ -111,7 +111,7 @@ impl Engine {
         } else {
             let choices = self.next_batch(&version, eagerness);
             if choices.is_empty() {
-                return Ok(eagerness >= GarbageThreshold::Short && self.space.freed() > 0 && self.sweep()?);
+                return Ok(eagerness >= GarbageThreshold::Short && self.has_freed_pages() && self.sweep()?);
             }
             self.merge(version, choices)?;
         }

@@ -26,8 +26,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// A shorter interval than this only asks for one pass after another, and does not raise the rate.
 const PACED_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The longest time after which a running pass asks for a commit that stores its bookmark.
-const BOOKMARK_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The most bytes of allocator state per second that are written only to store bookmarks.
+const BOOKMARK_RATE: u64 = 64 << 10;
+/// The usual time after which a running pass asks for a commit that stores its bookmark.
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the bytes per second at which to read a store of this size. A pass takes at most half of its
 /// `interval`, which leaves the other half for restarts and for a busy disk.
@@ -298,7 +300,8 @@ impl Engine {
 
     fn scrub_pass(&self, rate: u64) {
         let slice_bytes = (rate / SCRUB_SLICES).clamp(SCRUB_BYTES_MIN, SCRUB_BYTES_MAX);
-        let interval = (self.options.scrub_interval.max(PACED_INTERVAL_MIN) / 16).min(BOOKMARK_INTERVAL_MAX);
+        let interval = (self.options.scrub_interval.max(PACED_INTERVAL_MIN) / 16).min(BOOKMARK_INTERVAL);
+        let interval = interval.max(Duration::from_secs(self.state.allocator_bytes() / BOOKMARK_RATE));
         let mut bookmarked = Instant::now();
         while !self.is_stopping() {
             let began = Instant::now();

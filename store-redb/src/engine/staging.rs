@@ -23,8 +23,8 @@ impl Engine {
         lock(&self.snapshots.stagings).take(staging)
     }
 
-    /// Publishes the queued pieces of incoming snapshots, and makes them durable if a receiver waits for that.
-    /// Returns `false` if there is nothing to do.
+    /// Publishes the queued pieces of incoming snapshots, and makes them durable if a receiver waits for
+    /// that. Returns `false` if there is nothing to do.
     pub(crate) fn stage_once(&self) -> bool {
         let pieces = lock(&self.snapshots.stagings).take_waiting();
         if !pieces.is_empty() {

@@ -5,8 +5,8 @@
 //!
 //! 1. It starts to record which pages redb writes, and then makes a durable commit.
 //! 2. It checks that no read transaction is older than that commit.
-//! 3. It reads the pages that the commit cannot reach from redb's allocator state, before any other writer may
-//!    run. That takes one read for each 4 GiB of the file.
+//! 3. It reads the pages that the commit cannot reach from redb's allocator state, before any other writer
+//!    may run. That takes one read for each 4 GiB of the file.
 //! 4. It punches those pages, except the ones that were written since step 1. A later commit reaches only
 //!    pages that were in use or were written.
 //!
@@ -87,6 +87,9 @@ impl Engine {
         match has_more {
             Ok(_) => drop(self.counters.sweeps.fetch_add(1, Ordering::Relaxed)),
             Err(error) if error.kind() == ErrorKind::Unsupported => {
+                // redb reuses the pages that it kept for older transactions only after another durable
+                // commit.
+                self.writer().sync()?;
                 self.note_unpunched(sweep.live_bytes, sweep.written);
             }
             // The disk is too full to punch a hole. That is harmless, because the free page only keeps its

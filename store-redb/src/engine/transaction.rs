@@ -7,9 +7,9 @@
 //!   undoes it, so nothing outside the state file may depend on it.
 //! * A **durable publication** does the same, and makes all earlier transactions durable.
 //!
-//! A durable commit writes redb's whole allocator state, which is 128 MiB for each TiB of the file. Only
-//! checkpoints, complete snapshots and sweeps therefore make one. A timer bounds the work that a crash can
-//! undo, and lets redb reuse the pages that lazy publications have freed.
+//! A durable commit writes redb's whole allocator state, which is 128 MiB for each TiB of the file. Merges
+//! and the pieces of streamed snapshots are therefore published lazily. A timer bounds the work that a crash
+//! can undo, and lets redb reuse the pages that lazy publications have freed.
 
 use super::Engine;
 use crate::database::file::COMMITS;
@@ -22,6 +22,7 @@ use crate::runs::{Batch, Legacy, ReadError, Version, View, write_partitions};
 use crate::seeded::{self, RunBug};
 use crate::state::memtable::WorkerMemtables;
 use redb::{Durability, WriteTransaction};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -102,6 +103,7 @@ impl Engine {
         };
         // The file system does not count dirty pages in redb's cache. When space is tight, commit durably so
         // that no such pages remain.
+        self.space.unsynced.fetch_add(batch.bytes, Ordering::Relaxed);
         match is_tight {
             true => writer.publish(Durability::Immediate, |next| write(&next.transaction))?,
             false => writer.commit_lazily(write)?,
@@ -188,8 +190,8 @@ impl Writer<'_> {
         self.publish_and_switch(durability, change, |_| {})
     }
 
-    /// Publishes `change`, and runs `switch` on each worker's memtables, under the same lock that installs the
-    /// new version for that worker.
+    /// Publishes `change`, and runs `switch` on each worker's memtables, under the same lock that installs
+    /// the new version for that worker.
     pub(crate) fn publish_and_switch(
         &self,
         durability: Durability,
@@ -253,6 +255,7 @@ impl Writer<'_> {
         let commit = || transaction.commit().map_err(StorageFailure::from);
         engine.state.combine_writes(commit)?;
         engine.read_holds.renew();
+        engine.space.unsynced.store(0, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -58,7 +58,7 @@ pub(crate) struct LazyCheckpoints {
     pub(crate) since: Option<Instant>,
     /// The size of the memtables that the lazy checkpoints have flushed.
     pub(crate) bytes: u64,
-    /// The newest row of each group, with the worker that must learn when it is durable.
+    /// The newest row of each group, with the worker to notify when it is durable.
     pub(crate) rows: BTreeMap<GroupId, (usize, GroupRow)>,
 }
 

@@ -18,6 +18,9 @@ pub(crate) struct SpaceLedger {
     pub(crate) unapplied: AtomicU64,
     /// The size of the entries that were submitted since `unapplied` was last counted.
     pub(crate) appended: AtomicU64,
+    /// The size of the batches since the last durable commit. redb's cache may still hold some of their
+    /// pages.
+    pub(crate) unsynced: AtomicU64,
     /// Whether the sweep can punch holes. Cleared once the file system has rejected an attempt.
     pub(crate) can_punch: AtomicBool,
     /// Requests a sweep. Set periodically, so that a busy store is also swept.
@@ -69,6 +72,7 @@ impl Default for SpaceLedger {
             freed: AtomicU64::new(u64::MAX / 2),
             unapplied: AtomicU64::new(0),
             appended: AtomicU64::new(0),
+            unsynced: AtomicU64::new(0),
             can_punch: AtomicBool::new(true),
             wants_sweep: AtomicBool::new(false),
             unpunched: AtomicU64::new(0),

@@ -34,8 +34,8 @@ pub(crate) struct Stage {
     written_bytes: u64,
     /// The number of the snapshot's pieces that are not written yet.
     pub(crate) pieces: usize,
-    /// Whether a written piece is not durable yet.
-    pub(crate) is_unsynced: bool,
+    /// The number of the snapshot's pieces that are written, but not durable yet.
+    pub(crate) unsynced: usize,
     /// Whether written pieces are made durable at once.
     wants_sync: bool,
     /// Whether a piece did not fit on the disk. If so, the snapshot never becomes durable.
@@ -77,7 +77,7 @@ impl Stagings {
             replaced,
             written_bytes: 0,
             pieces: 0,
-            is_unsynced: false,
+            unsynced: 0,
             wants_sync: true,
             has_overflowed: false,
             is_handed_over: false,
@@ -114,7 +114,7 @@ impl Stagings {
 
     /// Returns `true` while some rows of the snapshot wait to be written or synced.
     pub(crate) fn is_pending(&self, staging: StagingId) -> bool {
-        self.open[&staging].pieces > 0 || self.open[&staging].is_unsynced
+        self.open[&staging].pieces > 0 || self.open[&staging].unsynced > 0
     }
 
     pub(crate) fn set_wants_sync(&mut self, staging: StagingId, wants_sync: bool) {
@@ -125,18 +125,19 @@ impl Stagings {
     /// Returns `true` if a snapshot lacks only a durable commit.
     pub(crate) fn needs_sync(&self) -> bool {
         let mut stages = self.open.values();
-        stages.any(|stage| stage.wants_sync && stage.is_unsynced && stage.pieces == 0)
+        stages.any(|stage| stage.wants_sync && stage.unsynced > 0 && stage.pieces == 0)
     }
 
     /// Records that all written pieces are durable.
     pub(crate) fn synced(&mut self) {
-        self.open.values_mut().for_each(|stage| stage.is_unsynced = false);
+        self.open.values_mut().for_each(|stage| stage.unsynced = 0);
     }
 
     /// Rejects the snapshots that need a durable commit, because the disk has no space for it.
     pub(crate) fn fail_unsynced(&mut self) {
+        self.overflowed = Some(Instant::now());
         for stage in self.open.values_mut() {
-            stage.has_overflowed |= std::mem::take(&mut stage.is_unsynced);
+            stage.has_overflowed |= std::mem::take(&mut stage.unsynced) > 0;
         }
     }
 
@@ -146,7 +147,7 @@ impl Stagings {
             .get_mut(&staging)
             .expect("a staging is open while it is held");
         assert!(
-            stage.pieces == 0 && !stage.is_unsynced && !stage.has_overflowed,
+            stage.pieces == 0 && stage.unsynced == 0 && !stage.has_overflowed,
             "a snapshot is durable before an install names it"
         );
         stage.is_handed_over = true;
@@ -203,7 +204,7 @@ impl Stagings {
             if let Some(stage) = self.open.get_mut(&piece.staging) {
                 stage.pieces -= 1;
                 stage.has_overflowed |= has_overflowed;
-                stage.is_unsynced = !stage.has_overflowed && !seeded::is_on(RunBug::InstallsUnsynced);
+                stage.unsynced += usize::from(!has_overflowed && !seeded::is_on(RunBug::InstallsUnsynced));
                 let group = stage.replaced.filter(|_| has_overflowed);
                 self.overflowed_groups.extend(group.zip(self.overflowed));
             }

@@ -145,8 +145,8 @@ impl LogIndex {
         plan
     }
 
-    /// Returns what a lazy checkpoint must write. It leaves the ring's `tail` where it is, and the next durable
-    /// checkpoint plans as if it had not happened.
+    /// Returns what a lazy checkpoint must write. It leaves the ring's `tail` where it is, and the next
+    /// durable checkpoint plans as if it had not happened.
     pub(crate) fn plan_lazily(&mut self, tail: Position) -> CheckpointPlan {
         let captured = self.captured;
         let mut plan = self.plan(Some(tail).filter(|_| !seeded::is_on(RunBug::LazyCheckpointFreesRing)));
