@@ -140,6 +140,12 @@ snapshots = graph("Snapshots", (
     "see docs/operating/nodes.md, section 'A node that is down'.",
 ), {end: f"sum({q.rate(f'flotilla_raft_snapshots_{end}_total')})" for end in ("sent", "failed")}, "ops",
     colours={"sent": "blue", "failed": "red"})
+expiry = each_node("Backlog of expiry", (
+    "The time since the deadline of the oldest expired key that is still stored, in the ranges that each node leads. Clients "
+    "cannot read such keys, but they take space and count in DBSIZE.",
+    "a line that keeps rising for many minutes. It rises for a while after millions of keys have expired together.",
+    "run `flotilla status` and `flotilla txn ls`, and see docs/operating/expiry.md.",
+), "flotilla_expiry_backlog_seconds", "s")
 builds = table("Builds", (
     "The running builds, and the number of nodes that run each.",
     "more than one row, except during an upgrade.",
@@ -168,6 +174,6 @@ BOARD = board("ranges", "Ranges and placement", "Unhealthy ranges, leadership, h
     "Transactions",
     (7, transactions, in_flight, lock_waits, oldest_intent),
     "What changes",
-    (7, operations, changes, snapshots),
+    (7, operations, changes, snapshots, expiry),
     (7, (8, builds), options),
 ])

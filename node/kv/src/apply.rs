@@ -13,11 +13,11 @@ use crate::decoded::{DecodedSteps, DecodedWrite, steps_of};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::Budget;
 use crate::keyspace::state::State;
+use crate::limits::PURGE_KEYS_MAX;
 use crate::spans::protocol::is_for_span;
 use crate::txn::locks::Locks;
 use bytes::Bytes;
 use multiraft::Stamp;
-use std::cell::OnceCell;
 
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Applies the timestamp of an entry: advances the group clock, and deletes some expired keys and stored
@@ -31,8 +31,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Deletes up to `limits::PURGE_KEYS_MAX` expired keys.
     pub(crate) fn purge(&mut self) {
-        let locks = OnceCell::new();
-        self.purge_unless(|state, key| locks.get_or_init(|| Locks::load(state)).holder(key).is_some());
+        self.purge_up_to(PURGE_KEYS_MAX);
     }
 
     /// Applies an entry with a command to a range that has no locks, and returns the encoded answer. If the
@@ -106,6 +105,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             Command::Key(command) => command.apply(self),
             Command::Typed(typed) => typed.apply(self),
             Command::Install(install) => install.apply(self),
+            Command::CleanUp => Ok(self.clean_up()),
             Command::Transaction { watched, .. } => self.transaction(watched, steps),
             Command::Once { mark, command } => {
                 let write = DecodedWrite::marked(*mark, *command).map_err(|_| Failure::Undecodable)?;

@@ -9,7 +9,7 @@
 
 use crate::encoding::{Slice, Undecodable, body, decode, encode};
 use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
-use crate::info::{AnswerSize, CommandInfo, Growth, Keys};
+use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::install::{INSTALL, Install};
 use crate::keyspace::span::Span;
 use crate::limits::JOINED_ANSWER_BYTES_MAX;
@@ -26,11 +26,21 @@ pub(crate) const EXEC: u32 = 18;
 const ATOMIC: u32 = 22;
 pub(crate) const TYPED: u32 = 23;
 pub(crate) const WINDOWED: u32 = 25;
+const CLEAN_UP: u32 = 26;
 
 const _: () = assert_distinct(&[
     StringCommand::NUMBERS,
     KeyCommand::NUMBERS,
-    &[TRANSACTION, ONCE, EXEC, ATOMIC, TYPED, INSTALL, WINDOWED],
+    &[
+        TRANSACTION,
+        ONCE,
+        EXEC,
+        ATOMIC,
+        TYPED,
+        INSTALL,
+        WINDOWED,
+        CLEAN_UP,
+    ],
 ]);
 
 /// A command that changes the state of a range.
@@ -44,6 +54,9 @@ pub enum Command<'a> {
     Typed(Typed<'a>),
     /// The result of a program.
     Install(Install<'a>),
+    /// Deletes some expired keys, members of deleted collections and old changes of feeds (`cleanup.rs`).
+    /// Answers `Integer`: 1 if another such command has work to do at once, and 0 otherwise.
+    CleanUp,
     /// Runs its steps atomically if no watched key has changed. Answers `Many` with one answer for each step,
     /// or `Nil` if a watched key has changed.
     Transaction {
@@ -109,6 +122,7 @@ impl<'a> Command<'a> {
             Command::Key(command) => command.encode(),
             Command::Typed(typed) => encode(&(TYPED, typed)),
             Command::Install(install) => encode(&(INSTALL, install)),
+            Command::CleanUp => encode(&CLEAN_UP),
             Command::Transaction { watched, steps } => encode(&(TRANSACTION, watched, steps)),
             Command::Once { mark, command } => encode(&(ONCE, mark, command)),
             Command::Windowed { mark, command } => encode(&(WINDOWED, mark, command)),
@@ -155,6 +169,7 @@ impl<'a> Command<'a> {
             ATOMIC => decode(fields).map(|(steps, bytes_max)| Command::Atomic { steps, bytes_max }),
             TYPED => decode(fields).map(Command::Typed),
             INSTALL => decode(fields).map(Command::Install),
+            CLEAN_UP => decode(fields).map(|()| Command::CleanUp),
             _ => Err(Undecodable),
         }
     }
@@ -176,6 +191,15 @@ impl<'a> Command<'a> {
             Command::Key(command) => return command.info(),
             Command::Typed(typed) => return typed.info(),
             Command::Install(install) => return install.info(),
+            // The command names no key, so neither a lock nor a fence delays it.
+            Command::CleanUp => {
+                return CommandInfo {
+                    keys: Keys::list(&[], Access::Write),
+                    growth: Growth::None,
+                    answer: AnswerSize::Short,
+                    level: WINDOW_LEVEL,
+                };
+            }
             Command::Transaction { watched, steps } => (Keys::Steps(watched, steps), BASE_LEVEL),
             Command::Once { command, .. } => (Keys::Once(*command), BASE_LEVEL),
             Command::Windowed { command, .. } => (Keys::Once(*command), WINDOW_LEVEL),
@@ -231,6 +255,7 @@ impl<'a> Step<'a> {
                 | Command::Exec { .. }
                 | Command::Atomic { .. }
                 | Command::Install(_)
+                | Command::CleanUp
                 | Command::Once { .. }
                 | Command::Windowed { .. } => Err(Undecodable),
                 command => Ok(DecodedStep::Write(command)),

@@ -212,6 +212,7 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
         set_bit(),
         combine(),
         windowed(),
+        Command::CleanUp,
     ];
     commands
         .into_iter()

@@ -59,6 +59,7 @@
 pub mod answer;
 mod apply;
 mod buffer;
+mod cleanup;
 pub mod clock_repair;
 mod collection;
 mod command;

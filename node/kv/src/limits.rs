@@ -8,6 +8,8 @@ pub const VALUE_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of expired keys that are deleted in one pass. Every applied entry makes such a pass
 /// before its command runs.
 pub const PURGE_KEYS_MAX: usize = 64;
+/// The maximum number of expired keys that one `Command::CleanUp` deletes, after the pass of its entry.
+pub const CLEANED_KEYS_MAX: usize = 16 * PURGE_KEYS_MAX;
 /// The number of keys that one empty `StringCommand::Batch` counts. After a split or a merge, the node
 /// proposes such batches until the range has recounted all its keys.
 pub const COUNTED_KEYS_MAX: usize = 1024;

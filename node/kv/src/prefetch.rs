@@ -20,7 +20,7 @@ use crate::keyspace::segments::Spans;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::{Counters, State, deadline_row, deadline_rows, read_deadline_row, user_row_key};
 use crate::keyspace::window_rows::WindowRows;
-use crate::limits::{COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
+use crate::limits::{CLEANED_KEYS_MAX, COUNTED_KEYS_MAX, FLUSH_KEYS_MAX, PURGE_KEYS_MAX, SWEPT_MAX};
 use crate::operands::{Mark, Watched, WindowMark};
 use crate::query::{Query, evaluate_now};
 use crate::record::Record;
@@ -161,6 +161,9 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
         if let Command::Typed(typed) = command {
             return self.typed(typed);
         }
+        if let Command::CleanUp = command {
+            return self.clean_up();
+        }
         if let Command::Key(KeyCommand::Rename { key, .. } | KeyCommand::Copy { key, .. }) = command {
             self.members(key.0);
         }
@@ -170,9 +173,7 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             Keys::Named(NamedKeys::Operations([])) => {
                 self.uncounted();
                 self.history();
-                if self.counters.has_garbage == Some(true) && self.may_scan() {
-                    Sweep::next(self.state, self.span);
-                }
+                self.garbage();
             }
             Keys::Named(keys) => self.keys(keys),
             Keys::Within(span) | Keys::Exactly(span) | Keys::From(span) => self.flush(span),
@@ -233,6 +234,20 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
             .filter(|_| reads_keys && self.may_scan())
         {
             heads(self.state, span, FLUSH_KEYS_MAX + 1, |_, _| {});
+        }
+    }
+
+    fn clean_up(&mut self) {
+        if self.may_scan() {
+            self.purges += CLEANED_KEYS_MAX / PURGE_KEYS_MAX;
+        }
+        self.history();
+        self.garbage();
+    }
+
+    fn garbage(&mut self) {
+        if self.counters.has_garbage == Some(true) && self.may_scan() {
+            Sweep::next(self.state, self.span);
         }
     }
 

@@ -138,6 +138,7 @@ fn play(mut seed: u64) {
                 let right = ranges.remove(at);
                 ranges[at - 1].merge(right);
             }
+            7 => ranges[at].run(now, &Command::CleanUp),
             6 => check(&mut ranges[at], &map, now),
             _ => {}
         }

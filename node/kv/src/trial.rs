@@ -17,8 +17,9 @@ use crate::command::{Command, DecodedStep};
 use crate::decoded::DecodedWrite;
 use crate::info::Keys;
 use crate::keyspace::applier::Applier;
+use crate::keyspace::members::is_member;
 use crate::keyspace::span::Span;
-use crate::keyspace::state::{State, Visit, VisitHeads};
+use crate::keyspace::state::{State, Visit, VisitHeads, read_deadline_row};
 use crate::prefetch::Prefetch;
 use crate::txn::locks::Locks;
 use bytes::Bytes;
@@ -36,6 +37,7 @@ pub trait CachedState: State {
 pub struct TrialRows<'s, S> {
     rows: &'s mut S,
     phase: Cell<Phase>,
+    cleanable_rows: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,7 +54,22 @@ impl<'s, S: CachedState> TrialRows<'s, S> {
     /// Wraps the rows of a group.
     pub fn new(rows: &'s mut S) -> Self {
         let phase = Cell::new(Phase::Direct);
-        TrialRows { rows, phase }
+        TrialRows {
+            rows,
+            phase,
+            cleanable_rows: 0,
+        }
+    }
+
+    /// Returns the number of deadlines and members of collections that were written. `Command::CleanUp` may
+    /// have to delete each of them later. Every entry writes through these rows, so none is left out.
+    pub fn cleanable_rows(&self) -> u64 {
+        self.cleanable_rows
+    }
+
+    fn count_if_cleanable(&mut self, row: &[u8]) {
+        let is_cleanable = is_member(row) || read_deadline_row(row).is_some();
+        self.cleanable_rows += u64::from(is_cleanable && !self.has_missed());
     }
 
     fn begin_trial(&self) {
@@ -105,10 +122,12 @@ impl<S: CachedState> State for TrialRows<'_, S> {
     }
 
     fn put(&mut self, key: Bytes, value: Bytes) {
+        self.count_if_cleanable(&key);
         self.write(|rows| rows.put(key, value));
     }
 
     fn put_borrowed(&mut self, key: &[u8], value: Bytes) {
+        self.count_if_cleanable(key);
         self.write(|rows| rows.put_borrowed(key, value));
     }
 

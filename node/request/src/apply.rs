@@ -3,7 +3,7 @@
 //! [`Machine`] connects the key-value state machine (`flotilla_kv`) and that of the meta group
 //! (`flotilla_meta`) to the rows in the store. It adds what those crates do not know: which keys each group
 //! serves, and which time a leader gives its entries. It also publishes the figures that the metrics and the
-//! expiry of keys (`cluster/expiry.rs`) need.
+//! expiry of keys (`ranges/expiry.rs`) need.
 //!
 //! Consecutive ordinary entries are applied as one batch (`batch.rs`). An entry of a split, a merge, an audit
 //! or a clock repair concerns the whole range, so the batch before it is finished first, and its own
@@ -20,6 +20,7 @@ use crate::view::View;
 use batch::{Batch, Reads};
 use bytes::Bytes;
 use cached::CachedRows;
+use cleanup::CleanupFigures;
 use flotilla_kv::clock_repair::Repairs;
 use flotilla_kv::pending::PendingWrites;
 use flotilla_kv::spans::protocol::{Write, is_for_span};
@@ -53,6 +54,7 @@ mod cached;
 #[cfg(test)]
 mod cached_tests;
 mod captures;
+mod cleanup;
 mod clock_repairs;
 mod installs;
 mod leases;
@@ -73,6 +75,7 @@ mod splits_tests;
 mod tests;
 
 pub use audits::{AuditResult, Audits, Barred, Finding};
+pub use cleanup::DueWork;
 pub(crate) use leases::LeasedRead;
 pub use leases::Leases;
 pub use loads::{Load, Loads};
@@ -121,6 +124,7 @@ struct LocalGroup {
     range: RangeDescriptor,
     clock: Stamp,
     expiry: Arc<AtomicU64>,
+    cleanup: Arc<CleanupFigures>,
     pace: Arc<Mutex<RangeClock>>,
     repairs: Repairs,
     is_repairing: Arc<AtomicBool>,
@@ -153,18 +157,21 @@ struct LocalGroup {
     reshaped: Index,
 }
 
-/// The time of each group on this node, and when its next key may expire. `cluster/expiry.rs` reads this to
+/// The time of each group on this node, and when its next key may expire. `ranges/expiry.rs` reads this to
 /// decide when to propose a timestamp.
 #[derive(Default)]
 pub struct Expiries {
     groups: Mutex<BTreeMap<GroupId, GroupTimers>>,
     /// The node's wall clock, smoothed so that it does not jump.
     pub wall: WallClock,
+    /// Notified when a split is applied, so that the recount of its parts starts without delay.
+    pub split_applied: tokio::sync::Notify,
 }
 
 #[derive(Clone)]
 struct GroupTimers {
     next: Arc<AtomicU64>,
+    cleanup: Arc<CleanupFigures>,
     /// Whether a repair of the group's clock is unfinished.
     is_repairing: Arc<AtomicBool>,
     pace: Arc<Mutex<RangeClock>>,
@@ -214,23 +221,10 @@ impl Expiries {
         clocks.get(clocks.len() / 2).map(|clock| shown_ahead(now, *clock))
     }
 
-    /// Returns the groups in which a key may have expired, assuming that this node leads them. `shown` is the
-    /// current reading of the system clock.
-    pub fn due(&self, now: Instant, shown: Stamp) -> Vec<GroupId> {
-        let ahead = self.wall.ahead(now, shown);
-        let is_due = |timed: &GroupTimers| {
-            let next = timed.next.load(Ordering::Relaxed);
-            // Use a copy of the range clock, because only the leader may issue timestamps.
-            next != NEVER && next <= { *lock(&timed.pace) }.stamp(now, (ahead, &self.wall), false).0
-        };
-        let groups = lock(&self.groups);
-        let due = groups.iter().filter(|(_, timed)| is_due(timed));
-        due.map(|(&group, _)| group).collect()
-    }
-
     fn of(&self, group: GroupId) -> GroupTimers {
         let new = || GroupTimers {
             next: Arc::new(AtomicU64::new(NEVER)),
+            cleanup: Arc::default(),
             is_repairing: Arc::default(),
             pace: Arc::new(Mutex::new(RangeClock::new(Stamp(0), Instant(0)))),
         };
@@ -306,6 +300,7 @@ impl Machine {
                         *lock(&self.watch.expiries.of(child.group).pace) = pace;
                     }
                     self.born.extend(born);
+                    self.watch.expiries.split_applied.notify_one();
                 }
                 left = rest;
             }
@@ -573,6 +568,7 @@ impl StateMachine for Machine {
         let (barred, frozen) = (audits::load_barred(&rows), Frozen::load(&rows));
         let GroupTimers {
             next: expiry,
+            cleanup,
             is_repairing,
             pace,
         } = self.watch.expiries.of(group);
@@ -584,6 +580,7 @@ impl StateMachine for Machine {
             range,
             clock,
             expiry,
+            cleanup,
             pace,
             repairs,
             is_repairing,
@@ -736,6 +733,7 @@ impl LocalGroup {
         }
         let changed = applier.take_changed_collections();
         let range_stats = applier.finish();
+        self.cleanup.add_rows(trial_rows.cleanable_rows());
         let applied = &entries[..answers.len() - answered];
         self.load.wrote(applied, commands + range_stats.steps, bytes);
         self.publish(range_stats);
@@ -767,6 +765,7 @@ impl LocalGroup {
             false => range_stats.next_expiry.unwrap_or(NEVER),
         };
         self.expiry.store(next, Ordering::Relaxed);
+        self.cleanup.publish(&range_stats);
         self.load.weighs(range_stats.bytes);
         (self.row_bytes, self.last_change) = (range_stats.row_bytes, range_stats.last_change);
         (self.is_fenced, self.feeds) = (range_stats.is_fenced, range_stats.feeds);

@@ -232,13 +232,15 @@ pub enum SplitWhy {
 
 const SPLIT_WHYS: [&str; 3] = ["order", "size", "load"];
 
-/// The metrics of the range splits that this node performs.
+/// The metrics of the range splits and the expiry that this node performs.
 #[derive(Debug)]
 pub struct Ranges {
     /// The number of ranges created by splits, indexed by `SplitWhy`.
     pub splits: [Counter; 3],
     /// The number of times that no key could divide the load of a hot range, indexed like [`INDIVISIBLE_REASONS`].
     pub indivisible: [Counter; INDIVISIBLE_REASONS.len()],
+    /// The seconds since the deadline of the oldest expired key in the ranges that this node leads.
+    pub expiry_backlog: FloatGauge,
 }
 
 /// The metrics of the log and the state file.
@@ -789,6 +791,11 @@ impl Maker<'_> {
         Ranges {
             splits: SPLIT_WHYS.map(|why| splits.with_label_values(&[why])),
             indivisible: INDIVISIBLE_REASONS.map(|why| indivisible.with_label_values(&[why])),
+            expiry_backlog: self.made(FloatGauge::new(
+                "flotilla_expiry_backlog_seconds",
+                "Seconds since the deadline of the oldest expired key that is still stored, in the ranges \
+                 that this node leads. It stays below about 2 while expiry keeps up.",
+            )),
         }
     }
 

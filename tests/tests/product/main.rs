@@ -19,6 +19,7 @@ mod costs;
 mod dashboards;
 mod decoders;
 mod disks;
+mod expiry;
 mod export_import;
 mod failing_disk;
 mod files;

@@ -12,7 +12,7 @@ use super::state::{
 };
 use crate::answer::Failure;
 use crate::keyspace::segments::Spans;
-use crate::limits::{DEADLINE_MAX, PURGE_KEYS_MAX, VALUE_BYTES_MAX};
+use crate::limits::{DEADLINE_MAX, VALUE_BYTES_MAX};
 use crate::operands::Lifetime;
 use crate::record::Record;
 use bytes::Bytes;
@@ -93,24 +93,26 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         }
     }
 
-    /// Deletes up to `PURGE_KEYS_MAX` expired keys. A large collection stays if `is_locked` returns `true` for its key,
-    /// because its transaction may extend its life, and carries only the members that change.
-    pub(crate) fn purge_unless(&mut self, is_locked: impl Fn(&S, &[u8]) -> bool) {
+    /// Deletes up to `most` expired keys, and returns `true` if the deadline index has shrunk. A large
+    /// collection stays if `is_locked` returns `true` for its key, because its transaction may extend its
+    /// life, and carries only the members that change.
+    pub(crate) fn purge_unless(&mut self, most: usize, is_locked: impl Fn(&S, &[u8]) -> bool) -> bool {
         if self.counters.next_expiry > self.counters.clock {
-            return;
+            return false;
         }
         let (start, end) = deadline_rows();
         let clock = self.counters.clock;
         let (mut due, mut next) = (Vec::new(), u64::MAX);
         self.state.scan(start, end, &mut |row, _| {
             let (deadline, _) = read_deadline_row(row).expect("only index rows lie between the bounds");
-            if deadline > clock || due.len() == PURGE_KEYS_MAX {
+            if deadline > clock || due.len() == most {
                 next = deadline;
                 return ControlFlow::Break(());
             }
             due.push((Bytes::copy_from_slice(row), deadline));
             ControlFlow::Continue(())
         });
+        let mut has_shrunk = false;
         for (index_row, deadline) in due {
             let (_, key) = read_deadline_row(&index_row).expect("it was read before");
             // The index row may be stale. A split moves keys away but leaves their index rows, and a later
@@ -122,6 +124,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 continue;
             }
             self.state.delete(&index_row);
+            has_shrunk = true;
             if let Some(found) = found {
                 self.uncount(&found.row, found.weight().expect("it has a deadline"));
                 self.discard_members(&found);
@@ -131,6 +134,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             }
         }
         self.counters.next_expiry = next;
+        has_shrunk
     }
 
     /// Returns the version of `key`, or `None` if the key does not exist.

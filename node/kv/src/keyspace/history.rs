@@ -9,7 +9,7 @@
 //! the order of versions, which the index provides. Like the index of deadlines, it is rebuilt in steps by the
 //! range that receives keys, and the range that loses keys keeps stale index rows until they are trimmed.
 //!
-//! Rebuilding and trimming are done by *upkeep entries*, which are the empty batches that also count keys.
+//! Rebuilding and trimming are done by *upkeep entries*, which hold `Command::CleanUp` or an empty batch.
 
 use super::change::CollectionChange;
 use super::segments::Spans;

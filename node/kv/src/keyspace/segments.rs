@@ -220,7 +220,7 @@ impl Spans {
 
     /// Returns the time at which the history needs an upkeep entry. It may exceed its limits by an eighth, so
     /// that one entry deletes many changes.
-    fn upkeep_due(&self, clock: u64) -> u64 {
+    pub(crate) fn upkeep_due(&self, clock: u64) -> u64 {
         let (keep_ms, bytes_max) = self.retention(clock);
         if self.unindexed.is_some() || self.bytes > bytes_max.saturating_add(bytes_max / 8) {
             0

@@ -179,6 +179,8 @@ pub fn next_expiry<S: State + ?Sized>(state: &S) -> Option<u64> {
 pub struct RangeStats {
     /// The earliest time at which a key may expire. See [`next_expiry`].
     pub next_expiry: Option<u64>,
+    /// A lower bound for the deadlines in the deadline index, or `None` if the index is empty.
+    pub first_deadline: Option<u64>,
     /// The total size of the range's user keys and values in bytes, or `None` while they are being recounted.
     pub bytes: Option<u64>,
     /// The average size of a key with its value, in bytes.
@@ -362,6 +364,7 @@ impl Counters {
     pub(crate) fn range_stats(&self) -> RangeStats {
         RangeStats {
             next_expiry: self.next_stamp_due(),
+            first_deadline: (self.next_expiry != u64::MAX).then_some(self.next_expiry),
             bytes: self.uncounted.is_none().then_some(self.bytes),
             row_bytes: self.bytes / self.keys.max(1),
             steps: 0,

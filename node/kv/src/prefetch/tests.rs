@@ -263,3 +263,12 @@ fn purges_and_recounts_are_prefetched() {
     InheritedState::of(&mut rows, Span::ALL, 1);
     assert_eq!(rows.compare(1000, &count).len(), 5);
 }
+
+#[test]
+fn the_keys_that_a_cleanup_purges_are_prefetched() {
+    let mut rows = RecordingState::default();
+    for number in 0..2 * CLEANED_KEYS_MAX {
+        rows.apply(1, &set(Slice(&number.to_be_bytes()), Lifetime::Until(100), false));
+    }
+    assert!(rows.compare(100, &Command::CleanUp).len() > 2 * CLEANED_KEYS_MAX);
+}

@@ -79,6 +79,7 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
                 applier.finish();
                 RangeStats {
                     next_expiry: None,
+                    first_deadline: None,
                     bytes: None,
                     row_bytes: 0,
                     steps: 0,

@@ -20,8 +20,8 @@ fn ordered(entry: &Entry) -> Option<(Stamp, Repair)> {
     }
 }
 
-/// Returns `true` for an empty `Batch`. `cluster/expiry.rs` proposes such batches as long as a range has
-/// expired keys or an unfinished clock repair.
+/// Returns `true` for an empty `Batch`. `ranges/expiry.rs` proposes such batches as long as a range has
+/// uncounted keys or an unfinished clock repair.
 fn is_step(payload: &[u8]) -> bool {
     matches!(Command::decode(payload), Ok(Command::String(StringCommand::Batch { operations })) if operations.is_empty())
 }

@@ -76,7 +76,7 @@ impl Clocks {
     }
 
     /// Proposes the repair of a range's clock, and then the entries that advance it. If a proposal fails,
-    /// `cluster/expiry.rs` on the range's leader proposes the remaining entries.
+    /// `ranges/expiry.rs` on the range's leader proposes the remaining entries.
     async fn repair(self: Arc<Self>, RangeClock { range, ahead_ms, .. }: RangeClock) {
         let group = GroupId(range);
         let (shift_ms, time) = (-ahead_ms, self.time());

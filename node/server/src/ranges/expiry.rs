@@ -1,62 +1,226 @@
-//! Removes expired keys from ranges that receive no writes.
+//! Proposes the upkeep entries of the ranges that this node leads.
 //!
-//! The same entries do the other upkeep of a range: they count its keys after a split or a merge, and they index and
-//! trim the history of its feeds.
+//! There are two queues, so that neither kind of work waits for the other:
+//!
+//! * **Cleanup** deletes expired keys, the members of deleted collections and the old changes of feeds.
+//! * **Steps** count a range's keys after a split or a merge, or repair its clock.
+//!
+//! The ranges of a queue take turns, several at a time, until their work is done. A turn of cleanup proposes
+//! enough entries for twice the deadlines and members that the range has written since its previous turn. So
+//! cleanup outruns the writers whatever commands they use, and a backlog without writers delays other
+//! requests by only one entry.
 
-use flotilla_kv::StringCommand;
-use flotilla_request::apply::Expiries;
+use bytes::Bytes;
+use flotilla_kv::limits::{CLEANED_KEYS_MAX, PURGE_KEYS_MAX};
+use flotilla_kv::{Answer, Command, StringCommand};
+use flotilla_request::apply::{DueWork, Expiries};
 use flotilla_request::time::every;
 use flotilla_request::view::View;
-use flotilla_service::{Kind, Request, Service, Target, ask};
+use flotilla_service::{Kind, Request, Service, Target, oneshot_ticket};
+use flotilla_telemetry::metrics::Metrics;
 use multiraft::host::HostClock;
-use multiraft::{Clock, GroupId};
+use multiraft::{Clock, GroupId, Outcome};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
-/// How often the node looks for expired keys.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between two searches for ranges that need upkeep.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The delay of the next search while a new range may be electing its leader, and the pause after a failure.
+const SOON: Duration = Duration::from_millis(50);
+/// The timeout for committing one entry.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of ranges that have cleanup entries in flight.
+const CLEANING_RANGES_MAX: usize = 16;
+/// The number of ranges that have a step in flight. It lets both halves of a split share their log writes.
+const STEPPING_RANGES_MAX: usize = 2;
+/// The number of entries in one turn. A worker may apply them without interruption, so they must take much
+/// less time than an election timeout.
+const TURN_ENTRIES_MAX: usize = 128;
+/// The number of turns after which a range waits for the next search, while the cluster's feature level lacks
+/// `Command::CleanUp`. The answer to an empty batch does not show whether it has made progress.
+const BATCH_TURNS_MAX: usize = 100;
 
-/// The maximum number of timestamp entries that a group commits per check. Each entry purges a bounded number
-/// of keys.
-const EXPIRY_ROUNDS: usize = 100;
+/// The task that proposes upkeep entries.
+pub(crate) struct Cleaner {
+    pub(crate) expiries: Arc<Expiries>,
+    pub(crate) clock: HostClock,
+    pub(crate) view: View,
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) metrics: Arc<Metrics>,
+}
 
-/// The timeout for committing one timestamp entry.
-const EXPIRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A set of tasks, with at most one for each range. Dropping it aborts them.
+#[derive(Default)]
+struct RangeTasks {
+    groups: BTreeSet<GroupId>,
+    tasks: JoinSet<GroupId>,
+}
 
-/// Periodically commits an empty, timestamped batch in every group that this node leads and that has an
-/// expired key. This removes expired keys from ranges without traffic.
-pub(crate) async fn expire(expiries: &Expiries, clock: HostClock, view: &View, service: &Arc<dyn Service>) {
-    let payload = StringCommand::Batch {
-        operations: Vec::new(),
-    }
-    .encode();
-    let mut interval = every(EXPIRY_INTERVAL);
-    loop {
-        interval.tick().await;
-        for _ in 0..EXPIRY_ROUNDS {
-            let due = due_here(expiries, clock, view);
-            if due.is_empty() {
-                break;
-            }
-            for group in due {
-                let request = Request {
-                    target: Target::Group(group),
-                    kind: Kind::Write,
-                    payload: payload.clone(),
-                    timeout: EXPIRY_TIMEOUT,
-                };
-                // The outcome is ignored, because the next round shows whether expired keys remain.
-                let _ = ask(service, request).await;
-            }
+impl RangeTasks {
+    /// Starts `task`, unless the previous task of `group` is still running.
+    fn start(&mut self, group: GroupId, task: impl Future<Output = ()> + Send + 'static) {
+        while let Some(Ok(finished)) = self.tasks.try_join_next() {
+            self.groups.remove(&finished);
+        }
+        if self.groups.insert(group) {
+            self.tasks.spawn(async move {
+                task.await;
+                group
+            });
         }
     }
 }
 
-fn due_here(expiries: &Expiries, clock: HostClock, view: &View) -> Vec<GroupId> {
-    let mut due = expiries.due(clock.now(), clock.stamp());
-    if !due.is_empty() {
-        let led = view.led_here();
-        due.retain(|group| led.contains(group));
+impl Cleaner {
+    /// Serves both queues until the future is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.run_cleanup(), self.run_steps());
     }
-    due
+
+    async fn run_cleanup(self: &Arc<Self>) {
+        let turns = Arc::new(Semaphore::new(CLEANING_RANGES_MAX));
+        let (mut tasks, mut interval) = (RangeTasks::default(), every(INTERVAL));
+        loop {
+            interval.tick().await;
+            let due = self.due(needs_cleanup);
+            let backlog = due
+                .iter()
+                .filter_map(|(_, work)| work.overdue)
+                .max()
+                .unwrap_or_default();
+            self.metrics.ranges.expiry_backlog.set(backlog.as_secs_f64());
+            for (group, work) in due {
+                tasks.start(
+                    group,
+                    self.clone().clean_up(group, work.cleanable_rows, turns.clone()),
+                );
+            }
+        }
+    }
+
+    async fn run_steps(self: &Arc<Self>) {
+        let turns = Arc::new(Semaphore::new(STEPPING_RANGES_MAX));
+        let (mut tasks, mut interval) = (RangeTasks::default(), every(INTERVAL));
+        loop {
+            tokio::select! {
+                _ = interval.tick() => {}
+                () = self.expiries.split_applied.notified() => interval.reset_after(SOON),
+            }
+            let due = self.due(needs_step);
+            if (1..STEPPING_RANGES_MAX).contains(&due.len()) {
+                // The other part of a split may not have a leader yet.
+                interval.reset_after(SOON);
+            }
+            for (group, _) in due {
+                tasks.start(group, self.clone().step(group, turns.clone()));
+            }
+        }
+    }
+
+    /// Cleans up a range until it has no backlog. `covered` is its count of cleanable rows at the start.
+    async fn clean_up(self: Arc<Self>, group: GroupId, mut covered: u64, turns: Arc<Semaphore>) {
+        let (payload, keys_each, turns_max) = match self.service.allows(Command::CleanUp.info().level) {
+            true => (Command::CleanUp.encode(), CLEANED_KEYS_MAX, usize::MAX),
+            false => (empty_batch(), PURGE_KEYS_MAX, BATCH_TURNS_MAX),
+        };
+        for _ in 0..turns_max {
+            let turn = turns.acquire().await;
+            let Some(work) = self.due_in(group).filter(needs_cleanup) else {
+                return;
+            };
+            let entries = match work.is_counting && payload == empty_batch() {
+                // Each empty batch would also count keys.
+                true => 1,
+                false => entries_for(work.cleanable_rows.saturating_sub(covered), keys_each),
+            };
+            let answers = self.propose(group, &payload, entries).await;
+            drop(turn);
+            if answers.contains(&Answer::Integer(0)) {
+                return;
+            } else if answers.is_empty() {
+                // pace: An overloaded range refuses at once, so wait before retrying.
+                tokio::time::sleep(SOON).await;
+            } else {
+                covered = work.cleanable_rows;
+            }
+        }
+    }
+
+    /// Proposes the steps of a recount or a clock repair, until it is complete or a step fails.
+    async fn step(self: Arc<Self>, group: GroupId, turns: Arc<Semaphore>) {
+        loop {
+            let _turn = turns.acquire().await;
+            let is_due = self.due_in(group).is_some_and(|work| needs_step(&work));
+            if !is_due || self.propose(group, &empty_batch(), 1).await.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Proposes `count` entries at once, and returns the answers of those that have succeeded.
+    async fn propose(&self, group: GroupId, payload: &Bytes, count: usize) -> Vec<Answer> {
+        let submit = |_| {
+            let (ticket, outcome) = oneshot_ticket();
+            let request = Request {
+                target: Target::Group(group),
+                kind: Kind::Write,
+                payload: payload.clone(),
+                timeout: TIMEOUT,
+            };
+            self.service.submit(request, ticket);
+            outcome
+        };
+        let mut answers = Vec::new();
+        for outcome in (0..count).map(submit).collect::<Vec<_>>() {
+            if let Ok(Outcome::Answered(answer)) = outcome.await {
+                answers.extend(Answer::decode(answer).filter(|answer| !matches!(answer, Answer::Failed(_))));
+            }
+        }
+        answers
+    }
+
+    fn due(&self, is_wanted: fn(&DueWork) -> bool) -> Vec<(GroupId, DueWork)> {
+        let mut due = self.expiries.due(self.clock.now(), self.clock.stamp());
+        due.retain(|(group, work)| is_wanted(work) && self.view.leads(*group).is_some());
+        due
+    }
+
+    fn due_in(&self, group: GroupId) -> Option<DueWork> {
+        self.view.leads(group)?;
+        self.expiries.due_in(group, self.clock.now(), self.clock.stamp())
+    }
+}
+
+fn needs_step(work: &DueWork) -> bool {
+    work.is_counting || work.is_repairing
+}
+
+/// Returns `true` if the range needs cleanup entries. The steps of a recount also sweep collections and trim
+/// feeds, but purge few keys. A range that repairs its clock accepts only steps.
+fn needs_cleanup(work: &DueWork) -> bool {
+    !work.is_repairing && (!work.is_counting || work.overdue.is_some())
+}
+
+/// Returns the number of entries for a turn that follows `written` deadlines and members.
+fn entries_for(written: u64, keys_each: usize) -> usize {
+    (1 + 2 * written / keys_each as u64).min(TURN_ENTRIES_MAX as u64) as usize
+}
+
+fn empty_batch() -> Bytes {
+    StringCommand::Batch {
+        operations: Vec::new(),
+    }
+    .encode()
+}
+
+#[test]
+fn a_turn_purges_more_keys_than_were_written_since_the_previous_one() {
+    assert_eq!(entries_for(0, CLEANED_KEYS_MAX), 1);
+    for written in [1, 1024, 8000, 100_000] {
+        assert!(entries_for(written as u64, CLEANED_KEYS_MAX) * CLEANED_KEYS_MAX > written);
+    }
+    assert_eq!(entries_for(1 << 30, CLEANED_KEYS_MAX), TURN_ENTRIES_MAX);
 }

@@ -10,7 +10,7 @@ use crate::cluster::clocks::Clocks;
 use crate::cluster::{bootstrap, departure};
 use crate::meta_client::MetaClient;
 use crate::ranges::audit::Auditor;
-use crate::ranges::expiry::expire;
+use crate::ranges::expiry::Cleaner;
 use crate::ranges::kept_log::LogTrimmer;
 use crate::ranges::local::Process;
 use crate::ranges::merge::{Merger, Remover};
@@ -357,8 +357,15 @@ impl Core {
 /// Waits until the node has a time that it can use, and then compares the clocks and removes expired keys.
 async fn keep_time(clocks: &Clocks) {
     clocks.wait_for_time().await;
+    let cleaner = Arc::new(Cleaner {
+        expiries: clocks.expiries.clone(),
+        clock: clocks.clock,
+        view: clocks.view.clone(),
+        service: clocks.service.clone(),
+        metrics: clocks.metrics.clone(),
+    });
     tokio::select! {
         () = clocks.watch() => {}
-        () = expire(&clocks.expiries, clocks.clock, &clocks.view, &clocks.service) => {}
+        () = cleaner.run() => {}
     }
 }

@@ -108,7 +108,8 @@ impl ObservedRange<'_> {
             Payload::Command(_, payload) => payload,
             _ => &[],
         };
-        let before = (*payload == super::requests::upkeep()).then(|| self.index());
+        let is_upkeep = *payload == super::requests::upkeep() || *payload == kv::Command::CleanUp.encode();
+        let before = is_upkeep.then(|| self.index());
         self.machine
             .apply(self.group, std::slice::from_ref(entry), answers);
         let cause = if let Some(mut trimmed) = before {

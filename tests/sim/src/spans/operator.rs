@@ -62,7 +62,14 @@ async fn keep_up(port: &mut Port) {
         starts.clear();
     }
     for start in starts {
-        port.submit(start, Kind::Write, upkeep()).await;
+        // A node proposes both kinds of entries, and only the empty batch advances a recount or a repair.
+        let is_cleanup = port.with(|world| (world.now / MS).is_multiple_of(2)).await;
+        let payload = if is_cleanup {
+            flotilla_kv::Command::CleanUp.encode()
+        } else {
+            upkeep()
+        };
+        port.submit(start, Kind::Write, payload).await;
     }
     let stale = port.with(|world| {
         let running = world.span_clients().restore.clone();
