@@ -45,6 +45,7 @@ mod runs;
 mod scrub;
 mod seeded;
 mod shutdown;
+mod sizes;
 mod snapshot;
 mod state;
 mod store;
@@ -67,6 +68,7 @@ pub use options::{
 };
 pub use reader::{RowReader, RowUnavailable};
 pub use recovery::files::Files;
+pub use sizes::SizeSample;
 pub use snapshot::incoming::Staging;
 pub use snapshot::outgoing::{Aborted, NoSnapshot, Snapshot};
 pub use snapshot::pin::Pin;

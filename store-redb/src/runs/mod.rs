@@ -51,6 +51,7 @@ mod objects;
 mod policy;
 mod range;
 mod recent;
+mod sizes;
 mod summaries;
 mod version;
 mod writer;

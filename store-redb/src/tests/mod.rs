@@ -26,6 +26,7 @@ mod room;
 mod runs;
 mod scale;
 mod scrub;
+mod sizes;
 mod space;
 mod threads;
 mod world;
