@@ -18,5 +18,6 @@ pub(crate) mod snapshot_pace;
 pub(crate) mod split;
 pub(crate) mod split_auto;
 pub(crate) mod split_journal;
+mod split_pace;
 pub(crate) mod step_aside;
 pub(crate) mod upkeep;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
+mod sizes;
+
 const RANGES: usize = 4;
 /// The number of keys per request. It is large because a busy machine answers few requests.
 const AT_ONCE: u64 = 64;

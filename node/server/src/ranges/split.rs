@@ -12,15 +12,18 @@ use flotilla_client::protocol::{self, PartRow, Rejection, SplitReport};
 use flotilla_kv::txn::locks::ignoring_locks;
 use flotilla_kv::{Answer, Query, Slice};
 use flotilla_meta::descriptor::RangeDescriptor;
-use flotilla_placement::words::counted;
-use flotilla_request::range_ops::split::crossings::{Candidate, WriteSpans};
+use flotilla_request::range_ops::split::crossings::WriteSpans;
 use flotilla_request::range_ops::split::{self, Part, Refused, Split, border};
 use flotilla_request::view::View;
 use flotilla_service::{Kind, Request, Service, Target, ask};
 use multiraft::{GroupId, Outcome};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+use store_redb::Store;
+
+mod divide;
+mod profile;
 
 /// The pause before a retry after a temporary obstacle.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -29,14 +32,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 const RETRY_TIME_MIN: Duration = Duration::from_secs(2);
 /// The number of keys that one size query measures. It is limited because the query blocks the worker.
 const WEIGHED_KEYS: u32 = 1024;
-/// The number of size queries per part when searching for split keys. More queries give more even parts.
-const LOOKS_PER_PART: u64 = 16;
 
 /// Carries out split requests.
 #[derive(Clone)]
 pub(crate) struct Splitter {
     pub(crate) service: Arc<dyn Service>,
     pub(crate) view: View,
+    pub(crate) store: Weak<Store>,
     pub(crate) ids: Arc<Ids>,
     /// Records each completed split and its reason.
     pub(crate) journal: SplitJournal,
@@ -321,72 +323,6 @@ impl Splitter {
             _ => Err(Rejection::BadRequest(
                 "the range's leader did not report the size of the range".to_owned(),
             )),
-        }
-    }
-
-    /// Returns the keys that divide a range into parts of about equal size. A key moves by up to half a part if
-    /// fewer of the writes in `spans` cross it there.
-    pub(crate) async fn divide(&self, order: &Order, spans: &WriteSpans) -> Outcomes<BTreeSet<Bytes>> {
-        let id = order.range.expect("a split by size names its range");
-        let range = self
-            .view
-            .routes()
-            .descriptors()
-            .find(|range| range.group == id)
-            .cloned();
-        let range = range.ok_or_else(|| unknown(id))?;
-        let whole = self.weigh_parts(&range, &[], order).await?[0];
-        let (parts, least) = match order.at {
-            SplitPoints::Parts(parts) => (parts, parts),
-            SplitPoints::Bytes(bytes) => ((whole.bytes / bytes).clamp(2, split::PARTS_MAX as u64), 2),
-            SplitPoints::Keys(_) | SplitPoints::Load => unreachable!("only splits by size search for keys"),
-        };
-        let keys = whole.keys / (parts * LOOKS_PER_PART);
-        let keys = u32::try_from(keys).unwrap_or(u32::MAX).clamp(1, WEIGHED_KEYS);
-        let slack = if spans.is_empty() {
-            0
-        } else {
-            whole.bytes / parts / 2
-        };
-        let (mut measured, mut found) = (Vec::new(), Vec::<Candidate>::new());
-        let (mut passed, mut last_passed, mut next) = (0, 0, Some(range.start.clone()));
-        while let Some(from) = next {
-            let key = Bytes::copy_from_slice(border(&from));
-            let due = whole.bytes * (found.len() as u64 + 1) / parts;
-            let previous = found.last().map_or(&range.start, |last| &last.key);
-            // Behind one large collection, many borders are due at once. They would make almost empty ranges.
-            let is_apart = parts == least || passed >= last_passed + whole.bytes / parts / 2;
-            if passed >= due && is_apart && key > *previous && (found.len() as u64) + 1 < parts {
-                last_passed = passed;
-                found.push(Candidate {
-                    key: key.clone(),
-                    offset: due,
-                });
-            }
-            measured.push(Candidate { key, offset: passed });
-            if found.len() as u64 + 1 == parts
-                && found.last().is_some_and(|last| passed >= last.offset + slack)
-            {
-                break;
-            }
-            let (weight, after) = self.weigh(&from, range.end.as_ref(), keys, order).await?;
-            (passed, next) = (passed + weight.bytes, after);
-        }
-        let choose = |even: &Candidate| {
-            spans.least_crossed(
-                even,
-                even.offset.saturating_sub(slack)..=even.offset + slack,
-                &measured,
-            )
-        };
-        match found.len() as u64 + 1 >= least {
-            true => Ok(found.iter().map(choose).collect()),
-            false => Err(Rejection::BadRequest(format!(
-                "range {} holds {}, enough for at most {}, because keys that share a tag stay together",
-                id.0,
-                counted(usize::try_from(whole.keys).unwrap_or(usize::MAX), "key"),
-                counted(found.len() + 1, "part")
-            ))),
         }
     }
 

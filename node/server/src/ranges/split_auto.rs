@@ -1,6 +1,6 @@
 //! Automatically splits the ranges that this node leads when they exceed the size or request limit.
 //!
-//! Splits run one at a time, so that many ranges that are due together cause no burst of work. A split that
+//! Splits run one at a time, and those for size are spread over time (`split_pace.rs`). A split that
 //! would be rejected is not attempted. The meta group does not approve splits and only records them
 //! afterwards (`split_journal.rs`), so growing ranges are split even while it has no majority.
 //!
@@ -17,6 +17,7 @@ use crate::meta_client::MetaClient;
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use crate::ranges::split::{Order, SplitPoints, Splitter};
 use crate::ranges::split_journal::Reason;
+use crate::ranges::split_pace::{SplitPace, is_paced};
 use bytes::Bytes;
 use flotilla_client::Error;
 use flotilla_client::protocol::{self, Rejection, SplitReport};
@@ -25,7 +26,7 @@ use flotilla_kv::Touch;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_placement::contention::is_kept_together;
 use flotilla_placement::words;
-use flotilla_request::apply::{Load, Loads};
+use flotilla_request::apply::{Expiries, Load, Loads};
 use flotilla_request::range_ops::split::crossings::WriteSpans;
 use flotilla_request::range_ops::split::halves::{ENOUGH, SplitObstacle, halve};
 use flotilla_request::time::wall_clock;
@@ -33,6 +34,7 @@ use flotilla_request::view::View;
 use flotilla_telemetry::metrics::{Metrics, SplitWhy};
 use multiraft::host::Rafts;
 use multiraft::{GroupId, NodeId, ReplicaId, Sending, Status};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -62,8 +64,11 @@ const FEW_RANGES: RangeInclusive<usize> = 8..=64;
 const QUARTERS: u64 = 4;
 /// The multiple of the size limit up to which a range may grow while writes cross all of its split keys.
 const OVERSIZE: u64 = 4;
-/// The polling interval while waiting for an election or for sampled requests.
+/// The polling interval while waiting for an election, a recount or sampled requests.
 const SOON: Duration = Duration::from_millis(20);
+/// The number of ranges that are sampled while they wait for their turn to be split for size. Sampling slows
+/// a range's requests, and thousands of ranges may be waiting.
+const SAMPLED_WAITING_MAX: usize = 8;
 
 /// The task that splits the ranges that this node leads.
 pub(crate) struct AutoSplit {
@@ -71,6 +76,7 @@ pub(crate) struct AutoSplit {
     pub(crate) options: SplitOptions,
     pub(crate) view: View,
     pub(crate) loads: Arc<Loads>,
+    pub(crate) expiries: Arc<Expiries>,
     pub(crate) rafts: Rafts,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) splitter: Splitter,
@@ -95,6 +101,9 @@ pub(crate) struct RangeHistory {
     /// The reason why a necessary split has not happened. Empty if no split is needed or none has been
     /// attempted.
     obstacle: String,
+    /// The range's size when no split key was found. Only its growth since then counts for its turn, so that
+    /// ranges of one large tag or collection do not take all turns.
+    indivisible_bytes: u64,
 }
 
 /// The reason why a range should be split.
@@ -106,6 +115,16 @@ enum SplitCause {
     Load(f64),
     /// The range holds more than half of all data. Holds its size in bytes.
     Share(u64),
+}
+
+impl SplitCause {
+    /// Returns the range's size for a split for size, and 0 for the other splits, which are not paced.
+    fn paced_bytes(self) -> u64 {
+        match self {
+            SplitCause::Size(bytes) => bytes,
+            SplitCause::Load(_) | SplitCause::Share(_) => 0,
+        }
+    }
 }
 
 /// Detects the ranges that splits create.
@@ -164,6 +183,11 @@ enum Obstacle {
 }
 
 impl RangeHistory {
+    /// Returns `true` if the range has exceeded the request limit for long enough to be split for load.
+    fn is_hot(&self, now: Instant) -> bool {
+        self.hot_since.is_some_and(|since| now >= since + SUSTAINED)
+    }
+
     fn need(&mut self, options: SplitOptions, load: &Load, now: Instant) -> Option<SplitCause> {
         let requests = load.reads + load.writes;
         let is_hot = options.requests > 0 && requests > options.requests as f64;
@@ -177,8 +201,7 @@ impl RangeHistory {
         if self.rests_until > Some(now) {
             return None;
         }
-        let is_sustained = self.hot_since.is_some_and(|since| now >= since + SUSTAINED);
-        let load = is_sustained.then_some(SplitCause::Load(requests));
+        let load = self.is_hot(now).then_some(SplitCause::Load(requests));
         let large = large.filter(|bytes| self.size_waits_until <= Some(now) || is_oversized(options, *bytes));
         large.map(SplitCause::Size).or(load)
     }
@@ -196,6 +219,9 @@ impl RangeHistory {
 
     /// Starts the cooldown after a split that `why` prevented, and keeps the reason for operators.
     fn postpone(&mut self, options: SplitOptions, need: SplitCause, why: &Obstacle, now: Instant) {
+        if let (SplitCause::Size(bytes), Obstacle::Lasting(_) | Obstacle::Crossed(_)) = (need, why) {
+            self.indivisible_bytes = bytes;
+        }
         match (need, why) {
             (SplitCause::Size(_), Obstacle::Crossed(_)) => {
                 let most = words::size(options.bytes.saturating_mul(OVERSIZE));
@@ -230,17 +256,41 @@ impl AutoSplit {
         let mut interval = tokio::time::interval(LOOK);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let (mut newborn, mut shared) = (NewRanges::default(), BTreeMap::from([(self.node, 1)]));
+        let mut pace = SplitPace::new(Instant::now());
         loop {
-            interval.tick().await;
+            if !pace.observe(Instant::now(), |part| self.expiries.is_counting(part)) {
+                interval.tick().await;
+            } else if tokio::time::timeout(SOON, interval.tick()).await.is_err() {
+                continue;
+            }
             let led = self.view.led().into_iter().filter(|(_, led)| led.by.is_some());
             let led = led.map(|(group, led)| (group, led.here)).collect();
             self.share_out(&newborn.select_ranges(self.ranges(), &led), &mut shared)
                 .await;
-            for (group, need, drawn) in self.select_ranges(Instant::now()) {
-                let relieved = self.split_for(group, need, &drawn).await;
-                self.remember(group, need, relieved);
+            for (group, need) in self.select_ranges(Instant::now()) {
+                self.split_in_turn(group, need, &mut pace).await;
             }
         }
+    }
+
+    /// Splits a range, unless it is split for size and `pace` makes it wait.
+    async fn split_in_turn(&self, group: GroupId, need: SplitCause, pace: &mut SplitPace) {
+        let (began, drawn) = (Instant::now(), self.loads.take_drawn(group));
+        let is_hot = self.known().get(&group).is_some_and(|known| known.is_hot(began));
+        if !is_hot && !pace.allows(need.paced_bytes(), self.options.bytes, began) {
+            return;
+        }
+        let relieved = self.split_for(group, need, &drawn).await;
+        let replicas = self.view.of(group).map_or(1, |range| range.replicas.len());
+        if !is_hot {
+            pace.record(
+                need.paced_bytes(),
+                (began, Instant::now()),
+                relieved.as_deref().unwrap_or_default(),
+                replicas,
+            );
+        }
+        self.remember(group, need, relieved);
     }
 
     /// Returns the reason why a necessary split of `group` has not happened. The text is empty if no split is
@@ -262,9 +312,9 @@ impl AutoSplit {
         self.splitter.run(order).await
     }
 
-    /// Returns the ranges that should be split now, each with a sample of its requests. A range that is hot or
+    /// Returns the ranges that should be split now, with the most urgent one first. A range that is hot or
     /// needs a split is sampled until the next check, and is returned only once it has been sampled.
-    fn select_ranges(&self, now: Instant) -> Vec<(GroupId, SplitCause, Vec<Touch>)> {
+    fn select_ranges(&self, now: Instant) -> Vec<(GroupId, SplitCause)> {
         let loads = self.loads.rates();
         let led: BTreeSet<GroupId> = self.view.led_here().into_iter().collect();
         let spreads = self.spreads && self.options.bytes > 0 && FEW_RANGES.contains(&self.ranges().len());
@@ -275,19 +325,32 @@ impl AutoSplit {
         let all = all.filter(|_| spreads);
         let mut known = self.known();
         known.retain(|group, _| led.contains(group));
-        let mut due = Vec::new();
-        for &group in led.iter().filter(|group| **group != GroupId::META) {
-            let Some(load) = loads.get(&group) else { continue };
+        let mut ranges: Vec<_> = loads
+            .iter()
+            .filter(|(group, _)| **group != GroupId::META && led.contains(group))
+            .collect();
+        ranges.sort_by_cached_key(|(group, load)| {
+            let indivisible = known.get(group).map_or(0, |known| known.indivisible_bytes);
+            Reverse(load.bytes.map(|bytes| bytes.saturating_sub(indivisible)))
+        });
+        let (mut due, mut waiting) = (Vec::new(), 0);
+        for (&group, load) in ranges {
             let known = known.entry(group).or_default();
             let need = known.need(self.options, load, now);
             let need = need.or_else(|| known.share(load.bytes?, all?, now));
+            if known.hot_since.is_none() && need.is_some_and(|need| is_paced(need.paced_bytes())) {
+                waiting += 1;
+                if waiting > SAMPLED_WAITING_MAX {
+                    continue;
+                }
+            }
             let is_sampled = known.sampled_until > Some(now);
             if known.hot_since.is_some() || need.is_some() {
                 known.sampled_until = Some(now + LOOK * 3);
                 self.loads.draw(group, now + LOOK * 3);
             }
             let need = need.filter(|_| is_sampled);
-            due.extend(need.map(|need| (group, need, self.loads.take_drawn(group))));
+            due.extend(need.map(|need| (group, need)));
         }
         due
     }

@@ -205,7 +205,9 @@ impl Core {
             loads: self.loads.clone(),
             rafts: self.host.rafts(),
             metrics: metrics.clone(),
+            expiries: self.expiries.clone(),
             splitter: Splitter {
+                store: Arc::downgrade(&self.store),
                 service: self.requests.service(Api::Internal),
                 view: self.view.clone(),
                 ids: self.cluster_info.ids.clone(),

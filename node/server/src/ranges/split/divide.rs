@@ -1,0 +1,194 @@
+//! Finds the keys that divide a range into parts of about equal size.
+//!
+//! An automatic split estimates them from the store's catalogue, and reads only a few keys. A scan with size
+//! queries serves manual splits, ranges with few keys, and data that the catalogue describes too coarsely.
+
+use super::profile::{Profile, Sample, after_tag};
+use super::{Order, Outcomes, SplitPoints, Splitter, WEIGHED_KEYS, Weight, unknown};
+use bytes::Bytes;
+use flotilla_client::protocol::Rejection;
+use flotilla_kv::members::{self, member_rows};
+use flotilla_kv::split::rows_of;
+use flotilla_kv::state::user_key;
+use flotilla_meta::descriptor::RangeDescriptor;
+use flotilla_placement::words::counted;
+use flotilla_request::range_ops::split::crossings::WriteSpans;
+use flotilla_request::range_ops::split::{PARTS_MAX, border};
+use std::collections::BTreeSet;
+use store_redb::Store;
+
+/// The number of size queries per part in a scan. More queries give more even parts.
+const LOOKS_PER_PART: u64 = 16;
+
+/// The search for the split keys of one range.
+struct Search<'s> {
+    splitter: &'s Splitter,
+    order: &'s Order,
+    range: RangeDescriptor,
+    whole: Weight,
+    parts: u64,
+    /// The distance in bytes by which a key may move, so that fewer writes cross it.
+    slack: u64,
+}
+
+impl Splitter {
+    /// Returns the keys that divide a range into parts of about equal size. A key moves by up to half a part
+    /// if fewer of the writes in `spans` cross it there.
+    pub(crate) async fn divide(&self, order: &Order, spans: &WriteSpans) -> Outcomes<BTreeSet<Bytes>> {
+        let id = order.range.expect("a split by size names its range");
+        let range = self
+            .view
+            .routes()
+            .descriptors()
+            .find(|range| range.group == id)
+            .cloned();
+        let range = range.ok_or_else(|| unknown(id))?;
+        let whole = self.weigh_parts(&range, &[], order).await?[0];
+        let (parts, least) = match order.at {
+            SplitPoints::Parts(parts) => (parts, parts),
+            SplitPoints::Bytes(bytes) => ((whole.bytes / bytes).clamp(2, PARTS_MAX as u64), 2),
+            SplitPoints::Keys(_) | SplitPoints::Load => unreachable!("only splits by size search for keys"),
+        };
+        let slack = if spans.is_empty() {
+            0
+        } else {
+            whole.bytes / parts / 2
+        };
+        let search = Search {
+            splitter: self,
+            order,
+            range,
+            whole,
+            parts,
+            slack,
+        };
+        let mut profile = search.profile().await?;
+        if profile.parts_max() < least {
+            return Err(Rejection::BadRequest(format!(
+                "range {} holds {}, enough for at most {}, because keys that share a tag stay together",
+                id.0,
+                counted(usize::try_from(whole.keys).unwrap_or(usize::MAX), "key"),
+                counted(profile.borders.len(), "part")
+            )));
+        }
+        if let SplitPoints::Bytes(bytes) = order.at {
+            profile.enclose_tags(bytes);
+        }
+        let even = profile.divide(whole.bytes, parts, parts == least);
+        let keys = even.iter().map(|even| {
+            let window = even.offset.saturating_sub(slack)..=even.offset + slack;
+            spans.least_crossed(even, window, &profile.borders)
+        });
+        Ok(keys.collect())
+    }
+}
+
+impl Search<'_> {
+    /// Returns the possible split keys of the range.
+    async fn profile(&self) -> Outcomes<Profile> {
+        if self.is_indivisible().await? {
+            return Ok(Profile::new(&self.range.start));
+        }
+        let mut profile = match self.estimate().await {
+            Some(profile) => profile,
+            None => self.scan().await?,
+        };
+        // Both methods skip keys, so they cannot show whether any key lies beside a large tag or collection
+        // at an end of the range.
+        if let Some(second) = profile.borders.get(1)
+            && !self.has_keys(&self.range.start, Some(&second.key)).await?
+        {
+            profile.borders.remove(0);
+        }
+        if let Some(next) = self.border_after(&profile.last().key).await? {
+            profile.push(&next, self.whole.bytes);
+        }
+        Ok(profile)
+    }
+
+    /// Returns `true` if the range has at most one key, or only keys of one tag. Reads at most a few keys.
+    async fn is_indivisible(&self) -> Outcomes<bool> {
+        let (_, Some(second)) = self.weigh(&self.range.start, 1).await? else {
+            return Ok(true);
+        };
+        let second = second.slice_ref(border(&second));
+        Ok(!self.has_keys(&self.range.start, Some(&second)).await?
+            && self.border_after(&second).await?.is_none())
+    }
+
+    /// Returns a key that follows the key or the tag at `border`, or `None` if the range has no later keys.
+    async fn border_after(&self, border: &Bytes) -> Outcomes<Option<Bytes>> {
+        Ok(match after_tag(border) {
+            Some(next) => self
+                .has_keys(&next, self.range.end.as_ref())
+                .await?
+                .then_some(next),
+            None => self.weigh(border, 1).await?.1,
+        })
+    }
+
+    async fn has_keys(&self, start: &Bytes, end: Option<&Bytes>) -> Outcomes<bool> {
+        Ok(end.is_none_or(|end| start < end)
+            && self.splitter.weigh(start, end, 1, self.order).await?.0.keys > 0)
+    }
+
+    async fn weigh(&self, start: &Bytes, keys: u64) -> Outcomes<(Weight, Option<Bytes>)> {
+        let keys = u32::try_from(keys).unwrap_or(u32::MAX).clamp(1, WEIGHED_KEYS);
+        self.splitter
+            .weigh(start, self.range.end.as_ref(), keys, self.order)
+            .await
+    }
+
+    /// Returns the profile according to the local store, or `None` if the range must be scanned.
+    async fn estimate(&self) -> Option<Profile> {
+        if self.order.reason.is_by_hand() || self.whole.keys <= u64::from(WEIGHED_KEYS) {
+            return None;
+        }
+        let (store, range, bytes) = (self.splitter.store.clone(), self.range.clone(), self.whole.bytes);
+        let estimate =
+            move || Profile::estimate(&range.start, samples_of(&*store.upgrade()?, &range)?, bytes);
+        tokio::task::spawn_blocking(estimate).await.ok()?
+    }
+
+    /// Measures the range up to the last key at which it may be split. Reads no members of collections.
+    async fn scan(&self) -> Outcomes<Profile> {
+        let part_bytes = self.whole.bytes / self.parts;
+        let enough = self.whole.bytes - part_bytes + self.slack;
+        let usual_keys = self.whole.keys / (self.parts * LOOKS_PER_PART);
+        let mut profile = Profile::new(&self.range.start);
+        let (mut from, mut passed, mut keys) = (self.range.start.clone(), 0, usual_keys);
+        // One border more than the parts need is found, because the first one may have no keys before it.
+        while profile.last().offset < enough || profile.parts_max() <= self.parts {
+            let (weight, next) = self.weigh(&from, keys).await?;
+            if weight.keys > 1 && weight.bytes > part_bytes / 2 {
+                // These keys include a large value or collection, whose own key may be the best split key.
+                keys = weight.keys / 2;
+                continue;
+            }
+            let Some(next) = next else { break };
+            (from, passed, keys) = (next, passed + weight.bytes, usual_keys);
+            profile.push(&from, passed);
+        }
+        Ok(profile)
+    }
+}
+
+/// Returns the size samples of the keys of `range`, and of the members of its collections.
+fn samples_of(store: &Store, range: &RangeDescriptor) -> Option<Vec<Sample>> {
+    let ([keys, _], mut samples) = (rows_of(range.span()), Vec::new());
+    for (start, end) in [keys, member_rows(range.span())] {
+        samples.extend(store.size_samples(range.group, (&start, Some(&end)))?);
+    }
+    let samples = samples.into_iter().filter_map(|sample| {
+        let key = match user_key(&sample.start) {
+            Some(key) => key.to_vec(),
+            None => members::split(&sample.start)?.0,
+        };
+        range.span().contains(&key).then_some(Sample {
+            key,
+            bytes: sample.bytes,
+            is_stored: sample.is_stored,
+        })
+    });
+    Some(samples.collect())
+}
