@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn slow_splits_still_keep_up_with_the_load() {
-        assert!(load(40 * MIB).1 < 4 * LIMIT);
+        // The pause ends at four times the limit, and the last range then still waits for the others.
+        assert!(load(40 * MIB).1 < 5 * LIMIT);
     }
 
     #[test]
