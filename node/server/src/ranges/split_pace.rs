@@ -5,8 +5,8 @@
 //! of that time. The pause adapts to the disk, the cache and the size of the keys without a configured rate.
 //!
 //! The recount itself is not slowed down, because until it ends `DBSIZE` has to scan, the scheduler lacks the
-//! sizes, and the new range cannot purge. Waiting ranges keep growing instead. The pause shrinks gradually for
-//! a range far above the limit, so that splits keep up with any load.
+//! sizes, and the new range cannot purge. Waiting ranges keep growing instead. The pause shrinks gradually
+//! for a range far above the limit, so that splits keep up with any load.
 
 use multiraft::GroupId;
 use std::time::{Duration, Instant};
