@@ -197,7 +197,7 @@ pub(crate) const DELETED_ROWS_MAX: usize = 4096;
 /// deleted.
 pub(crate) const SNAPSHOTS_MAX: usize = 8;
 
-/// The default time limit for reading one outgoing snapshot, in seconds.
+/// The default limit for the time between two reads of an outgoing snapshot, in seconds.
 pub(crate) const SNAPSHOT_SECONDS: u64 = 300;
 /// While disk space is short, a checkpoint starts when the memtables reach one part in this many of their
 /// configured size.

@@ -111,8 +111,8 @@ pub struct Options {
     /// The size of the cache for stored rows, in bytes. It also holds the filters, the indexes and the
     /// catalogue of extents. redb gets a separate cache of the same size, but at most 32 MiB.
     pub cache_bytes: usize,
-    /// The time limit for reading an outgoing snapshot. A snapshot that takes longer is aborted, because it
-    /// keeps replaced rows on the disk. The limit must exceed the time that sending the largest group takes.
+    /// The longest time between two reads of an outgoing snapshot. A snapshot that makes no progress for this
+    /// long is aborted, because it keeps replaced rows on the disk. Its total time is not limited.
     pub snapshot_time: Duration,
     /// The read rate of the scrubber, in bytes per second. 0 disables the scrubber. It reads faster if a pass
     /// would take more than half of a `scrub_interval` of at least 10 seconds.

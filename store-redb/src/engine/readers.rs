@@ -19,16 +19,16 @@ impl Engine {
         log.is_some_and(|log| log.replica == row.replica && log.truncated.index <= row.applied.index)
     }
 
-    /// Aborts the outgoing snapshots that have been open for `Options::snapshot_time` or longer.
+    /// Aborts the outgoing snapshots that have not been read for `Options::snapshot_time` or longer.
     pub(crate) fn abort_overdue_snapshots(&self) {
         self.abort_snapshots(self.options.snapshot_time);
     }
 
-    /// Aborts the outgoing snapshots that have been open for at least `age`.
-    pub(crate) fn abort_snapshots(&self, age: Duration) {
+    /// Aborts the outgoing snapshots that have not been read for at least `idle`. Zero aborts all of them.
+    pub(crate) fn abort_snapshots(&self, idle: Duration) {
         let readers = lock(&self.snapshots.readers);
         let open = readers.open.iter().filter_map(Weak::upgrade);
-        open.filter(|reader| reader.begun.elapsed() >= age)
+        open.filter(|reader| reader.idle_time() >= idle)
             .for_each(|reader| reader.abort());
     }
 

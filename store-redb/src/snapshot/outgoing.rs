@@ -1,8 +1,8 @@
 //! Reads snapshots for sending to other nodes.
 //!
 //! A snapshot holds one group's rows as of one checkpoint, and is read in chunks of bounded size. An open
-//! snapshot keeps the extents of its group from being deleted, so both the number of open snapshots and their
-//! lifetime are limited.
+//! snapshot keeps the extents of its group from being deleted, so both the number of open snapshots and the
+//! time between two reads are limited.
 
 use crate::database::tables::{GROUPS, StorageFailure, group_key, unseal};
 use crate::engine::Engine;
@@ -30,10 +30,10 @@ pub enum NoSnapshot {
     TooMany,
 }
 
-/// The error for a snapshot that was aborted, because it was open for too long or the store needs its disk
+/// The error for a snapshot that was aborted, because it made no progress or the store needs its disk
 /// space. Open a new snapshot to retry. A [`Pin`](crate::Pin) fails with this error too, but has no time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the snapshot was aborted, because it was open for too long or the store needs its disk space")]
+#[error("the snapshot was aborted, because it made no progress or the store needs its disk space")]
 pub struct Aborted;
 
 /// An open snapshot of one group's rows, as of the last checkpoint. Dropping it releases the stored data that
@@ -106,12 +106,27 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// Returns [`Aborted`] if the snapshot has been open for too long, if the store needs its disk space, or
-    /// if the store is stopping.
+    /// Returns [`Aborted`] if the snapshot was last read more than `Options::snapshot_time` ago, if the
+    /// store needs its disk space, or if the store is stopping.
     pub fn next_rows(&mut self, bytes_max: usize) -> Result<Rows, Aborted> {
-        if self.reader.begun.elapsed() >= self.engine.options.snapshot_time {
+        if self.reader.idle_time() >= self.engine.options.snapshot_time {
             self.reader.abort();
         }
+        *lock(&self.reader.idle_since) = None;
+        let rows = self.read_rows(bytes_max);
+        *lock(&self.reader.idle_since) = Some(Instant::now());
+        rows
+    }
+
+    /// Moves the last read back by `time`, so that a test need not wait.
+    #[cfg(test)]
+    pub(crate) fn idle_for(&self, time: std::time::Duration) {
+        if let Some(since) = &mut *lock(&self.reader.idle_since) {
+            *since -= time;
+        }
+    }
+
+    fn read_rows(&self, bytes_max: usize) -> Result<Rows, Aborted> {
         let mut rest = lock(&self.reader.rest);
         let rest = rest.as_mut().ok_or(Aborted)?;
         let (mut rows, mut bytes) = (Rows::new(), 0);
@@ -161,7 +176,7 @@ fn read_row(engine: &Engine, group: GroupId) -> Result<Option<(Arc<Reader>, Row)
         next: None,
     };
     let reader = Reader {
-        begun: Instant::now(),
+        idle_since: Mutex::new(None),
         rest: Mutex::new(Some(rest)),
     };
     Ok(Some((Arc::new(reader), row)))

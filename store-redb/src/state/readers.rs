@@ -7,7 +7,7 @@ use crate::runs::{Access, Cursor, Depth, Direction, KeyRange, Runs, Version};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The readers of all open outgoing snapshots.
 #[derive(Debug, Default)]
@@ -16,7 +16,9 @@ pub(crate) struct Readers {
 }
 
 pub(crate) struct Reader {
-    pub(crate) begun: Instant,
+    /// The end of the last read. It is `None` during a read, and before the first one, because a stream may
+    /// send a program's own database before these rows.
+    pub(crate) idle_since: Mutex<Option<Instant>>,
     /// The snapshot's unread rows, or `None` once the snapshot is aborted.
     pub(crate) rest: Mutex<Option<RemainingRows>>,
 }
@@ -54,6 +56,11 @@ impl RemainingRows {
 }
 
 impl Reader {
+    /// Returns the time for which the snapshot has waited for its next read.
+    pub(crate) fn idle_time(&self) -> Duration {
+        lock(&self.idle_since).map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     pub(crate) fn abort(&self) {
         *lock(&self.rest) = None;
     }

@@ -1,11 +1,12 @@
 //! Tests concurrent reads of a state that is larger than redb's cache, while it is written and checkpointed.
 //!
 //! Under that load, redb also writes pages from the threads that read, and no data may be lost. A seed
-//! determines all sizes. `FLOTILLA_READERS_SEED=N` repeats one run.
+//! determines all sizes. `FLOTILLA_READERS_SEED=N` repeats one run. Another test covers the timeout of a reader.
 
 use super::is_thorough;
+use super::node::{Node, put};
 use super::world::{IDENTITY, Random, birth, command, options, replica};
-use crate::{Options, Store, WorkerState, WorkerStorage};
+use crate::{Options, SimDisk, Store, WorkerState, WorkerStorage};
 use bytes::Bytes;
 use multiraft::{
     BatchId, Completion, CompletionSink, EntryId, GroupId, GroupRow, GroupWrite, Index, Life, LogBatch,
@@ -234,4 +235,21 @@ fn reads_during_checkpoints_return_the_written_values() {
             (first..first + seeds).for_each(play);
         }
     }
+}
+
+#[test]
+fn a_snapshot_times_out_only_between_two_reads() {
+    let mut node = Node::open(&Arc::new(SimDisk::new()));
+    node.found(GROUP, super::node::replica(GROUP));
+    node.write(GROUP, 1, &["a", "b", "c", "d"].map(|key| put(key, "1")), 0);
+    node.commit();
+    node.checkpoint();
+    let limit = node.store.engine().options.snapshot_time;
+    let mut snapshot = node.store.snapshot(GROUP).unwrap();
+    let reads = [2 * limit, limit / 2, limit / 2, limit / 2, limit].map(|pause| {
+        snapshot.idle_for(pause);
+        node.store.engine().abort_overdue_snapshots();
+        snapshot.next_rows(1).is_ok()
+    });
+    assert_eq!(reads, [true, true, true, true, false]);
 }
