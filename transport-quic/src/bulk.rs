@@ -5,8 +5,8 @@
 //! bytes.
 //!
 //! The connection is closed when the stream ends, because connecting costs only a millisecond and no idle
-//! connection remains between transfers. A broken stream is restarted from the beginning, not resumed. That
-//! is possible because its bytes come from a frozen state that can be read again.
+//! connection remains between transfers. A broken stream is reported as lost, and multiraft continues its
+//! snapshot on a new one. Timeouts count only the time in which no data moves, so a link may be very slow.
 //!
 //! # Wire format
 //!
@@ -44,8 +44,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use multiraft::bulk::{BULK_ANSWER_BYTES_MAX, BULK_HEADER_BYTES_MAX, BULK_PIECE_BYTES_MAX, refuse_bulk};
 use multiraft::{Bulk, BulkHandle, BulkOutcome, BulkReceiver, BulkSource};
 use quinn::{Connection, RecvStream};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -58,6 +60,8 @@ const REFUSED: u8 = 1;
 const BUSY: u8 = 2;
 /// The size in bytes of the tag that precedes the content of a message.
 const KIND: usize = 1;
+/// The number of times that a waiting stream checks for progress within its timeout.
+const STALL_CHECKS: u32 = 30;
 
 /// The rate limit, concurrency limits and counters that all bulk streams of a node share.
 pub(crate) struct BulkRoom {
@@ -269,8 +273,44 @@ async fn exchange_pieces(
         Err(StreamFailure::Write(quinn::WriteError::Stopped(_))) => {}
         Err(broken) => return Err(broken),
     }
-    let answer = timeout(BULK_ANSWER_TIMEOUT, read_answer(receive)).await;
-    answer.map_err(|_| StreamFailure::NoAnswer)?
+    let answer = unless_stalled(connection, BULK_ANSWER_TIMEOUT, read_answer(receive)).await;
+    answer.ok_or(StreamFailure::NoAnswer)?
+}
+
+/// Awaits `work`, or returns `None` once `connection` has carried no stream data for `limit`.
+///
+/// One read or write can take longer than `limit` on a slow link, because a piece arrives as a whole, and
+/// because flow control admits hundreds of kilobytes at a time.
+async fn unless_stalled<T>(
+    connection: &Connection,
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let frames = || {
+        let stats = connection.stats();
+        stats.frame_tx.stream + stats.frame_rx.stream
+    };
+    while_changing(frames, limit, work).await
+}
+
+/// Awaits `work`, or returns `None` once `counter` has not changed for `limit`.
+async fn while_changing<T>(
+    counter: impl Fn() -> u64,
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let (mut work, mut last, mut since) = (pin!(work), None, Instant::now());
+    loop {
+        if let Ok(result) = timeout(limit / STALL_CHECKS, &mut work).await {
+            return Some(result);
+        }
+        let count = Some(counter());
+        if count != last {
+            (last, since) = (count, Instant::now());
+        } else if since.elapsed() >= limit {
+            return None;
+        }
+    }
 }
 
 enum WriteEnd {
@@ -292,7 +332,7 @@ async fn write_pieces(
                 let is_first = total == 0;
                 checksum.update(&piece);
                 total += piece.len() as u64;
-                write_piece(shared, stream, &mut batch, piece, began).await?;
+                write_piece(shared, connection, stream, &mut batch, piece, began).await?;
                 if is_first {
                     // pace: give the receiver time to refuse the stream after its first piece. The next write
                     // then fails, and no more data is sent in vain.
@@ -318,6 +358,7 @@ async fn write_pieces(
 /// network thread for long.
 async fn write_piece(
     shared: &Shared,
+    connection: &Connection,
     stream: &mut Stream,
     batch: &mut Batch,
     mut piece: Bytes,
@@ -330,8 +371,8 @@ async fn write_piece(
         let bytes = part.len();
         shared.bulk.take(bytes, began).await;
         batch.put(part);
-        let written = timeout(BULK_STALL_TIMEOUT, batch.write(stream)).await;
-        written.map_err(|_| StreamFailure::Stalled)??;
+        let written = unless_stalled(connection, BULK_STALL_TIMEOUT, batch.write(stream)).await;
+        written.ok_or(StreamFailure::Stalled)??;
         shared.bulk.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
     Ok(())
@@ -384,7 +425,7 @@ async fn receive(shared: &Shared, peer: &Peer, connection: &Connection) -> Resul
     };
     match shared.sinks.bulk.begin(peer.id, header) {
         Err(words) => answer(send, REFUSED, words.as_bytes()).await,
-        Ok(receiver) => match read_pieces(shared, &mut reader, receiver).await? {
+        Ok(receiver) => match read_pieces(shared, connection, &mut reader, receiver).await? {
             Ok(words) => answer(send, TAKEN, &words).await,
             Err(words) => answer(send, REFUSED, words.as_bytes()).await,
         },
@@ -401,6 +442,7 @@ enum ReceiverInput {
 /// for the sender. The outer error means that the stream broke first, in which case the receiver is dropped.
 async fn read_pieces(
     shared: &Shared,
+    connection: &Connection,
     reader: &mut FrameReader,
     receiver: Box<dyn BulkReceiver>,
 ) -> Result<Result<Bytes, String>, StreamFailure> {
@@ -408,10 +450,10 @@ async fn read_pieces(
     let (mut checksum, mut total) = (crc32fast::Hasher::new(), 0_u64);
     loop {
         let message = tokio::select! {
-            message = timeout(BULK_STALL_TIMEOUT, reader.next()) => message,
+            message = unless_stalled(connection, BULK_STALL_TIMEOUT, reader.next()) => message,
             () = pieces.closed() => break, // the `BulkReceiver` has refused the stream
         };
-        let message = message.map_err(|_| StreamFailure::Stalled)??;
+        let message = message.ok_or(StreamFailure::Stalled)??;
         let arrived = match cut(message.ok_or(StreamFailure::Garbled)?)? {
             Message::Piece(piece) => {
                 checksum.update(&piece);
@@ -485,6 +527,19 @@ async fn answer(send: quinn::SendStream, kind: u8, words: &[u8]) -> Result<(), S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_wait_times_out_only_while_nothing_moves() {
+        let checks = AtomicU64::new(0);
+        let moving = u64::from(3 * STALL_CHECKS);
+        let counter = || checks.fetch_add(1, Ordering::Relaxed).min(moving);
+        let work = std::future::pending::<()>();
+        assert_eq!(
+            while_changing(counter, Duration::from_millis(30), work).await,
+            None
+        );
+        assert!(checks.into_inner() > moving);
+    }
 
     #[test]
     fn messages_are_cut_and_garbage_is_refused() {

@@ -80,7 +80,7 @@ pub const BULK_OUT_MAX: usize = 2;
 pub const BULK_IN_MAX: usize = 2;
 /// The default limit on the combined sending rate of a node's bulk streams, in bytes per second.
 pub const BULK_BYTES_PER_SECOND: u64 = 100_000_000;
-/// The age from which a bulk stream ignores `Transport::throttle_bulk`, so that it ends before its source expires.
+/// The age from which a bulk stream ignores `Transport::throttle_bulk`, which bounds the delay of a repair.
 pub(crate) const BULK_THROTTLE_MAX: Duration = Duration::from_secs(60);
 /// The burst allowance of the bulk rate limiter. It lets a stream catch up after a timer fires late.
 pub(crate) const BULK_BURST: Duration = Duration::from_millis(4);
