@@ -82,6 +82,8 @@ pub enum ExtraBug {
     RestingLeaderIgnoresDisk,
     /// An election times out although its votes are only waiting for slow disks.
     ElectionIgnoresSlowDisk,
+    /// A leader truncates the entries that follow a snapshot in flight.
+    SnapshotKeepsNoLog,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

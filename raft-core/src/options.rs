@@ -43,8 +43,8 @@ pub struct Options {
     /// them. Older entries are fetched from the host when needed.
     pub tail_bytes_max: usize,
     /// The maximum size, in bytes, of checkpointed entries that the log keeps for lagging members. Beyond it,
-    /// the oldest entries are truncated, and those members need a snapshot. Set it higher than the amount
-    /// written during a snapshot transfer, or each snapshot must be followed by another.
+    /// the oldest entries are truncated, and those members need a snapshot. The entries that follow a
+    /// snapshot can be exempted with [`Replica::keep_log_after`](crate::Replica::keep_log_after).
     pub kept_bytes_max: u64,
 }
 

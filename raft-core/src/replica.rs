@@ -4,7 +4,7 @@
 //! accumulated into one batch for the host. The protocol logic is in the modules `election`, `replication`,
 //! `following`, `read`, `shipping` and `installing`.
 
-use crate::bugs::{self, Bug};
+use crate::bugs::{self, Bug, ExtraBug};
 use crate::entries::Entries;
 use crate::hanging::HangTimer;
 use crate::invariants::LastCheck;
@@ -151,6 +151,8 @@ pub(crate) struct Marks {
     pub(crate) replicated: Index,
     /// The index up to which the host asked to truncate the log, even if a member still needs it.
     pub(crate) released: Index,
+    /// The index after which the host asked to keep entries beyond `kept_bytes_max`.
+    pub(crate) kept_after: Option<Index>,
 }
 
 /// The outputs that are queued for the next call of `ready`.
@@ -241,6 +243,7 @@ impl Replica {
                 checkpointed: restored.checkpointed,
                 replicated: restored.truncated.index,
                 released: Index(0),
+                kept_after: None,
             },
             pledged_until: now + silence,
             bond: None,
@@ -590,6 +593,16 @@ impl Replica {
     /// therefore need a snapshot. Entries are kept until a checkpoint covers them.
     pub fn truncate(&mut self, index: Index) {
         self.marks.released = self.marks.released.max(index);
+        self.check_input();
+    }
+
+    /// Keeps the entries after `index` for members that lack them, even beyond [`Options::kept_bytes_max`].
+    /// `None` restores that limit, and [`Replica::truncate`] takes precedence.
+    ///
+    /// A host calls this while it sends a snapshot and while the receiver catches up. The host must bound
+    /// that time, because the log grows meanwhile.
+    pub fn keep_log_after(&mut self, index: Option<Index>) {
+        self.marks.kept_after = index.filter(|_| !bugs::is_extra_on(ExtraBug::SnapshotKeepsNoLog));
         self.check_input();
     }
 
@@ -1044,13 +1057,16 @@ impl Replica {
         }
         match self.options.kept_bytes_max {
             u64::MAX => needless,
-            most => needless.max(self.log.keeping(most, checkpointed)),
+            most => {
+                let excess = self.log.keeping(most, checkpointed);
+                needless.max(self.marks.kept_after.map_or(excess, |kept| kept.min(excess)))
+            }
         }
     }
 
     /// Truncates the log as far as possible, and returns the new truncation point if it moved. Checkpointed
     /// entries are dropped if every member has them, the host has allowed it with `Replica::truncate`, or
-    /// they exceed `kept_bytes_max`.
+    /// they exceed `kept_bytes_max` and `Replica::keep_log_after` does not cover them.
     fn take_truncation(&mut self) -> Option<Index> {
         let point = self.truncation_point();
         if point <= self.log.truncated().index {

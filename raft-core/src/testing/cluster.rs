@@ -566,6 +566,11 @@ impl Cluster {
         self.input(id, |replica, _| replica.truncate(index));
     }
 
+    /// Makes a replica keep the entries after `index` beyond its limit, or restores the limit.
+    pub fn keep_log_after(&mut self, id: ReplicaId, index: Option<Index>) {
+        self.input(id, |replica, _| replica.keep_log_after(index));
+    }
+
     /// Starts a replica from its disk.
     pub fn restart(&mut self, id: ReplicaId) {
         self.answer_parcel(id, SnapshotOutcome::Failed);

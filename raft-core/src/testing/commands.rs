@@ -201,6 +201,8 @@ fn run(cluster: &mut Cluster, line: &Line<'_>) -> Result<(), String> {
             .replicas(1)?
             .into_iter()
             .for_each(|id| cluster.checkpoint(id)),
+        "keep" => cluster.keep_log_after(line.replica(1)?, Some(Index(line.number(2)?))),
+        "unkeep" => cluster.keep_log_after(line.replica(1)?, None),
         "truncate" => cluster.truncate(line.replica(1)?, Index(line.number(2)?)),
         "unreachable" => cluster.unreachable(line.replica(1)?, line.replica(2)?),
         "fetched" => cluster.fetched(line.replica(1)?, line.size("count", usize::MAX)?),

@@ -390,6 +390,14 @@ fn a_timeout_that_resends_entries_is_found_by_its_script() {
     assert!(!matches!(output, Ok(Ok(output)) if output == script));
 }
 
+#[test]
+fn a_snapshot_that_keeps_no_log_is_found_by_its_script() {
+    let path = directory().join("snapshot/the_host_keeps_the_log_for_a_snapshot.txt");
+    let script = fs::read_to_string(path).expect("the script exists");
+    let output = with_extra(ExtraBug::SnapshotKeepsNoLog, || run_script(&script));
+    assert!(!matches!(output, Ok(Ok(output)) if output == script));
+}
+
 /// Checks that a test script detects a follower that serves a read with a response that may predate it.
 #[test]
 fn a_response_that_serves_later_reads_is_found_by_its_script() {
