@@ -10,7 +10,7 @@
 //! ```
 //!
 //! An interrupted stream leaves nothing behind. Its receiver is dropped without a call to `finish`, and the
-//! sender must start again from the beginning. Both ends may block, because each runs on its own thread.
+//! network does not retry it. Both ends may block, because each runs on its own thread.
 
 use crate::types::NodeId;
 use bytes::Bytes;

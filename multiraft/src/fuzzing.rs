@@ -1,10 +1,14 @@
-//! Entry points for fuzzing the frame decoder, and for the tests that replay the inputs that fuzzers have
-//! found.
+//! Entry points for fuzzing the decoders of frames and snapshot streams, and for the tests that replay the
+//! inputs that fuzzers have found.
 
 use crate::neighbours::Beat;
+use crate::resuming::{Prefix, ResumeHint, Start};
+use crate::snapshot::Address;
 use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Stamp, Term};
 use crate::wire::commits::commit_frames;
-use crate::wire::{Contents, FrameEncoder, GroupMessage, Notice, Saying, beat_frame, decode};
+use crate::wire::{
+    Contents, FrameEncoder, GroupMessage, Notice, Saying, beat_frame, decode, decode_address, encode_address,
+};
 use bytes::Bytes;
 use raft_core::{AppendOutcome, Envelope, Message, Round};
 use std::time::Duration;
@@ -30,6 +34,40 @@ pub fn frame(data: &[u8]) -> bool {
         assert_eq!(again, Ok(contents), "what is read can be written and read again");
     }
     true
+}
+
+/// Decodes `data` as the header of a snapshot stream, and as a receiver's hint on where to continue. Returns
+/// `true` if it is one of them.
+///
+/// # Panics
+///
+/// Panics if a valid input changes when it is encoded and decoded again, which is a bug in the codec.
+pub fn snapshot_resume(data: &[u8]) -> bool {
+    if let Ok((address, start)) = decode_address(&Bytes::copy_from_slice(data)) {
+        assert_eq!(encode_address(&address, start), data);
+        return true;
+    }
+    let hint = std::str::from_utf8(data).ok().and_then(ResumeHint::parse);
+    assert_eq!(hint.and_then(|hint| ResumeHint::parse(&hint.to_string())), hint);
+    hint.is_some()
+}
+
+/// Returns seed inputs for [`snapshot_resume`]: each kind of header and of hint.
+pub fn snapshot_resume_seeds() -> Vec<Vec<u8>> {
+    let address = Address {
+        group: GroupId(300),
+        from: ReplicaId(1),
+        to: ReplicaId(2),
+        term: Term(7),
+    };
+    let prefix = Prefix {
+        bytes: 1 << 40,
+        checksum: u32::MAX,
+    };
+    let starts = [Start::Beginning, Start::Inquiry, Start::After(prefix)];
+    let hints = [ResumeHint::After(prefix), ResumeHint::Busy, ResumeHint::Storing];
+    let headers = starts.map(|start| encode_address(&address, start).to_vec());
+    [headers, hints.map(|hint| hint.to_string().into_bytes())].concat()
 }
 
 fn encode(contents: &Contents) -> Bytes {

@@ -51,9 +51,11 @@ mod network;
 #[cfg(feature = "node")]
 pub mod node;
 mod outbox;
+mod partial;
 pub mod parts;
 pub mod receiving;
 mod relocation;
+mod resuming;
 mod room;
 mod shares;
 mod shipping;
@@ -92,4 +94,4 @@ pub use storage::{
     RaftStorage, RestoredGroup, Split, StagingId, Tombstone, node_of,
 };
 pub use types::{AnswerSink, GroupId, Life, Outcome, Refusal, Ticket};
-pub use worker::{Clock, Turn, Worker, WorkerOptions};
+pub use worker::{Clock, TransferPhase, TransferStatus, Turn, Worker, WorkerOptions};

@@ -186,6 +186,10 @@ pub const SNAPSHOTS_IN_MAX: usize = 4;
 /// long because an installation needs an fsync.
 pub(crate) const SNAPSHOT_ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The time without progress after which both nodes discard an interrupted snapshot, and after which a leader
+/// stops keeping its log for a replica that catches up after a snapshot.
+pub(crate) const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// The usual upper bound for the bytes that an entry occupies in the log and in memory in addition to its
 /// payload.
 pub(crate) const ENTRY_ROOM_OVERHEAD: u64 = 128;

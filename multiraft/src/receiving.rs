@@ -11,14 +11,17 @@ use crate::bulk::{BulkReceiver, BulkSink};
 use crate::event::Event;
 use crate::inbox::InboxSender;
 use crate::limits::{SNAPSHOT_ANSWER_TIMEOUT, SNAPSHOTS_IN_MAX};
+use crate::partial::DISCARDED;
+use crate::resuming::{Prefix, ResumeHint, Start};
 use crate::snapshot::{
-    Address, Arrival, Offer, SnapshotEvent, SnapshotHead, SnapshotStaging, SnapshotWriter, Verdict,
+    Address, Arrival, Offer, SnapshotEvent, SnapshotHead, SnapshotStaging, StagedPart, StreamSlot, Verdict,
 };
 use crate::types::{GroupId, NodeId};
 use crate::wire;
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
 /// A function that returns the inbox of the worker that owns a group.
@@ -65,10 +68,10 @@ impl Snapshots {
     /// Returns the reason for rejecting the stream if `header` is malformed, or if [`SNAPSHOTS_IN_MAX`]
     /// snapshots are already being received.
     pub fn admit(&self, from: NodeId, header: &Bytes) -> Result<Incoming, String> {
-        let address = wire::decode_address(header).map_err(|error| error.to_string())?;
+        let (address, start) = wire::decode_address(header).map_err(|error| error.to_string())?;
         let place = Arc::clone(&self.places);
         if Arc::strong_count(&place) > SNAPSHOTS_IN_MAX + 1 {
-            return Err("too many snapshots are being received at once".to_owned());
+            return Err(ResumeHint::Busy.to_string());
         }
         Ok(Incoming {
             node: from,
@@ -76,12 +79,15 @@ impl Snapshots {
             way: Arc::clone(&self.way),
             staging: Arc::clone(&self.staging),
             stage: Stage::Head,
+            start,
+            slot: Arc::default(),
             _place: place,
         })
     }
 }
 
-/// One snapshot that is being received. Dropping it discards the snapshot.
+/// One snapshot that is being received. If it is dropped early, the group's worker keeps the staged pieces
+/// for up to five minutes, so that the sender can continue on another stream.
 ///
 /// 1. Pass the first piece to [`Incoming::take`], which returns a [`Question`] to the worker.
 /// 2. When the worker has accepted the offer, call [`Incoming::welcome`].
@@ -94,6 +100,8 @@ pub struct Incoming {
     way: Way,
     staging: Arc<dyn SnapshotStaging>,
     stage: Stage,
+    start: Start,
+    slot: Arc<StreamSlot>,
     _place: Arc<()>,
 }
 
@@ -103,7 +111,17 @@ enum Stage {
     /// The snapshot was offered to the worker, and staging has not started.
     Asked(SnapshotHead),
     /// The worker has accepted the offer, and the data is being staged.
-    Body(SnapshotHead, Box<dyn SnapshotWriter>),
+    Body(SnapshotHead, StagedPart),
+    /// The stream has failed or is complete.
+    Ended,
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        if let Stage::Body(_, part) = std::mem::replace(&mut self.stage, Stage::Ended) {
+            *self.slot.part() = Some(part);
+        }
+    }
 }
 
 impl fmt::Debug for Incoming {
@@ -144,6 +162,11 @@ impl Incoming {
         self.address.group
     }
 
+    /// Returns `true` if this stream continues a snapshot whose earlier stream broke.
+    pub fn is_resumed(&self) -> bool {
+        self.start != Start::Beginning
+    }
+
     /// Consumes the next piece. The first piece returns a [`Question`], and no further piece is accepted
     /// until [`Incoming::welcome`] is called.
     ///
@@ -152,8 +175,15 @@ impl Incoming {
     /// Returns the reason for rejecting the stream if the head is invalid, if a piece arrives before
     /// `welcome`, or if the store rejects the piece.
     pub fn take(&mut self, piece: Bytes) -> Result<Option<Question>, String> {
-        match &mut self.stage {
-            Stage::Body(_, writer) => writer.piece(piece).map(|()| None),
+        // A writer that fails is dropped, because it may have stored a part of the piece.
+        match std::mem::replace(&mut self.stage, Stage::Ended) {
+            Stage::Body(head, mut part) => {
+                part.prefix.extend(&piece);
+                part.writer.piece(piece)?;
+                self.stage = Stage::Body(head, part);
+                Ok(None)
+            }
+            Stage::Ended => Err("snapshot data arrived after the snapshot was rejected".to_owned()),
             Stage::Asked(_) => Err("snapshot data arrived before the snapshot was accepted".to_owned()),
             Stage::Head => {
                 let head = wire::decode_head(&piece).map_err(|error| error.to_string())?;
@@ -177,13 +207,17 @@ impl Incoming {
     /// Returns the reason for rejecting the stream if the store cannot stage the snapshot now, or if no offer
     /// is pending.
     pub fn welcome(&mut self) -> Result<(), String> {
-        let writer = self.staging.stage_for(self.address.group)?;
-        self.stage = match std::mem::replace(&mut self.stage, Stage::Head) {
-            Stage::Asked(head) => Stage::Body(head, writer),
-            Stage::Head | Stage::Body(..) => {
-                return Err("cannot stage the snapshot: no offer is pending".to_owned());
-            }
+        let Stage::Asked(head) = std::mem::replace(&mut self.stage, Stage::Ended) else {
+            return Err("cannot stage the snapshot: no offer is pending".to_owned());
         };
+        let part = match self.is_resumed() {
+            true => self.slot.part().take().ok_or(DISCARDED)?,
+            false => StagedPart {
+                writer: self.staging.stage_for(self.address.group)?,
+                prefix: Prefix::default(),
+            },
+        };
+        self.stage = Stage::Body(head, part);
         Ok(())
     }
 
@@ -194,11 +228,12 @@ impl Incoming {
     ///
     /// Returns the reason for rejecting the snapshot if staging has not started, or if the store cannot
     /// complete it.
-    pub fn arrive(self) -> Result<Question, String> {
-        let Stage::Body(head, writer) = self.stage else {
+    pub fn arrive(mut self) -> Result<Question, String> {
+        let Stage::Body(head, part) = std::mem::replace(&mut self.stage, Stage::Ended) else {
             return Err("the snapshot stream ended before its head was accepted".to_owned());
         };
-        let staged = writer.finish()?;
+        self.slot.is_storing.store(true, Ordering::Relaxed);
+        let staged = part.writer.finish()?;
         let (reply, answer) = sync_channel(1);
         (self.way)(self.address.group).push(Event::Snapshot(Box::new(SnapshotEvent::Arrived(Arrival {
             node: self.node,
@@ -218,6 +253,8 @@ impl Incoming {
             address: self.address,
             snapshot: head.snapshot,
             descriptor: head.descriptor.clone(),
+            start: self.start,
+            slot: Arc::clone(&self.slot),
             reply,
         }))));
         Question(answer)

@@ -1,22 +1,24 @@
 //! Queues the snapshots that one worker sends, and limits how many are sent at a time.
 //!
 //! The source of each stream runs on the network's threads, and reports the outcome to the worker as an
-//! event.
+//! event. A snapshot whose stream breaks keeps its slot, and continues on another stream (`resuming.rs`).
+//! raft-core learns only the final outcome.
+
+mod replay;
+mod source;
 
 use crate::bulk::{Bulk, BulkHandle, BulkOutcome, BulkSource};
-use crate::event::Event;
 use crate::inbox::InboxSender;
+use crate::limits::SNAPSHOT_STALL_TIMEOUT;
 use crate::network::RaftNetwork;
-use crate::snapshot::{Address, Sent, SnapshotEvent, SnapshotFailure, SnapshotReader};
+use crate::resuming::Start;
+use crate::snapshot::{Address, Sent};
 use crate::storage::RaftStorage;
-use crate::types::{GroupId, Index, Life, NodeId};
-use crate::wire;
-use bytes::Bytes;
-use raft_core::{OrderId, SnapshotOutcome};
+use crate::types::{GroupId, Index, Instant, Life, NodeId};
+use raft_core::OrderId;
+use source::{OutgoingSnapshot, SharedProgress, Source};
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// Identifies a snapshot request. It includes the replica instance because each replica numbers its own
 /// requests.
@@ -52,10 +54,58 @@ pub(crate) struct SnapshotSender {
 
 #[derive(Debug)]
 struct ActiveShipment {
-    node: NodeId,
+    order: Order,
+    /// The handle of the latest stream.
     handle: BulkHandle,
-    /// Whether all bytes have been sent. Cancelling the stream after that would only hide its outcome.
-    is_out: Arc<AtomicBool>,
+    progress: SharedProgress,
+    /// The start of the current stream, or of the next one if none is open.
+    start: Start,
+    /// The time at which the next stream is due, or `None` while one is open.
+    retry_at: Option<Instant>,
+    /// The end of the last stream that made progress.
+    advanced_at: Instant,
+    is_cancelled: bool,
+}
+
+impl ActiveShipment {
+    /// Opens the next stream of an interrupted snapshot, or reports the snapshot as failed.
+    fn resume(&mut self, now: Instant, back: InboxSender, network: &impl RaftNetwork) {
+        let snapshot = self.progress.lock().interrupted.take();
+        let snapshot = snapshot.expect("a retry is scheduled only for an interrupted snapshot");
+        let source = Box::new(Source::new(
+            snapshot,
+            self.order.clone(),
+            self.progress.clone(),
+            back,
+        ));
+        if self.is_cancelled {
+            source.ended(BulkOutcome::Cancelled(
+                "the snapshot is no longer needed".to_owned(),
+            ));
+        } else if now - self.advanced_at >= SNAPSHOT_STALL_TIMEOUT {
+            self.progress.lock().is_out = false; // The receiver would have acknowledged a whole snapshot.
+            source.ended(BulkOutcome::Cancelled(format!(
+                "no progress for {SNAPSHOT_STALL_TIMEOUT:?}"
+            )));
+        } else {
+            self.handle = open_stream(self.order.node, source, network);
+        }
+    }
+}
+
+fn open_stream(to: NodeId, source: Box<Source>, network: &impl RaftNetwork) -> BulkHandle {
+    let header = source.header();
+    network.send_bulk(Bulk { to, header, source })
+}
+
+/// The progress of a snapshot that has started and has no final outcome yet.
+pub(crate) struct ShipmentProgress {
+    /// The index of the snapshot's last entry, or 0 if it is not known yet.
+    pub(crate) index: Index,
+    pub(crate) bytes: u64,
+    pub(crate) is_interrupted: bool,
+    /// Whether all bytes were passed to the network.
+    pub(crate) is_out: bool,
 }
 
 impl SnapshotSender {
@@ -86,10 +136,11 @@ impl SnapshotSender {
             orders.retain(|order| order.key() != key);
             !orders.is_empty()
         });
-        if let Some(sending) = self.sending.get(&key)
-            && !sending.is_out.load(Ordering::Relaxed)
-        {
-            sending.handle.cancel();
+        if let Some(sending) = self.sending.get_mut(&key) {
+            sending.is_cancelled = true;
+            if !sending.progress.lock().is_out {
+                sending.handle.cancel();
+            }
         }
     }
 
@@ -116,9 +167,47 @@ impl SnapshotSender {
         self.sending.keys().any(|key| key.0 == group) || waiting.any(|order| order.address.group == group)
     }
 
-    /// Frees the slot of a stream that has reported its outcome.
-    pub(crate) fn ended(&mut self, sent: &Sent) {
-        self.sending.remove(&(sent.group, sent.life, sent.order));
+    /// Handles the outcome of a stream. Returns `true`, and frees the slot, if the outcome is final. Otherwise
+    /// schedules the next stream, after `pause` if the receiver has not said where to continue.
+    pub(crate) fn ended(&mut self, sent: &Sent, now: Instant, pause: Duration) -> bool {
+        let key = (sent.group, sent.life, sent.order);
+        if let Some(shipment) = self.sending.get_mut(&key) {
+            let mut progress = shipment.progress.lock();
+            if progress.has_advanced {
+                shipment.advanced_at = now;
+            }
+            if let Some(snapshot) = &progress.interrupted {
+                shipment.start = snapshot.start;
+                shipment.retry_at = Some(if snapshot.start == Start::Inquiry {
+                    now + pause
+                } else {
+                    now
+                });
+                // A stream that only repeats pieces shows its progress in the inquiry after it. So the
+                // progress that the receiver has just reported counts until that stream ends.
+                progress.has_advanced &= shipment.start != Start::Inquiry;
+                return false;
+            }
+        }
+        self.sending.remove(&key);
+        true
+    }
+
+    /// Returns the time at which the next interrupted snapshot is retried.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.sending.values().filter_map(|it| it.retry_at).min()
+    }
+
+    /// Returns the progress of `order`, or `None` if it is queued or has ended.
+    pub(crate) fn progress(&self, order: &Order) -> Option<ShipmentProgress> {
+        let shipment = self.sending.get(&order.key())?;
+        let progress = shipment.progress.lock();
+        Some(ShipmentProgress {
+            index: progress.index,
+            bytes: progress.bytes,
+            is_interrupted: shipment.start == Start::Inquiry,
+            is_out: progress.is_out,
+        })
     }
 
     /// Returns the number of snapshots that are being sent, and the number that are queued.
@@ -128,13 +217,14 @@ impl SnapshotSender {
 
     /// Takes the next request that may start, for the node with the fewest streams in flight. If one node
     /// occupies all slots, another node gets an extra slot, because a node whose disk hangs holds its streams
-    /// until they time out.
+    /// until they time out. A node without a stream also gets the slots of interrupted snapshots.
     fn next(&mut self) -> Option<Order> {
-        let sent_to = |node: &NodeId| self.sending.values().filter(|it| it.node == *node).count();
+        let sent_to = |node: &NodeId| self.sending.values().filter(|it| it.order.node == *node).count();
         let node = *self.waiting.keys().min_by_key(|node| sent_to(node))?;
-        let has_all = |it: &ActiveShipment| it.node != node && sent_to(&it.node) == self.most;
+        let has_all = |it: &ActiveShipment| it.order.node != node && sent_to(&it.order.node) == self.most;
         let places = self.most + usize::from(self.sending.values().any(has_all));
-        if self.sending.len() >= places {
+        let is_lent = |it: &ActiveShipment| it.start == Start::Inquiry && sent_to(&node) == 0;
+        if self.sending.values().filter(|it| !is_lent(it)).count() >= places {
             return None;
         }
         let orders = self.waiting.get_mut(&node)?;
@@ -145,98 +235,39 @@ impl SnapshotSender {
         order
     }
 
-    /// Starts as many queued snapshots as the limit allows.
-    pub(crate) fn start(&mut self, storage: &mut impl RaftStorage, network: &impl RaftNetwork) {
+    /// Continues the interrupted snapshots that are due, and starts as many queued ones as the limit allows.
+    /// Returns the requests that have left the queue.
+    pub(crate) fn start(
+        &mut self,
+        now: Instant,
+        storage: &mut impl RaftStorage,
+        network: &impl RaftNetwork,
+    ) -> Vec<Order> {
+        for shipment in self.sending.values_mut() {
+            if shipment.retry_at.take_if(|due| *due <= now).is_some() {
+                shipment.resume(now, self.back.clone().expect("it is connected"), network);
+            }
+        }
+        let mut started = Vec::new();
         while self.back.is_some()
             && let Some(order) = self.next()
         {
-            let is_out = Arc::new(AtomicBool::new(false));
-            let (key, node) = (order.key(), order.node);
-            let source = Source {
-                reader: storage.snapshot(order.address.group),
-                is_open: false,
-                is_behind: false,
-                holds: Index(0),
-                is_out: Arc::clone(&is_out),
-                back: self.back.clone().expect("it is connected"),
-                order,
+            let snapshot = OutgoingSnapshot::new(storage.snapshot(order.address.group));
+            let progress = SharedProgress::default();
+            let back = self.back.clone().expect("it is connected");
+            let source = Box::new(Source::new(snapshot, order.clone(), progress.clone(), back));
+            let shipment = ActiveShipment {
+                order: order.clone(),
+                handle: open_stream(order.node, source, network),
+                progress,
+                start: Start::Beginning,
+                retry_at: None,
+                advanced_at: now,
+                is_cancelled: false,
             };
-            let handle = network.send_bulk(Bulk {
-                to: node,
-                header: wire::encode_address(&source.order.address),
-                source: Box::new(source),
-            });
-            self.sending.insert(key, ActiveShipment { node, handle, is_out });
+            self.sending.insert(order.key(), shipment);
+            started.push(order);
         }
-    }
-}
-
-/// The source of one snapshot stream, which yields the head and then the pieces from the store's reader.
-struct Source {
-    reader: Box<dyn SnapshotReader>,
-    is_open: bool,
-    /// Whether the store lacks a checkpoint that is recent enough for this snapshot.
-    is_behind: bool,
-    /// The index of the last entry that the snapshot reflects.
-    holds: Index,
-    is_out: Arc<AtomicBool>,
-    back: InboxSender,
-    order: Order,
-}
-
-impl BulkSource for Source {
-    fn next(&mut self) -> Result<Option<Bytes>, String> {
-        if !self.is_open {
-            self.is_open = true;
-            self.is_behind = true;
-            let head = self.reader.open()?;
-            self.holds = head.snapshot.index;
-            if head.snapshot.index < self.order.at_least {
-                return Err(format!(
-                    "the latest checkpoint is too old for the snapshot: it ends at entry {}",
-                    head.snapshot
-                ));
-            }
-            self.is_behind = false;
-            return wire::encode_head(&head).map(Some);
-        }
-        let piece = self.reader.next()?;
-        self.is_out.store(piece.is_none(), Ordering::Relaxed);
-        Ok(piece)
-    }
-
-    fn ended(self: Box<Self>, outcome: BulkOutcome) {
-        let is_refused = matches!(outcome, BulkOutcome::Refused(_));
-        let (outcome, reason) = match outcome {
-            BulkOutcome::Taken(answer) => match wire::decode_position(&answer) {
-                Some(index) => (SnapshotOutcome::Taken(index), String::new()),
-                None => (
-                    SnapshotOutcome::Failed,
-                    "the receiver's response contains no valid log index".to_owned(),
-                ),
-            },
-            BulkOutcome::Refused(reason) => (
-                SnapshotOutcome::Failed,
-                format!("{}{reason}", SnapshotFailure::REFUSED),
-            ),
-            BulkOutcome::Cancelled(reason) => (SnapshotOutcome::Failed, format!("cancelled: {reason}")),
-            BulkOutcome::NotSent(_) => (SnapshotOutcome::Failed, String::new()),
-            BulkOutcome::Lost(reason) => (SnapshotOutcome::Failed, format!("lost: {reason}")),
-        };
-        self.back.push(Event::Snapshot(Box::new(SnapshotEvent::Sent(Sent {
-            group: self.order.address.group,
-            life: self.order.life,
-            peer: self.order.address.to,
-            order: self.order.id,
-            outcome,
-            too_old: (self.is_behind || is_refused).then_some(self.holds),
-            reason,
-        }))));
-    }
-}
-
-impl fmt::Debug for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "snapshot {:?}", self.order)
+        started
     }
 }

@@ -18,13 +18,19 @@
 //! part of the header, because the worker writes the header and would have to wait for the disk to learn the
 //! head. The receiver asks its own worker before it accepts the second piece, so a snapshot that is not
 //! needed costs little more than its head.
+//!
+//! If a stream breaks, both nodes keep their reader and writer for a while, and another stream continues with
+//! the first missing piece. A store notices only a pause, after which another thread may call it.
 
 use crate::bulk::BULK_PIECE_BYTES_MAX;
+use crate::resuming::{Prefix, Start};
 use crate::types::{EntryId, GroupId, Index, Life, Membership, NodeId, ReplicaId, StagingId, Term};
 use bytes::Bytes;
 use raft_core::{OrderId, SnapshotOutcome};
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The maximum size of a snapshot's encoded head, in bytes. The head must fit into one piece.
 pub const HEAD_BYTES_MAX: usize = BULK_PIECE_BYTES_MAX;
@@ -164,7 +170,36 @@ pub struct Offer {
     pub(crate) snapshot: EntryId,
     /// The group's descriptor as of the snapshot's last entry.
     pub(crate) descriptor: Bytes,
+    pub(crate) start: Start,
+    pub(crate) slot: Arc<StreamSlot>,
     pub(crate) reply: Reply,
+}
+
+/// The state that an incoming stream shares with its group's worker.
+#[derive(Debug, Default)]
+pub(crate) struct StreamSlot {
+    part: Mutex<Option<StagedPart>>,
+    /// Whether the stream has delivered all pieces.
+    pub(crate) is_storing: AtomicBool,
+}
+
+impl StreamSlot {
+    /// Locks the staged pieces, which are here only while no stream adds to them.
+    pub(crate) fn part(&self) -> MutexGuard<'_, Option<StagedPart>> {
+        self.part.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A snapshot's writer, and the pieces that it has accepted.
+pub(crate) struct StagedPart {
+    pub(crate) writer: Box<dyn SnapshotWriter>,
+    pub(crate) prefix: Prefix,
+}
+
+impl fmt::Debug for StagedPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} staged bytes", self.prefix.bytes)
+    }
 }
 
 /// A staged snapshot that the worker is asked to install.

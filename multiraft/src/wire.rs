@@ -41,6 +41,7 @@ use crate::limits::{
     PAYLOAD_BYTES_MAX, PIN_FRAME_BYTES_MAX, PIN_PARTS_MAX,
 };
 use crate::neighbours::Beat;
+use crate::resuming::{Prefix, Start};
 use crate::snapshot::{Address, HEAD_BYTES_MAX, SnapshotHead};
 use crate::types::{Entry, EntryId, GroupId, Index, Membership, NodeId, Payload, ReplicaId, Stamp, Term};
 use bytes::Bytes;
@@ -379,7 +380,7 @@ impl FrameEncoder {
 }
 
 /// Encodes the header of a snapshot stream.
-pub(crate) fn encode_address(address: &Address) -> Bytes {
+pub(crate) fn encode_address(address: &Address, start: Start) -> Bytes {
     let mut out = vec![VERSION];
     let Address {
         group,
@@ -390,10 +391,20 @@ pub(crate) fn encode_address(address: &Address) -> Bytes {
     for number in [group.0, from.0, to.0, term.0] {
         put_varint(&mut out, number);
     }
+    match start {
+        // Nodes of 0.1.2 accept only a header that ends here.
+        Start::Beginning => {}
+        Start::Inquiry => out.push(0),
+        Start::After(prefix) => {
+            out.push(1);
+            put_varint(&mut out, prefix.bytes);
+            put_varint(&mut out, prefix.checksum.into());
+        }
+    }
     out.into()
 }
 
-pub(crate) fn decode_address(header: &Bytes) -> Result<Address, DecodeError> {
+pub(crate) fn decode_address(header: &Bytes) -> Result<(Address, Start), DecodeError> {
     let mut reader = Reader::of_version(header)?;
     let address = Address {
         group: GroupId(reader.varint()?),
@@ -401,7 +412,18 @@ pub(crate) fn decode_address(header: &Bytes) -> Result<Address, DecodeError> {
         to: ReplicaId(reader.varint()?),
         term: Term(reader.ordinal("term")?),
     };
-    reader.end().map(|()| address)
+    if reader.remaining() == 0 {
+        return Ok((address, Start::Beginning));
+    }
+    let start = match reader.byte()? {
+        0 => Start::Inquiry,
+        1 => Start::After(Prefix {
+            bytes: reader.varint()?,
+            checksum: u32::try_from(reader.varint()?).map_err(|_| DecodeError::Range("checksum"))?,
+        }),
+        flag => return Err(DecodeError::Flag(flag)),
+    };
+    reader.end().map(|()| (address, start))
 }
 
 /// Encodes the first piece of a snapshot stream, or returns an error if it exceeds `HEAD_BYTES_MAX`.

@@ -47,6 +47,7 @@ mod snapshots;
 mod splits;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 pub use clock::Clock;
 #[cfg(feature = "node")]
@@ -55,6 +56,7 @@ pub(crate) use jobs::{Job, JobMachine};
 pub(crate) use jobs::{SEEDED_BUG, StandbyBug};
 pub use options::WorkerOptions;
 pub use report::Turn;
+pub use transfers::{TransferPhase, TransferStatus};
 
 use crate::counters::Counters;
 use crate::event::Event;
@@ -85,6 +87,7 @@ use requests::Requests;
 use std::collections::BTreeSet;
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
+use transfers::Transfers;
 
 /// Drives the Raft groups of one thread. The host calls [`turn`](Self::turn) whenever events have arrived or
 /// a deadline has come.
@@ -118,6 +121,7 @@ pub struct Worker<S, N, M> {
     jobs: Option<Jobs>,
     checkpoints: Checkpoints,
     shipping: SnapshotSender,
+    transfers: Transfers,
     liveness: PeerLiveness,
     node_leases: NodeLeases,
     backpressure: Backpressure,
@@ -195,6 +199,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             jobs: None,
             checkpoints: Checkpoints::default(),
             shipping: SnapshotSender::new(snapshots_max),
+            transfers: Transfers::default(),
             liveness: PeerLiveness::default(),
             node_leases: NodeLeases::default(),
             backpressure: Backpressure::default(),
@@ -294,7 +299,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             self.checkpoint(clock);
         }
         self.prepare_job(&touched);
-        self.shipping.start(&mut self.storage, &self.network);
+        self.advance_transfers();
         // Check for completed disk loads again after the turn has queued its last load, so that the state
         // machine wakes the worker when that load completes.
         self.resume_loaded();
@@ -537,6 +542,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.barred_check_at(),
                 self.backpressure.deadline(),
                 self.strays.due,
+                self.shipping.deadline(),
+                self.transfers.due,
             ]
             .into_iter()
             .flatten()

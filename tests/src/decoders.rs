@@ -48,6 +48,11 @@ pub const TARGETS: &[Target] = &[
         multiraft::fuzzing::frame,
         multiraft::fuzzing::frame_seeds,
     ),
+    target(
+        "snapshot_resume",
+        multiraft::fuzzing::snapshot_resume,
+        multiraft::fuzzing::snapshot_resume_seeds,
+    ),
     // The next two decode a roster. For a list in it, serde reserves the length that the input claims, up to
     // 1 MiB.
     Target {

@@ -45,7 +45,7 @@ use crate::neighbours::Neighbours;
 use crate::network::RaftNetwork;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::types::GroupId;
-use crate::worker::{Clock, Turn, Worker, WorkerOptions};
+use crate::worker::{Clock, TransferStatus, Turn, Worker, WorkerOptions};
 use raft::Watches;
 use running::WorkerLoop;
 use std::fmt;
@@ -77,6 +77,12 @@ pub struct WorkerParts<S, M> {
 pub trait Observer: Send + Sync {
     /// Reports that the worker with index `worker` completed `turn`. `counters` holds that worker's totals.
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters);
+
+    /// Reports all snapshots that the worker with index `worker` sends. It is called every second while there
+    /// are any, and with an empty list after the last one.
+    fn on_transfers(&self, worker: usize, transfers: Vec<TransferStatus>) {
+        let _ = (worker, transfers);
+    }
 }
 
 impl Observer for () {

@@ -167,6 +167,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> WorkerLoop<S, N, M> {
             self.intake.homes().settle(group, self.number);
         }
         self.publish(&turn);
+        if let Some(transfers) = self.worker.take_transfers() {
+            self.observer.on_transfers(self.number, transfers);
+        }
         for relocation in self.worker.take_relocations() {
             self.intake.relocate(relocation, self.number);
         }

@@ -134,6 +134,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let is_waiting = group.installing.is_some()
             || group.fetches > 0
             || self.shipping.has_orders(id)
+            || self.has_transfers(id)
             || self.checkpoints.has_requests(id);
         is_member && !is_waiting && !self.stopped
     }

@@ -24,7 +24,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
 
     /// Handles the outcome of a snapshot stream that this worker started.
     fn on_sent(&mut self, sent: &Sent) {
-        self.shipping.ended(sent);
+        let is_final = self.end_stream(sent);
         match sent.outcome {
             SnapshotOutcome::Taken(_) => self.counters.snapshots_sent += 1,
             SnapshotOutcome::Failed if sent.reason.is_empty() => {}
@@ -48,7 +48,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             order,
             ..
         } = *sent;
-        if let Some(replica) = self.live(group, life) {
+        if is_final && let Some(replica) = self.live(group, life) {
             replica.on_snapshot_sent(now, peer, order, sent.outcome);
         }
     }
@@ -68,6 +68,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             false => Err(OVERLAPS.to_owned()),
         });
         self.counters.snapshots_declined += u64::from(verdict.is_err());
+        let verdict = verdict.and_then(|index| self.transfers.incoming.admit(offer, now).map(|()| index));
         let _ = offer.reply.try_send(verdict);
     }
 

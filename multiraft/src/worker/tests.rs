@@ -35,6 +35,7 @@ mod node_leases;
 mod rest;
 mod snapshots;
 mod splits;
+mod transfers;
 mod withdrawn;
 
 const NODES: usize = 3;

@@ -24,7 +24,7 @@ fn cutting(kept_bytes_max: u64) -> WorkerOptions {
 impl Trio {
     /// Creates a cluster that node 0 leads, in which node 2 has missed writes to all groups and the other
     /// nodes have truncated those entries.
-    fn with_one_left_behind(groups: u64) -> Trio {
+    pub(super) fn with_one_left_behind(groups: u64) -> Trio {
         let mut trio = Trio::with_options(groups, cutting(0));
         trio.lead(0, groups);
         trio.cut_off.push(2);
@@ -97,7 +97,7 @@ impl Trio {
         self.settle();
     }
 
-    fn assert_same(&self, group: GroupId) {
+    pub(super) fn assert_same(&self, group: GroupId) {
         let digest = |node: usize| self.nodes[node].worker.machine().digest(group);
         assert_eq!(digest(0), digest(1));
         assert_eq!(digest(0), digest(2));
