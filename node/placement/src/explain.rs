@@ -198,7 +198,7 @@ impl<'a> View<'a> {
             .filter_map(|(node, state)| {
                 Some(format!(
                     "the replica on node {node} {}",
-                    self.absence(*node, *state)?
+                    self.absence(id, *node, *state)?
                 ))
             })
             .collect();
@@ -217,11 +217,12 @@ impl<'a> View<'a> {
 
     /// Describes why a replica in this state is unavailable, and what will happen to it. Returns `None` if it
     /// is available.
-    fn absence(&self, node: u64, state: ReplicaState) -> Option<String> {
+    fn absence(&self, range: u64, node: u64, state: ReplicaState) -> Option<String> {
+        let transfer = self.transfer(range, node);
         let why = match state {
             ReplicaState::Current | ReplicaState::Unreported => return None,
-            ReplicaState::Lagging => "is catching up",
-            ReplicaState::Snapshot => "waits for a snapshot",
+            ReplicaState::Lagging => transfer.unwrap_or("is catching up"),
+            ReplicaState::Snapshot => transfer.unwrap_or("waits for a snapshot"),
             ReplicaState::Silent => "does not answer the leader",
             ReplicaState::CutOff => "is cut off from the leader",
             ReplicaState::Barred => "is quarantined",
@@ -242,6 +243,13 @@ impl<'a> View<'a> {
             }
         };
         Some(why.to_owned())
+    }
+
+    /// Returns the leader's description of the snapshot that it sends to `node`, if there is one.
+    fn transfer(&self, range: u64, node: u64) -> Option<&str> {
+        let mut transfers = self.verdict.facts.report(self.leader(range)?)?.transfers.iter();
+        let (_, _, words) = transfers.find(|(of, to, _)| (*of, *to) == (range, node))?;
+        Some(words)
     }
 
     /// Returns the step that is planned for the range, if there is one.
@@ -309,7 +317,7 @@ impl<'a> View<'a> {
             .verdict
             .range(range)
             .and_then(state)
-            .and_then(|state| self.absence(id, state));
+            .and_then(|state| self.absence(range, id, state));
         let leads = match self.leader(range) == Some(id) {
             true => "it leads the range; ",
             false => "",

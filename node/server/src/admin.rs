@@ -32,6 +32,7 @@ use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use crate::ranges::split::{Order, SplitPoints};
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::Reason;
+use crate::ranges::transfers::TransferBoard;
 use crate::scheduler::gather::Gatherer;
 use bytes::Bytes;
 use flotilla_access::{Actor, EventKind, Guard, Right};
@@ -86,6 +87,7 @@ pub(crate) struct Overview {
     pub(crate) requests: Requests,
     pub(crate) loads: Arc<Loads>,
     pub(crate) auto_split: Arc<AutoSplit>,
+    pub(crate) transfers: Arc<TransferBoard>,
     pub(crate) audits: Arc<Audits>,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) gatherer: Arc<Gatherer>,

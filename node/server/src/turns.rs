@@ -1,10 +1,13 @@
 //! Stores each worker's counters after every turn, and sums them when the metrics are scraped.
 
+use crate::ranges::transfers::TransferBoard;
 use flotilla_request::view::View;
 use flotilla_request::view::space_rejections::SpaceRejections;
 use flotilla_telemetry::metrics::{Raft, raise};
 use multiraft::host::Observer;
-use multiraft::{Counters, GroupId, LeadershipChange, Refusals, ReplicaId, SnapshotFailure, Term, Turn};
+use multiraft::{
+    Counters, GroupId, LeadershipChange, Refusals, ReplicaId, SnapshotFailure, Term, TransferStatus, Turn,
+};
 use prometheus::Histogram;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +26,7 @@ pub(crate) struct Turns {
     followed: Mutex<FollowedTerms>,
     seconds: Histogram,
     pub(crate) space_rejections: Arc<SpaceRejections>,
+    pub(crate) transfers: Arc<TransferBoard>,
 }
 
 /// The counters of one worker that are exported as metrics.
@@ -92,6 +96,7 @@ impl Turns {
             followed: Mutex::default(),
             seconds: raft.turn_duration.clone(),
             space_rejections: Arc::default(),
+            transfers: Arc::default(),
         }
     }
 
@@ -131,7 +136,7 @@ impl Turns {
             // needs.
             tracing::debug!(target: LOG_TARGET, %group, %peer, why, "a snapshot waits for a checkpoint");
         } else if SnapshotFailure::parse(why) != SnapshotFailure::NoSpace {
-            tracing::warn!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot to a replica; another one will be sent");
+            tracing::warn!(target: LOG_TARGET, %group, %peer, why, "failed to send a snapshot to a replica; will retry");
         } else if let Some(waiting) = self.space_rejections.record(group, peer, Instant::now()) {
             let range = self.view.of(group);
             let to_node = range.and_then(|range| range.replicas.get(&peer).map(|node| node.0));
@@ -175,6 +180,10 @@ impl Turns {
 }
 
 impl Observer for Turns {
+    fn on_transfers(&self, worker: usize, transfers: Vec<TransferStatus>) {
+        self.transfers.publish(worker, transfers);
+    }
+
     fn on_turn(&self, worker: usize, turn: &Turn, counters: &Counters) {
         self.seconds.observe(turn.took.as_secs_f64());
         let totals = &self.totals[worker];

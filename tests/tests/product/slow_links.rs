@@ -251,3 +251,57 @@ fn long_run_larger_and_slower_scenarios() {
     let all = [more_than_a_lane_holds, very_slow, small_values, many_snapshots];
     all.into_iter().for_each(Scenario::run);
 }
+
+#[test]
+fn a_snapshot_continues_after_its_link_returns_and_keeps_its_log() {
+    let scenario = Scenario {
+        values: 160,
+        by_snapshot: true,
+        ..BASIC
+    };
+    let (mut cluster, links) = scenario.prepare();
+    let set = |faults: &Faults| (0..SLOW).for_each(|other| links.set(other, SLOW, faults));
+    set(&Faults {
+        bytes_per_second: Some(scenario.bytes_per_second),
+        ..Faults::default()
+    });
+    cluster.nodes[SLOW].spawn();
+    let (first, slow) = (&cluster.nodes[0], &cluster.nodes[SLOW]);
+    let explains = |words: &str| {
+        let output = ask(cluster.dir.path(), first, &["range", "explain", "2"]);
+        String::from_utf8_lossy(&output.stdout).contains(words)
+    };
+    let total = |series| {
+        cluster.nodes[..SLOW]
+            .iter()
+            .map(|node| node.metric(series))
+            .sum::<f64>()
+    };
+    wait_until("the progress is shown", || explains("receives a snapshot: "));
+    wait_until("a part is staged", || {
+        slow.metric("flotilla_storage_staged_bytes_total") > 0.0
+    });
+    set(&Faults::cut());
+    let (wanted, failed) = (
+        total("flotilla_raft_snapshots_wanted_total"),
+        total("flotilla_raft_snapshots_failed_total"),
+    );
+    // These writes cause several checkpoints, and far exceed the kept log.
+    for number in 0..40 {
+        command(
+            first,
+            redis::cmd("SET")
+                .arg(scenario.key(number))
+                .arg(vec![b'w'; scenario.value_bytes]),
+        );
+    }
+    wait_until("the stream breaks", || {
+        total("flotilla_raft_snapshots_failed_total") > failed
+    });
+    links.heal();
+    wait_until("the snapshot arrives", || {
+        slow.metric("flotilla_raft_snapshots_installed_total") > 0.0
+    });
+    wait_until("the replica has caught up", || explains("no change is needed"));
+    assert_eq!(total("flotilla_raft_snapshots_wanted_total"), wanted);
+}

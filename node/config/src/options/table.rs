@@ -434,8 +434,8 @@ pub const TABLE: &[OptionSpec] = &[
         default: "128MiB",
         doc: "The amount of each range's log to keep for nodes that are down or slow, or 0 for no limit. \
              This is in addition to the log that this node needs itself, and uses disk space. A node that \
-             is further behind receives a snapshot of the range, so the value should exceed the amount \
-             written to a range during a snapshot transfer. No extra log is kept while disk space is short. \
+             is further behind receives a snapshot of the range. The entries that follow a snapshot are \
+             kept beyond this limit while it makes progress. No extra log is kept while disk space is short. \
              See docs/operating/sizing.md.",
         scope: Scope::Any,
         set: |o, v| size(v, 0, 1024 * TIB).map(|n| o.storage.kept_log_bytes = n),

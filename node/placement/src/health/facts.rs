@@ -112,6 +112,10 @@ pub struct NodeReport {
     pub frozen: BTreeMap<u64, u64>,
     /// The ranges that this node leads and whose group clock is far from the nodes' clocks.
     pub wrong_clocks: BTreeSet<u64>,
+    /// The snapshots that this node sends, each as its range, the receiving node, and words that describe the
+    /// replica's progress.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<(u64, u64, String)>,
 }
 
 /// A condition under which a node still votes, but may accept no more writes.

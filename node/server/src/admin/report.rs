@@ -7,6 +7,7 @@ use flotilla_meta::fault::described;
 use flotilla_placement::health;
 use flotilla_placement::health::{Impairment, LedRanges, NodeReport, Progress};
 use multiraft::{GroupId, Status};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,9 +38,11 @@ impl Overview {
         let faults = described(condition.faults);
         let log_wait = self.store.upgrade().and_then(|store| store.log_wait());
         let is_stuck = log_wait.is_some_and(|wait| wait >= LOG_WAIT_MAX);
+        let loads = LazyCell::new(|| self.loads.rates());
         NodeReport {
             links,
             misses_nodes: false,
+            transfers: self.transfers.described(|group| loads.get(&group)?.bytes),
             impairment: is_stalled
                 .then_some(Impairment::Stalled)
                 .or(health::impairment(&faults))

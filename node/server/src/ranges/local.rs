@@ -5,11 +5,12 @@ use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::usage::Notes;
 use crate::cluster::{catch_up, gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
+use crate::ranges::transfers::TransferBoard;
 use flotilla_meta::fault::Fault;
 use flotilla_request::apply::Loads;
 use flotilla_request::view::space_rejections::SpaceRejections;
 use multiraft::host::{Failure, Rafts};
-use multiraft::{GroupId, Index, MemberChange, NodeId, ReplicaId, Status};
+use multiraft::{GroupId, Index, MemberChange, NodeId, ReplicaId, Status, TransferStatus};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -45,6 +46,10 @@ pub trait LocalNode {
     fn lacks_space(&self, _group: GroupId, _replica: ReplicaId) -> bool {
         false
     }
+    /// Returns the progress of the snapshots that this node sends for `group`.
+    fn transfers(&self, _group: GroupId) -> Vec<TransferStatus> {
+        Vec::new()
+    }
     /// Returns `true` if the replica of `group` on `node` has applied the entry at `index`, or applies it
     /// within a moment. Also returns `true` if the node is too old to support this check.
     fn has_applied(&self, _node: NodeId, _group: GroupId, _index: Index) -> impl Future<Output = bool> {
@@ -64,6 +69,7 @@ pub(crate) struct Process {
     /// becomes its leader, and after each membership change.
     pub(crate) notes: Arc<Notes>,
     pub(crate) space_rejections: Arc<SpaceRejections>,
+    pub(crate) transfers: Arc<TransferBoard>,
 }
 
 impl LocalNode for Process {
@@ -110,6 +116,10 @@ impl LocalNode for Process {
 
     fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.space_rejections.contains(group, replica, Instant::now())
+    }
+
+    fn transfers(&self, group: GroupId) -> Vec<TransferStatus> {
+        self.transfers.of(group)
     }
 
     async fn has_applied(&self, node: NodeId, group: GroupId, index: Index) -> bool {

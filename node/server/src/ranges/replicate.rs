@@ -16,6 +16,7 @@ mod mocks;
 use crate::meta_client::{DueGroups, MetaClient};
 use crate::ranges::local::{LocalNode, Process};
 use crate::ranges::merge::Merger;
+use crate::ranges::transfers::TransferWatch;
 use flotilla_meta::{
     Ending, Failed, NodeList, NodeState, Operation, OperationKind, OperationState, Placement, Planned,
     Refused,
@@ -40,8 +41,8 @@ pub const LATER: Duration = Duration::from_secs(5);
 /// After this time, learners are promoted even if their nodes cannot reach each other, because a single voter
 /// is worse.
 const LINK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for an operation. It is long because many other snapshots may be queued before the operation's
-/// own.
+/// The time without progress after which an operation fails. It is long because many other snapshots may be
+/// queued before the operation's own.
 const OPERATION_MAX: Duration = Duration::from_secs(3600);
 /// The interval at which an operation's progress is reported to the meta group.
 const NEWS: Duration = Duration::from_secs(60);
@@ -85,8 +86,9 @@ pub struct RecentChanges {
 struct Task {
     /// The ID of the operation being carried out, if any.
     operation: Option<u64>,
-    /// The time at which this node started the work.
+    /// The time at which this node started the work, or at which the operation's transfer last advanced.
     since: Option<Instant>,
+    transfers: TransferWatch,
     /// The time since which only missing links between the nodes have delayed the promotion of learners.
     caught_up: Option<Instant>,
     /// The time of the last progress report to the meta group.
@@ -144,7 +146,7 @@ impl Replicator<Process> {
                 }
             }
             let slots = AT_ONCE + self.recent().waiting.len();
-            // A frozen range serves no key, so it does not wait for moves, which can take an hour.
+            // A frozen range serves no key, so it does not wait for moves, which can take hours.
             while let Some(group) = frozen
                 .pop()
                 .or_else(|| (at_work.len() < slots).then(|| self.due.take_one())?)
@@ -234,6 +236,9 @@ impl<L: LocalNode> Replicator<L> {
             let step = self.step(group, generation, &status, operation.as_ref());
             if step == Step::Nothing || step == Step::Nobody {
                 return step == Step::Nothing;
+            }
+            if operation.is_some() && task.transfers.has_advanced(&self.local.transfers(group)) {
+                task.since = None;
             }
             let taken = match task
                 .is_within_deadline(operation.as_ref().map(|operation| operation.id), self.local.now())
@@ -343,6 +348,11 @@ impl<L: LocalNode> Replicator<L> {
         };
         match self.local.change(group, changes).await {
             Ok(()) => {}
+            Err(Failure::Refused(Refusal::Change(ChangeRefused::Behind(_)))) => {
+                // The catch-up after a large snapshot is long, and the scheduler aborts a silent operation.
+                self.report_wait(group, status, task, operation).await;
+                return Ok(());
+            }
             Err(why) if passes(why) => return Ok(()),
             Err(why) => return Err(why.to_string()),
         }
