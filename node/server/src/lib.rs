@@ -32,4 +32,5 @@ pub mod ranges;
 mod rejection;
 mod scheduler;
 pub mod start;
+mod transfers;
 mod turns;

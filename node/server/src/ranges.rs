@@ -20,5 +20,4 @@ pub(crate) mod split_auto;
 pub(crate) mod split_journal;
 mod split_pace;
 pub(crate) mod step_aside;
-pub(crate) mod transfers;
 pub(crate) mod upkeep;

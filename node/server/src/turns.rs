@@ -1,6 +1,6 @@
 //! Stores each worker's counters after every turn, and sums them when the metrics are scraped.
 
-use crate::ranges::transfers::TransferBoard;
+use crate::transfers::TransferBoard;
 use flotilla_request::view::View;
 use flotilla_request::view::space_rejections::SpaceRejections;
 use flotilla_telemetry::metrics::{Raft, raise};

@@ -74,7 +74,7 @@ fn describe(transfer: &TransferStatus, range_bytes: Option<u64>) -> String {
 
 /// Detects whether the transfers of one operation make progress.
 #[derive(Default)]
-pub(super) struct TransferWatch {
+pub(crate) struct TransferWatch {
     bytes: u64,
     bytes_max: u64,
     restarts: u32,
@@ -83,7 +83,7 @@ pub(super) struct TransferWatch {
 
 impl TransferWatch {
     /// Returns `true` if the range's `transfers` have made progress since the last call.
-    pub(super) fn has_advanced(&mut self, transfers: &[TransferStatus]) -> bool {
+    pub(crate) fn has_advanced(&mut self, transfers: &[TransferStatus]) -> bool {
         let running = transfers.iter().filter(|it| it.phase != TransferPhase::Failed);
         let missing = transfers.iter().filter_map(|it| match it.phase {
             TransferPhase::CatchingUp(entries) => Some(entries),
