@@ -113,11 +113,13 @@ impl Clients {
 
     /// Returns a client's next request. Every second routed request goes to a node that has yet to show that it
     /// finds the group (`unfound`), because a sparse load may never choose that pair by chance.
+    /// `owner` returns the actual group of a key, because a client with routed requests learns of no split.
     pub(super) fn call(
         &mut self,
         client: usize,
         now: Nanos,
         unfound: &BTreeSet<(NodeId, GroupId)>,
+        owner: impl Fn(u8) -> GroupId,
     ) -> Request {
         let number = self.number();
         let key = self.rng.pick(&self.keys);
@@ -146,7 +148,7 @@ impl Clients {
         };
         let untested = unfound
             .iter()
-            .find(|(_, other)| *other == group && number.is_multiple_of(2));
+            .find(|(_, other)| *other == owner(key) && number.is_multiple_of(2));
         let request = Request {
             client,
             call: Call {

@@ -29,7 +29,9 @@ impl World {
             return;
         }
         let now = self.now;
-        let request = self.clients.call(client, now, &self.core.unfound);
+        let request = self
+            .clients
+            .call(client, now, &self.core.unfound, |key| self.checkers.group_of(key));
         let call = request.call;
         self.checkers.on_called(call);
         self.transcript
