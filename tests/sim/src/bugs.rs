@@ -142,10 +142,12 @@ pub enum Bug {
     NetworkRaisesCommits,
     /// The network never carries some entries to the replicas of one node.
     NetworkStarvesNode,
-    /// Every snapshot breaks off after its last piece, so the leader sends it again and again.
+    /// Every snapshot is rejected after its last piece, so the leader sends it again and again.
     SnapshotRestartsForEver,
     /// After the clients have stopped, a snapshot delivers only one piece every four seconds.
     SnapshotCrawls,
+    /// A snapshot that continues after a broken stream gets other bytes, as if from a newer checkpoint.
+    ResumedSnapshotDiffers,
     /// The network alters commands in transit.
     NetworkAltersCommands,
     /// A node answers reads from its own state without confirming that it is current.
@@ -250,7 +252,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 116] = [
+    pub const ALL: [Bug; 117] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -317,6 +319,7 @@ impl Bug {
         Bug::NetworkStarvesNode,
         Bug::SnapshotRestartsForEver,
         Bug::SnapshotCrawls,
+        Bug::ResumedSnapshotDiffers,
         Bug::NetworkAltersCommands,
         Bug::GatewayReadsLocally,
         Bug::GatewayStretchesBounds,
@@ -380,6 +383,7 @@ impl Bug {
             | Bug::DiskLosesTail
             | Bug::CheckpointRunsAhead
             | Bug::IdsUsedAgain
+            | Bug::ResumedSnapshotDiffers
             | Bug::InstallMergesRows
             | Bug::DiskReportsInstallsEarly => Some(DiskKind::Model),
             Bug::FileForgetsVotes

@@ -159,6 +159,9 @@ fn draw_options(seed: u64, settings: &Settings) -> Options {
         Some(bug) if bug.needs_feeds() => options.provoke_feeds(seed, bug),
         Some(bug) if bug.needs_leases() => options.provoke_leased_reads(seed, bug),
         Some(bug) if bug.needs_node_leases() => options.provoke_node_leases(bug),
+        Some(Bug::ResumedSnapshotDiffers) => {
+            (options.network.broken_streams, options.raft.kept_bytes_max) = (200, 0)
+        }
         Some(Bug::SnapshotCrawls) => options.draw_transactions(seed, Some(true)),
         // Unrelated bugs are found sooner without transactions.
         Some(_) if settings.transactions.or(settings.feeds).is_none() => {}

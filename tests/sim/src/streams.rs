@@ -97,7 +97,7 @@ impl World {
             return;
         };
         if !self.is_life(stream.from) {
-            return; // the sender is gone and needs no result; the receiver discards what it has
+            return; // the sender is gone and needs no result
         }
         let pause = self.pause_of(&[stream.from.0, stream.to.0]);
         let next = match pause {
@@ -210,7 +210,11 @@ impl World {
     fn pass(&mut self, stream: &mut Stream, mut incoming: Incoming) -> StreamStep {
         let question = match stream.source.next() {
             Err(words) => return StreamStep::End(BulkOutcome::Cancelled(words)),
-            Ok(Some(piece)) => {
+            Ok(Some(mut piece)) => {
+                if self.bug == Some(Bug::ResumedSnapshotDiffers) && incoming.is_resumed() {
+                    let (last, rest) = piece.split_last().expect("a piece is not empty");
+                    piece = [rest, &[last ^ 1]].concat().into();
+                }
                 if let Err(words) = incoming.take(piece) {
                     return StreamStep::End(BulkOutcome::Refused(words));
                 }
@@ -222,7 +226,7 @@ impl World {
                 return StreamStep::Step(self.network.pace() + 10 * US);
             }
             Ok(None) if self.bug == Some(Bug::SnapshotRestartsForEver) => {
-                return StreamStep::End(BulkOutcome::Lost("the end is missing".to_owned()));
+                return StreamStep::End(BulkOutcome::Refused("the end is missing".to_owned()));
             }
             Ok(None) => incoming.arrive(),
         };

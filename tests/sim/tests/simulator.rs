@@ -541,6 +541,7 @@ finds! {
     a_starved_replica_breaks_liveness: NetworkStarvesNode, "liveness after healing", 20;
     a_snapshot_that_restarts_for_ever_breaks_liveness: SnapshotRestartsForEver, "does not catch up", 10;
     a_snapshot_that_crawls_reaches_the_time_limit: SnapshotCrawls, "still making progress at the time limit", 10;
+    a_resumed_snapshot_with_other_bytes_breaks_linearizability: ResumedSnapshotDiffers, "linearizability", 20;
     an_altered_command_breaks_log_matching: NetworkAltersCommands, "I2 log matching", 10;
     a_local_read_breaks_linearizability: GatewayReadsLocally, "linearizability", 10;
     an_older_read_breaks_its_bound: GatewayStretchesBounds, "bounded staleness", 20;
