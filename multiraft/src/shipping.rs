@@ -167,7 +167,7 @@ impl SnapshotSender {
         self.sending.keys().any(|key| key.0 == group) || waiting.any(|order| order.address.group == group)
     }
 
-    /// Handles the outcome of a stream. Returns `true`, and frees the slot, if the outcome is final. Otherwise
+    /// Handles the outcome of a stream. Returns `true`, and frees the slot, if it is final. Otherwise
     /// schedules the next stream, after `pause` if the receiver has not said where to continue.
     pub(crate) fn ended(&mut self, sent: &Sent, now: Instant, pause: Duration) -> bool {
         let key = (sent.group, sent.life, sent.order);

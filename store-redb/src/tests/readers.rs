@@ -1,7 +1,9 @@
 //! Tests concurrent reads of a state that is larger than redb's cache, while it is written and checkpointed.
 //!
 //! Under that load, redb also writes pages from the threads that read, and no data may be lost. A seed
-//! determines all sizes. `FLOTILLA_READERS_SEED=N` repeats one run. Another test covers the timeout of a reader.
+//! determines all sizes. `FLOTILLA_READERS_SEED=N` repeats one run.
+//!
+//! Another test covers the timeout of a reader.
 
 use super::is_thorough;
 use super::node::{Node, put};
