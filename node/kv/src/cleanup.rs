@@ -24,7 +24,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
 
     /// Takes one step of each kind of cleanup, and answers whether another step has work to do.
     pub(crate) fn clean_up(&mut self) -> Bytes {
-        // The sweep goes first, because a prefetch cannot see the collections that the purge will delete.
+        // The sweep goes first, because a prefetch cannot see the collections that this purge will delete.
         self.sweep_members();
         let has_purged = self.purge_up_to(CLEANED_KEYS_MAX);
         self.store_history();

@@ -30,15 +30,20 @@ use tokio::task::JoinSet;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The delay of the next search while a new range may be electing its leader, and the pause after a failure.
 const SOON: Duration = Duration::from_millis(50);
+/// The number of searches after a split that follow each other with that delay.
+const QUICK_SEARCHES: u32 = 10;
 /// The timeout for committing one entry.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of ranges that have cleanup entries in flight.
 const CLEANING_RANGES_MAX: usize = 16;
 /// The number of ranges that have a step in flight. It lets both halves of a split share their log writes.
 const STEPPING_RANGES_MAX: usize = 2;
-/// The number of entries in one turn. A worker may apply them without interruption, so they must take much
-/// less time than an election timeout.
-const TURN_ENTRIES_MAX: usize = 128;
+/// The number of entries in one turn. A worker may apply them without interruption, so together they change no
+/// more rows than the largest write does.
+const TURN_ENTRIES_MAX: usize = 64;
+/// The number of entries in one turn while the cluster's feature level lacks `Command::CleanUp`. An empty
+/// batch purges few keys, but deletes as many members.
+const TURN_BATCHES_MAX: usize = 16;
 /// The number of turns after which a range waits for the next search, while the cluster's feature level lacks
 /// `Command::CleanUp`. The answer to an empty batch does not show whether it has made progress.
 const BATCH_TURNS_MAX: usize = 100;
@@ -104,14 +109,16 @@ impl Cleaner {
     async fn run_steps(self: &Arc<Self>) {
         let turns = Arc::new(Semaphore::new(STEPPING_RANGES_MAX));
         let (mut tasks, mut interval) = (RangeTasks::default(), every(INTERVAL));
+        let mut quick_searches = 0;
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
-                () = self.expiries.split_applied.notified() => interval.reset_after(SOON),
+                () = self.expiries.split_applied.notified() => quick_searches = QUICK_SEARCHES,
             }
             let due = self.due(needs_step);
-            if (1..STEPPING_RANGES_MAX).contains(&due.len()) {
-                // The other part of a split may not have a leader yet.
+            if quick_searches > 0 && due.len() < STEPPING_RANGES_MAX {
+                quick_searches -= 1;
+                // A part of the split may not have a leader yet.
                 interval.reset_after(SOON);
             }
             for (group, _) in due {
@@ -127,24 +134,25 @@ impl Cleaner {
             false => (empty_batch(), PURGE_KEYS_MAX, BATCH_TURNS_MAX),
         };
         for _ in 0..turns_max {
-            let turn = turns.acquire().await;
+            let _turn = turns.acquire().await;
             let Some(work) = self.due_in(group).filter(needs_cleanup) else {
                 return;
             };
-            let entries = match work.is_counting && payload == empty_batch() {
+            let entries = entries_for(work.cleanable_rows.saturating_sub(covered), keys_each);
+            let entries = match payload == empty_batch() {
                 // Each empty batch would also count keys.
-                true => 1,
-                false => entries_for(work.cleanable_rows.saturating_sub(covered), keys_each),
+                true if work.is_counting => 1,
+                true => entries.min(TURN_BATCHES_MAX),
+                false => entries,
             };
             let answers = self.propose(group, &payload, entries).await;
-            drop(turn);
+            covered = work.cleanable_rows;
             if answers.contains(&Answer::Integer(0)) {
                 return;
             } else if answers.is_empty() {
-                // pace: An overloaded range refuses at once, so wait before retrying.
+                // pace: An overloaded range refuses at once, so wait before retrying. Keeping the turn
+                // meanwhile limits the retries of all ranges together.
                 tokio::time::sleep(SOON).await;
-            } else {
-                covered = work.cleanable_rows;
             }
         }
     }
@@ -219,7 +227,7 @@ fn empty_batch() -> Bytes {
 #[test]
 fn a_turn_purges_more_keys_than_were_written_since_the_previous_one() {
     assert_eq!(entries_for(0, CLEANED_KEYS_MAX), 1);
-    for written in [1, 1024, 8000, 100_000] {
+    for written in [1, 1024, 8000, 65_000] {
         assert!(entries_for(written as u64, CLEANED_KEYS_MAX) * CLEANED_KEYS_MAX > written);
     }
     assert_eq!(entries_for(1 << 30, CLEANED_KEYS_MAX), TURN_ENTRIES_MAX);
