@@ -636,7 +636,9 @@ impl StateMachine for Machine {
     }
 
     fn forget(&mut self, group: GroupId) {
-        self.groups.remove(&group);
+        if let Some(local) = self.groups.remove(&group) {
+            local.cleanup.stop_counting();
+        }
         self.state.forget(group);
         self.watch.view.gone(group);
         self.watch.view.locks().remove(group);

@@ -23,6 +23,10 @@ impl CleanupFigures {
         self.is_counting.store(stats.bytes.is_none(), Ordering::Relaxed);
     }
 
+    pub(super) fn stop_counting(&self) {
+        self.is_counting.store(false, Ordering::Relaxed);
+    }
+
     pub(super) fn add_rows(&self, rows: u64) {
         if rows > 0 {
             self.cleanable_rows.fetch_add(rows, Ordering::Relaxed);

@@ -101,9 +101,8 @@ pub(crate) struct RangeHistory {
     /// The reason why a necessary split has not happened. Empty if no split is needed or none has been
     /// attempted.
     obstacle: String,
-    /// The range's size when no split key was found. Only its growth since then counts for its turn, so that
-    /// ranges of one large tag or collection do not take all turns.
-    indivisible_bytes: u64,
+    /// The range's size when its last split for size failed.
+    failed_at_bytes: u64,
 }
 
 /// The reason why a range should be split.
@@ -219,8 +218,8 @@ impl RangeHistory {
 
     /// Starts the cooldown after a split that `why` prevented, and keeps the reason for operators.
     fn postpone(&mut self, options: SplitOptions, need: SplitCause, why: &Obstacle, now: Instant) {
-        if let (SplitCause::Size(bytes), Obstacle::Lasting(_) | Obstacle::Crossed(_)) = (need, why) {
-            self.indivisible_bytes = bytes;
+        if let SplitCause::Size(bytes) = need {
+            self.failed_at_bytes = bytes;
         }
         match (need, why) {
             (SplitCause::Size(_), Obstacle::Crossed(_)) => {
@@ -242,6 +241,15 @@ impl RangeHistory {
         if !matches!(need, SplitCause::Share(_)) {
             self.obstacle = why.to_string();
         }
+    }
+}
+
+/// Returns the rank of a range among those that wait to be split for size. After a failure, only its growth
+/// counts, so that it does not take all turns. That ends when it becomes oversized, which may remove the cause.
+fn urgency(options: SplitOptions, bytes: u64, failed_at_bytes: u64) -> u64 {
+    match is_oversized(options, bytes) && !is_oversized(options, failed_at_bytes) {
+        true => bytes,
+        false => bytes.saturating_sub(failed_at_bytes),
     }
 }
 
@@ -330,8 +338,8 @@ impl AutoSplit {
             .filter(|(group, _)| **group != GroupId::META && led.contains(group))
             .collect();
         ranges.sort_by_cached_key(|(group, load)| {
-            let indivisible = known.get(group).map_or(0, |known| known.indivisible_bytes);
-            Reverse(load.bytes.map(|bytes| bytes.saturating_sub(indivisible)))
+            let failed_at = known.get(group).map_or(0, |known| known.failed_at_bytes);
+            Reverse(load.bytes.map(|bytes| urgency(self.options, bytes, failed_at)))
         });
         let (mut due, mut waiting) = (Vec::new(), 0);
         for (&group, load) in ranges {

@@ -90,8 +90,8 @@ impl Search<'_> {
             return Ok(Profile::new(&self.range.start));
         }
         let mut profile = match self.estimate().await {
-            Some(profile) => profile,
-            None => self.scan().await?,
+            Some(profile) if self.starts_and_ends_with_keys(&profile).await? => profile,
+            _ => self.scan().await?,
         };
         // Both methods skip keys, so they cannot show whether any key lies beside a large tag or collection
         // at an end of the range.
@@ -104,6 +104,18 @@ impl Search<'_> {
             profile.push(&next, self.whole.bytes);
         }
         Ok(profile)
+    }
+
+    /// Returns `false` if the first or the last half of `profile` has no keys. An estimate includes deleted
+    /// rows until the store has merged them, and a queue deletes all rows at one end.
+    async fn starts_and_ends_with_keys(&self, profile: &Profile) -> Outcomes<bool> {
+        let borders = profile.borders.iter().skip(2);
+        let mut later = borders.skip_while(|border| border.offset < self.whole.bytes / 2);
+        let Some(middle) = later.next() else {
+            return Ok(true);
+        };
+        Ok(self.has_keys(&self.range.start, Some(&middle.key)).await?
+            && self.has_keys(&middle.key, self.range.end.as_ref()).await?)
     }
 
     /// Returns `true` if the range has at most one key, or only keys of one tag. Reads at most a few keys.
