@@ -157,7 +157,7 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// Returns a reader for the group's data, and its group row, both as of the last durable commit. Returns
+/// Returns a reader for the group's data, and its group row, both as of the last publication. Returns
 /// `None` if the group has no row.
 fn read_row(engine: &Engine, group: GroupId) -> Result<Option<(Arc<Reader>, Row)>, StorageFailure> {
     let view = engine.runs.view()?;

@@ -245,7 +245,8 @@ impl RangeHistory {
 }
 
 /// Returns the rank of a range among those that wait to be split for size. After a failure, only its growth
-/// counts, so that it does not take all turns. That ends when it becomes oversized, which may remove the cause.
+/// counts, so that it does not take all turns. That ends when it becomes oversized, which may remove the
+/// cause.
 fn urgency(options: SplitOptions, bytes: u64, failed_at_bytes: u64) -> u64 {
     match is_oversized(options, bytes) && !is_oversized(options, failed_at_bytes) {
         true => bytes,
