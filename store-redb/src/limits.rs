@@ -176,6 +176,10 @@ pub(crate) const CUT_SHARE: u64 = 4;
 /// to the `cold` table.
 pub(crate) const SPILL_READ_BYTES: u64 = 1 << 20;
 
+/// The most memory that a start spends on checkpointed entries of the `cold` table. It is small in tests, so
+/// that a few entries exceed it.
+pub(crate) const RESTORED_COLD_BYTES_MAX: usize = if cfg!(test) { 512 << 10 } else { 1 << 30 };
+
 /// The maximum number of incoming snapshots that are staged at the same time.
 pub(crate) const STAGINGS_MAX: usize = 16;
 
@@ -198,7 +202,7 @@ pub(crate) const DELETED_ROWS_MAX: usize = 4096;
 pub(crate) const SNAPSHOTS_MAX: usize = 8;
 
 /// The default limit for the time between two reads of an outgoing snapshot, in seconds.
-pub(crate) const SNAPSHOT_SECONDS: u64 = 300;
+pub(crate) const SNAPSHOT_SECONDS: u64 = 600;
 /// While disk space is short, a checkpoint starts when the memtables reach one part in this many of their
 /// configured size.
 pub(crate) const SHORT_SHARE: u64 = 8;

@@ -294,11 +294,11 @@ impl Engine {
     ) -> Result<(), StorageFailure> {
         let mut cold = transaction.open_table(COLD)?;
         for (group, indexes) in &plan.remove {
-            for index in indexes.clone() {
-                let old = cold.remove(&cold_key(*group, Index(index)))?;
-                self.space
-                    .note_freed(old.map_or(0, |old| old.value().len() as u64));
-            }
+            let [first, end] = [indexes.start, indexes.end].map(|index| cold_key(*group, Index(index)));
+            cold.retain_in::<&[u8; 16], _>(&first..&end, |_, row| {
+                self.space.note_freed(row.len() as u64);
+                false
+            })?;
         }
         for (span, entries) in plan.spill_reads() {
             let mut read = vec![0; (span.end - span.start) as usize];

@@ -15,7 +15,7 @@ use crate::error::{OpenError, io_error};
 use crate::format::codec::{Malformed, Reader, read_entry};
 use crate::format::header::{Header, IdentityRow, Position, has_runs};
 use crate::format::span::Piece;
-use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES};
+use crate::limits::{BLOCK_BYTES, CUT_SHARE, LOOKAHEAD_BYTES, RESTORED_COLD_BYTES_MAX};
 use crate::log::file::LogFile;
 use crate::log::index::lifecycle::{Lifecycle, is_known, is_progress};
 use crate::log::index::{EntryLocation, GroupLog, LogIndex, Row};
@@ -297,7 +297,10 @@ impl<'a> Scan<'a> {
         })
     }
 
+    /// Loads the cold entries, and truncates checkpointed ones that would exceed `RESTORED_COLD_BYTES_MAX`.
+    /// Only lagging peers need those, and they can catch up with a snapshot instead.
     fn load_cold(&mut self, transaction: &ReadTransaction) -> Result<(), StorageFailure> {
+        let mut bytes = 0;
         each_row(&transaction.open_table(COLD)?, |key, row| {
             let (group, index) = split_cold_key(key);
             let entry = read_entry(group, index, unseal(key, row)?)?;
@@ -305,14 +308,23 @@ impl<'a> Scan<'a> {
                 .groups
                 .get_mut(&group)
                 .ok_or(Malformed("the cold table has an entry of an unknown group"))?;
+            bytes += entry.cost();
             found.push(entry, EntryLocation::COLD)?;
+            if bytes > RESTORED_COLD_BYTES_MAX && index <= found.log.checkpointed {
+                found.log.truncate(index);
+                bytes -= std::mem::take(&mut found.entries)
+                    .iter()
+                    .map(Entry::cost)
+                    .sum::<usize>();
+            }
             let first = found.log.cold.map_or(index, |(first, _)| first);
             found.log.cold = Some((first, index));
             Ok(())
         })?;
-        self.groups
-            .values_mut()
-            .for_each(|found| found.log.is_dirty = false);
+        // The checkpoint that deletes the truncated entries must also rewrite their group's row.
+        for FoundGroup { log, .. } in self.groups.values_mut() {
+            log.is_dirty = log.cold.is_some_and(|(first, _)| first <= log.truncated.index);
+        }
         Ok(())
     }
 

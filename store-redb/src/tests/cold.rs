@@ -1,7 +1,9 @@
 //! Tests which log entries a checkpoint copies to the `cold` table, and that the copies are intact.
 
 use super::lone::{GROUP, SingleGroupStore};
+use super::node::{Node, kill, put, replica, rows};
 use super::world::{IDENTITY, command, options};
+use crate::limits::RESTORED_COLD_BYTES_MAX;
 use crate::{SimDisk, Store};
 use std::sync::Arc;
 
@@ -38,4 +40,29 @@ fn entries_on_both_sides_of_the_ring_end_are_copied_intact() {
     let opened = Store::open_on(disk, IDENTITY, options(1)).unwrap();
     let found = opened.groups.iter().find(|found| found.group == GROUP).unwrap();
     assert_eq!(found.restored.entries[..], entries[..]);
+}
+
+#[test]
+fn a_start_truncates_the_kept_entries_that_exceed_its_memory() {
+    let (mut disk, value) = (Arc::new(SimDisk::new()), "v".repeat(20_000));
+    let mut node = Node::open(&disk);
+    node.found(GROUP, replica(GROUP));
+    for _ in 0..3 * RESTORED_COLD_BYTES_MAX / value.len() {
+        node.write(GROUP, 1, &[put("key", &value)], 0);
+        node.commit();
+        node.checkpoint();
+    }
+    node.checkpoint();
+    let last = node.groups[&GROUP].last.index;
+    // The second start finds that the first one has deleted the truncated entries.
+    for _ in 0..2 {
+        disk = kill(node, &disk);
+        node = Node::open(&disk);
+        let log = &node.restored[0].restored;
+        assert!(log.entries.len() * value.len() <= RESTORED_COLD_BYTES_MAX);
+        assert_eq!(log.truncated.index.0 + log.entries.len() as u64, last.0);
+        assert_eq!(node.group(GROUP), rows(&[("key", &value)]));
+        node.groups.clear(); // An idle group submits no row.
+        node.checkpoint();
+    }
 }
