@@ -56,7 +56,7 @@ pub(crate) enum ResumeHint {
 
 impl ResumeHint {
     const AFTER: &str = "continue the snapshot after ";
-    const BUSY: &str = "too many snapshots are being received at once";
+    pub(crate) const BUSY: &str = "too many snapshots are being received at once";
     const STORING: &str = "the snapshot is being stored";
 
     /// Parses the text of a rejection. Returns `None` if the snapshot cannot continue.

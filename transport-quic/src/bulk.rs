@@ -350,7 +350,8 @@ async fn write_pieces(
     end.put_u32(checksum.finalize());
     batch.begin(end.len());
     batch.put(end.freeze());
-    batch.write(stream).await?;
+    let written = unless_stalled(connection, BULK_STALL_TIMEOUT, batch.write(stream)).await;
+    written.ok_or(StreamFailure::Stalled)??;
     Ok(WriteEnd::All)
 }
 

@@ -76,7 +76,6 @@ fn describe(transfer: &TransferStatus, range_bytes: Option<u64>) -> String {
 #[derive(Default)]
 pub(crate) struct TransferWatch {
     bytes: u64,
-    bytes_max: u64,
     restarts: u32,
     missing_min: Option<u64>,
 }
@@ -95,8 +94,8 @@ impl TransferWatch {
     /// Records the bytes sent and the entries that are missing, and returns `true` if either has improved.
     fn observe(&mut self, bytes: u64, missing: Option<u64>) -> bool {
         self.restarts += u32::from(bytes < self.bytes);
-        let has_sent = bytes > self.bytes_max || (bytes > self.bytes && self.restarts <= RESTARTS_MAX);
-        (self.bytes, self.bytes_max) = (bytes, self.bytes_max.max(bytes));
+        let has_sent = bytes > self.bytes && self.restarts <= RESTARTS_MAX;
+        self.bytes = bytes;
         let is_closer = missing.is_some_and(|missing| self.missing_min.is_none_or(|min| missing < min));
         if is_closer || has_sent {
             self.missing_min = missing;
@@ -116,7 +115,7 @@ mod tests {
             let advanced = [0, 10, 10].map(|bytes| watch.observe(bytes, None));
             assert_eq!(advanced, [false, attempt <= RESTARTS_MAX, false]);
         }
-        assert!(watch.observe(11, None));
+        assert!(!watch.observe(11, None), "the range has only grown");
         let advanced = [50, 60, 55, 40].map(|missing| watch.observe(11, Some(missing)));
         assert_eq!(advanced, [true, false, false, true]);
     }

@@ -8,6 +8,7 @@ use super::limits::{BULK_STREAMS_MAX, HOLD_TIME};
 use super::lock;
 use super::wire::{BulkId, Response, Step};
 use crate::bulk::{BULK_ANSWER_BYTES_MAX, BulkReceiver, BulkSink};
+use crate::resuming::ResumeHint;
 use crate::types::NodeId;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex};
@@ -96,10 +97,7 @@ impl BulkSlots {
 
     fn begin(&self, number: u64, header: Bytes) -> Stream {
         let Ok(permit) = Arc::clone(&self.threads).try_acquire_owned() else {
-            return Stream::refused(
-                number,
-                "too many bulk streams are being received at once".to_owned(),
-            );
+            return Stream::refused(number, ResumeHint::BUSY.to_owned());
         };
         let receiver = match self.sink.begin(self.from, header) {
             Ok(receiver) => receiver,
