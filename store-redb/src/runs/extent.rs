@@ -19,7 +19,7 @@ pub(super) const PAGE_NUMBER_BITS: u32 = 24;
 /// The memory that an [`Object`] takes, with its reference counts and one reference.
 const OBJECT_MEMORY_BYTES: usize = 60;
 /// The further memory that an [`Extent`] takes without its two keys, including its part in a run.
-const EXTENT_MEMORY_BYTES: usize = 260;
+const EXTENT_MEMORY_BYTES: usize = 276;
 
 /// The totals of all objects (extents and large values) of a store. Objects update the totals when they are
 /// created and dropped.

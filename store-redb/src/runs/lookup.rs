@@ -35,12 +35,13 @@ impl Runs {
         access: Access,
     ) -> Result<Option<Head>, ReadError> {
         let hash = hash_of(key);
-        for part in version
-            .partition_of(key)
-            .runs
-            .iter()
-            .filter_map(|run| run.part_of(key))
-        {
+        let may_have = |run: &&Arc<Run>| {
+            !run.guide
+                .extent_of(key)
+                .is_some_and(|id| self.is_filtered_out(id, hash))
+        };
+        let runs = version.partition_of(key).runs.iter().filter(may_have);
+        for part in runs.filter_map(|run| run.part_of(key)) {
             if let Some((block, row)) = self.find(&part.extent, key, hash, access)? {
                 return self.resolve(Some(&part.extent), block.value(row), depth, access);
             }

@@ -24,8 +24,8 @@
 //!   encodes one.
 //! * `version.rs` describes the runs, `edit.rs` derives the next version, and `manifest.rs` stores it.
 //! * `policy.rs` chooses merges, and `geometry.rs` chooses sizes.
-//! * `lookup.rs` finds one key, and `cursor.rs` walks a range. `range.rs` and `access.rs` have their
-//!   arguments.
+//! * `lookup.rs` finds one key with the help of `guide.rs`, and `cursor.rs` walks a range. `range.rs` and
+//!   `access.rs` have their arguments.
 //! * `objects.rs` reads objects through redb and `cache.rs`. `by_address.rs` reads blocks directly from the
 //!   file, at the offsets in `addresses.rs`. `summaries.rs` caches filters and indexes.
 //! * `legacy.rs` and `recent.rs` read the rows of formats 1 and 2.
@@ -43,6 +43,7 @@ mod filter;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod geometry;
+mod guide;
 mod index;
 mod legacy;
 mod lookup;

@@ -36,6 +36,11 @@ impl Runs {
         Ok(found)
     }
 
+    /// Returns `true` if the filter of the extent `id` is cached, and has no key with this `hash`.
+    pub(super) fn is_filtered_out(&self, id: u64, hash: u64) -> bool {
+        self.filters.with((id, 0), |filter| filter.may_contain(hash)) == Some(false)
+    }
+
     pub(super) fn index(&self, extent: &Extent, access: Access) -> Result<Arc<BlockIndex>, ReadError> {
         match self.indexes.get((extent.object.id, 0)) {
             Some(index) => Ok(index),

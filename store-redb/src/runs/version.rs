@@ -4,6 +4,7 @@
 //! `edit.rs` derives one version from another.
 
 use super::extent::Extent;
+use super::guide::RunGuide;
 use super::legacy::Legacy;
 use super::range::KeyRange;
 use std::collections::BTreeSet;
@@ -41,13 +42,18 @@ pub(crate) struct Run {
     pub(crate) bytes: u64,
     /// The positions of the parts that are narrower than their extents.
     pub(super) narrowed: Vec<usize>,
+    pub(super) guide: RunGuide,
 }
 
 impl Run {
     pub(super) fn new(parts: Vec<Part>) -> Arc<Run> {
         let is_sorted = parts.is_sorted_by(|one, two| one.keys.end <= two.keys.start);
         assert!(is_sorted, "the parts of a run do not overlap");
+        let starts = parts
+            .iter()
+            .map(|part| (&part.keys.start[..], part.extent.object.id));
         Arc::new(Run {
+            guide: RunGuide::new(starts, parts.last().map_or(&[], |last| &last.keys.end)),
             bytes: parts.iter().map(|part| part.bytes).sum(),
             narrowed: (0..parts.len()).filter(|at| parts[*at].is_narrowed()).collect(),
             parts,
