@@ -596,7 +596,7 @@ impl Replica {
         self.check_input();
     }
 
-    /// Keeps the entries after `index` for members that lack them, even beyond [`Options::kept_bytes_max`].
+    /// Keeps the entries after `index`, even beyond [`Options::kept_bytes_max`].
     /// `None` restores that limit, and [`Replica::truncate`] takes precedence.
     ///
     /// A host calls this while it sends a snapshot and while the receiver catches up. The host must bound
@@ -1049,24 +1049,25 @@ impl Replica {
             checkpointed,
             replicated,
             released,
+            kept_after,
             ..
         } = self.marks;
-        let needless = replicated.max(released);
+        // `replicated` never falls, so a new member may need entries below it.
+        let unkept = kept_after.unwrap_or(checkpointed);
+        let needless = replicated.min(unkept).max(released);
         if needless >= checkpointed || self.installing.is_some() {
             return checkpointed;
         }
         match self.options.kept_bytes_max {
             u64::MAX => needless,
-            most => {
-                let excess = self.log.keeping(most, checkpointed);
-                needless.max(self.marks.kept_after.map_or(excess, |kept| kept.min(excess)))
-            }
+            most => needless.max(self.log.keeping(most, checkpointed).min(unkept)),
         }
     }
 
     /// Truncates the log as far as possible, and returns the new truncation point if it moved. Checkpointed
-    /// entries are dropped if every member has them, the host has allowed it with `Replica::truncate`, or
-    /// they exceed `kept_bytes_max` and `Replica::keep_log_after` does not cover them.
+    /// entries are dropped if the host has allowed it with `Replica::truncate`. Unless
+    /// `Replica::keep_log_after` covers them, they are also dropped if every member has them, or if they
+    /// exceed `kept_bytes_max`.
     fn take_truncation(&mut self) -> Option<Index> {
         let point = self.truncation_point();
         if point <= self.log.truncated().index {
