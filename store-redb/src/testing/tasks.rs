@@ -155,6 +155,11 @@ pub(crate) fn tidy_step(store: &Store, is_idle: bool) -> Option<Task> {
         return None;
     }
     let (after, unconverted_after, commits_after, version_after) = observe();
+    // A small conversion stays in redb's cache, so a crash can interrupt only the commit that makes it
+    // durable. The timer makes that commit at once for some of them.
+    if unconverted != unconverted_after && before.merges.is_multiple_of(2) {
+        engine.outcome("sync a conversion", engine.writer().sync());
+    }
     Some(match () {
         () if unconverted != unconverted_after => Task::Conversion,
         () if after.merges > before.merges => Task::Merge,
