@@ -67,21 +67,22 @@ services:
         cp --update certs/ca.crt certs/node-any.crt certs/node-any.key /etc/flotilla/certs
     volumes: ["admin:/var/lib/flotilla", "certs:/etc/flotilla/certs"]
 
+  # Sentinel clients get the published ports. Remove --resp-advertise if they run in containers of this network.
   node1:
     <<: *node
-    command: [start, "--advertise=node1:7400"]
+    command: [start, "--advertise=node1:7400", "--resp-advertise=127.0.0.1:6380"]
     ports: ["127.0.0.1:6380:6380", "127.0.0.1:7401:7401"]
     volumes: ["node1:/var/lib/flotilla", "certs:/etc/flotilla/certs:ro"]
 
   node2:
     <<: *node
-    command: [start, "--advertise=node2:7400"]
+    command: [start, "--advertise=node2:7400", "--resp-advertise=127.0.0.1:6381"]
     ports: ["127.0.0.1:6381:6380", "127.0.0.1:7411:7401"]
     volumes: ["node2:/var/lib/flotilla", "certs:/etc/flotilla/certs:ro"]
 
   node3:
     <<: *node
-    command: [start, "--advertise=node3:7400"]
+    command: [start, "--advertise=node3:7400", "--resp-advertise=127.0.0.1:6382"]
     ports: ["127.0.0.1:6382:6380", "127.0.0.1:7421:7401"]
     volumes: ["node3:/var/lib/flotilla", "certs:/etc/flotilla/certs:ro"]
 

@@ -5,7 +5,8 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { Queue, QueueEvents, Worker } = require('bullmq')
 
 const [role, port, count] = process.argv.slice(2)
-const connection = { host: '127.0.0.1', port: Number(port) }
+const sentinels = port.split(',').map((port) => ({ host: '127.0.0.1', port: Number(port) }))
+const connection = sentinels.length > 1 ? { name: 'mymaster', sentinels } : sentinels[0]
 // Milliseconds to wait for a result. Only a failure takes so long.
 const TIMEOUT = 60_000
 const report = (error) => console.log(error.message)

@@ -5,9 +5,11 @@ import sys
 import jobs
 from celery import Celery
 
-URL = f"redis://127.0.0.1:{sys.argv[2]}"
+URL = ";".join(f"sentinel://{host}:{port}" for host, port in jobs.SENTINELS) or f"redis://127.0.0.1:{sys.argv[2]}"
 app = Celery(broker=URL, backend=URL)
 app.conf.update(task_acks_late=True, task_ignore_result="--faults" in sys.argv)
+if jobs.SENTINELS:
+    app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"master_name": "mymaster"}
 square = app.task(name="square")(jobs.record)
 
 if sys.argv[1] == "work":

@@ -7,6 +7,8 @@ import time
 
 # Seconds to wait for a result. Only a failure takes so long.
 TIMEOUT = 60
+# The addresses of the Sentinels, if several ports are given.
+SENTINELS = [("127.0.0.1", int(port)) for port in sys.argv[2].split(",") if "," in sys.argv[2]]
 
 
 def append(variable, number):
@@ -29,6 +31,9 @@ def produce(enqueue, result_of):
         assert results == [number * number for number in range(len(jobs))], results
         return
     for number in itertools.count():
+        while os.path.exists(os.environ["JOBS_HOLD"]):
+            append("JOBS_HELD", number)
+            time.sleep(0.1)  # pace: The test removes the file.
         try:
             enqueue(number)
         except Exception as error:  # noqa: BLE001 - Each library wraps the errors of a connection in its own way.

@@ -5,8 +5,12 @@ import sys
 import jobs
 from redis import Redis
 from rq import Queue, Worker
+from rq.cli.helpers import get_redis_from_config
 
-queue = Queue(connection=Redis(host="127.0.0.1", port=int(sys.argv[2])))
+if jobs.SENTINELS:
+    queue = Queue(connection=get_redis_from_config({"SENTINEL": {"INSTANCES": jobs.SENTINELS, "MASTER_NAME": "mymaster"}}))
+else:
+    queue = Queue(connection=Redis(host="127.0.0.1", port=int(sys.argv[2])))
 
 if sys.argv[1] == "work":
     Worker([queue], connection=queue.connection).work(logging_level="WARNING")

@@ -105,6 +105,8 @@ def main():
     start_prometheus()
     load = Load(lambda: Redis(("127.0.0.1", random.choice([6380, 6381, 6382])), [PASSWORD]))
     load.check("docker compose up")
+    host, port = Redis(("127.0.0.1", 6381), [PASSWORD]).call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    assert host == "127.0.0.1" and Redis((host, int(port)), [PASSWORD]).call("ROLE")[0] == "master"
     # These two series come from the recording rules in alerts.yml.
     wait_for("three scraped nodes", lambda: query("job:flotilla_targets:count-job:flotilla_targets:down") == ["3"])
     assert [node.stop(60) for node in nodes] == [0, 0, 0]

@@ -233,6 +233,11 @@ def restore_with_cert_manager(kubelet, login, keys):
     require_keys(lambda: Redis(kubelet.services.route("copy-flotilla", "redis-tls"), login, tls), keys, "a restore")
     print(f"a restore: all {len(keys)} acknowledged writes are there", flush=True)
 
+    sentinel = Redis(kubelet.services.route("copy-flotilla", "redis-tls"), login, tls)
+    host, port = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+    pod = kubelet.pods[host.removesuffix(f".copy-flotilla-nodes.{NAMESPACE}.svc.cluster.local")]
+    assert Redis((pod.host.address, int(port)), login, (tls[0], host)).call("ROLE")[0] == "master"
+
     cert_manager.issue("copy-flotilla-node-any")
     renewed = ssl.PEM_cert_to_DER_cert(volumes.secret("copy-flotilla-node-any-tls")["tls.crt"].decode())
 

@@ -250,6 +250,21 @@ pub const TARGETS: &[Target] = &[
         flotilla_server::fuzzing::http_login_seeds,
     ),
     target("json_lines", lines::lines, lines::lines_seeds),
+    target(
+        "sentinel_report",
+        flotilla_resp::fuzzing::sentinel_report,
+        flotilla_resp::fuzzing::sentinel_report_seeds,
+    ),
+    target(
+        "import_spool",
+        flotilla_backup::follower::fuzzing::spool,
+        flotilla_backup::follower::fuzzing::spool_seeds,
+    ),
+    target(
+        "rdb",
+        flotilla_rdb::fuzzing::rdb,
+        flotilla_rdb::fuzzing::rdb_seeds,
+    ),
     // A short frame may hold a block of up to 17 MiB.
     Target {
         bounded: false,

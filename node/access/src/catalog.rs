@@ -107,6 +107,10 @@ const ROWS: &[(&str, &str)] = &[
         client|no-touch client|setinfo client|setname client|tracking client|trackinginfo command command|count \
         command|docs command|getkeys command|getkeysandflags command|help command|info command|list wait \
         waitaof"),
+    // Redis counts SENTINEL as dangerous, but here it changes nothing, and applications need it.
+    ("slow connection",
+        "sentinel sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|help sentinel|master \
+         sentinel|masters sentinel|myid sentinel|replicas sentinel|sentinels sentinel|slaves"),
     ("slow transaction", "exec"),
     ("slow scripting",
         "eval eval_ro evalsha evalsha_ro fcall fcall_ro function|dump function|help function|kill \

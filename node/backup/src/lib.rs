@@ -20,6 +20,9 @@
 //! The format knows keys, strings and the opaque members of collections, but no ranges or nodes.
 //! `docs/reference/backup-format.md` specifies it.
 //!
+//! [`import`] and [`export`] exchange keys with other systems, as JSON lines or as RDB files of Redis.
+//! [`follower`] keeps an import up to date with a running Redis.
+//!
 //! This crate reaches a cluster only through `flotilla-client`, and prints nothing.
 //!
 //! The procedures that work on every key or byte return boxed futures, and are not generic. The body of an
@@ -31,17 +34,21 @@ pub mod cut;
 mod disk_size;
 mod encryption;
 mod error;
+pub mod export;
 mod feed;
 mod findings;
 mod folder;
 pub mod follow;
+pub mod follower;
 pub mod format;
 mod full;
+pub mod import;
 pub mod inspection;
 mod job;
 pub mod lines;
 mod lock;
 pub mod merge;
+mod mirror;
 mod part;
 mod pieces;
 mod progress;
@@ -49,6 +56,7 @@ pub mod prune;
 mod rate_limit;
 pub mod repository;
 pub mod restore;
+mod rows;
 pub mod share;
 mod span_set;
 mod stop;

@@ -1,23 +1,26 @@
 //! JSON lines, the text form in which keys are exported and imported.
 //!
-//! docs/reference/json-lines.md defines the form. [`Entry::write_line`] produces it, and [`read`] parses it.
-//! [`export`] writes the keys of a cut or a backup, and [`import`] writes the parsed keys to a cluster.
+//! docs/reference/json-lines.md defines the form. [`Entry::write_line`] and `plain.rs` produce it, and
+//! [`read`] parses it.
 
+mod assembler;
 mod data;
 mod decode;
-pub mod export;
-pub mod fence;
+mod elements;
+pub(crate) mod plain;
+
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-pub mod import;
+
 mod reader;
-mod sink;
+
 #[cfg(test)]
 mod tests;
 mod text;
 
+pub(crate) use assembler::Assembler;
+pub use assembler::Item;
 pub use reader::{Ending, Place, ReadError, read};
-pub use sink::Sink;
 pub use text::as_utf8;
 
 use crate::pieces;
@@ -54,7 +57,8 @@ impl Entry {
         pieces::size(&self.key, &self.value, self.collection.as_ref())
     }
 
-    /// Appends the entry's line to `out`, including the line feed.
+    /// Appends the entry's line to `out`, including the line feed. A collection gets the opaque form of
+    /// 0.1.2.
     pub fn write_line(&self, out: &mut Vec<u8>) {
         write!(out, r#"{{"database":{}"#, self.database).expect("a vector accepts all bytes");
         write_field(out, "key", &self.key);

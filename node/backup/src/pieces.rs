@@ -12,7 +12,7 @@ use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest};
 /// The protocol's limit for the members of one request.
 pub(crate) const LOAD_MEMBERS_MAX: usize = 4096;
 /// The size of the members of one piece. Only a single member may exceed it.
-const PIECE_BYTES_MAX: usize = 512 << 10;
+pub(crate) const PIECE_BYTES_MAX: usize = 512 << 10;
 
 /// Collects the members of one collection at a time into pieces.
 #[derive(Debug, Default)]
@@ -84,6 +84,21 @@ impl Grouper {
     pub(crate) fn close(&mut self) -> Option<Record> {
         self.open.take()
     }
+}
+
+/// Divides `members` into at least one group, each of which fits into a piece.
+pub(crate) fn divide<T>(members: impl IntoIterator<Item = T>, size_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut groups, mut group, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for member in members {
+        bytes += size_of(&member);
+        if group.len() == LOAD_MEMBERS_MAX || (bytes > PIECE_BYTES_MAX && !group.is_empty()) {
+            groups.push(std::mem::take(&mut group));
+            bytes = size_of(&member);
+        }
+        group.push(member);
+    }
+    groups.push(group);
+    groups
 }
 
 /// Returns the number of members in `piece`, which is zero for a string.

@@ -16,7 +16,7 @@ pub use load::Tally;
 
 use crate::cut::Cluster;
 use crate::format::{BackupId, format_time};
-use crate::lines::fence::{is_of_import, unfinished_import};
+use crate::import::fence::{is_of_import, unfinished_import};
 use crate::merge::{Chain, Choice, Mapping, Section, Selection, doubts};
 use crate::share::Share;
 use crate::target::{Limits, Routes, now_ms};
@@ -372,7 +372,7 @@ impl Restore {
             version_min,
             may_have_keys: self.settings.replaces,
         };
-        let Err(failure) = fence::send_to_all(&self.cluster, &self.spans, request).await else {
+        let Err(failure) = self.cluster.send_to_all(&self.spans, request).await else {
             return Ok(());
         };
         // Only a refusal also stops the other shares. After any other error, they may be about to load.

@@ -1,16 +1,16 @@
-//! `flotilla export`, which writes the keys of a cluster or of a backup as JSON lines.
+//! `flotilla export`, which writes the keys of a cluster or of a backup as JSON lines or as an RDB file.
 
 use super::backup::{IdentityArguments, S3Arguments, backup_failure, with_progress};
 use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible};
 use super::connect::ConnectArguments;
 use super::output::{self, Format, json_list};
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_backup::cut::{PinnedCut, Scope};
+use flotilla_backup::export::{self, Form, Sink};
 use flotilla_backup::format::format_time;
-use flotilla_backup::lines::{Sink, export};
 use flotilla_backup::merge::Selection;
 use flotilla_backup::{Error, Progress};
-use flotilla_config::exit::Failure;
+use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::{counted, size};
 use serde_json::json;
 use std::io::IsTerminal;
@@ -24,6 +24,9 @@ pub(super) struct ExportArguments {
     /// Write to this file, which appears or is replaced only when it is complete [default: standard output].
     #[arg(long)]
     file: Option<PathBuf>,
+    /// The format to write [default: rdb for a file whose name ends with .rdb, and otherwise jsonl].
+    #[arg(long, value_enum)]
+    format: Option<FileFormat>,
     /// Read a backup in this repository instead of a cluster: a directory, or s3://BUCKET/PREFIX.
     #[arg(long = "repository", alias = "from", value_name = "REPOSITORY")]
     from: Option<String>,
@@ -37,12 +40,43 @@ pub(super) struct ExportArguments {
     connection: ConnectArguments,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum FileFormat {
+    /// JSON lines.
+    Jsonl,
+    /// A snapshot that Redis 5 or later and Valkey load.
+    Rdb,
+    /// JSON lines whose collections are opaque, which Flotilla 0.1.2 can import. Deprecated.
+    Opaque,
+}
+
+impl ExportArguments {
+    fn form(&self) -> Form {
+        let is_named_rdb = self
+            .file
+            .as_deref()
+            .and_then(Path::extension)
+            .is_some_and(|extension| extension == "rdb");
+        match (self.format, is_named_rdb) {
+            (Some(FileFormat::Rdb), _) | (None, true) => Form::Rdb,
+            (Some(FileFormat::Jsonl), _) | (None, false) => Form::Lines,
+            (Some(FileFormat::Opaque), _) => Form::OpaqueLines,
+        }
+    }
+}
+
 pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Failure> {
     let scope = arguments.keys.scope()?;
     let path = arguments
         .file
         .as_deref()
         .filter(|path| !["-", "/dev/stdout"].map(Path::new).contains(path));
+    if path.is_none() && arguments.form() == Form::Rdb && std::io::stdout().is_terminal() {
+        return Err(
+            Failure::new(Code::Usage, "an RDB file cannot be written to a terminal")
+                .hint("add --file dump.rdb"),
+        );
+    }
     let (sink, progress) = (Sink::open(path).map_err(backup_failure)?, Progress::default());
     let time_ms = block_on(async {
         match &arguments.from {
@@ -50,7 +84,7 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
                 let work = of_backup(arguments, location, scope, &sink, &progress, format);
                 supervise(&sink, &progress, work).await
             }
-            None => of_cluster(&arguments.connection, &scope, &sink, &progress).await,
+            None => of_cluster(arguments, &scope, &sink, &progress).await,
         }
     })?;
     let is_file = sink.is_file();
@@ -63,21 +97,21 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
 
 /// Exports one cut of the cluster, and returns its time.
 async fn of_cluster(
-    connection: &ConnectArguments,
+    arguments: &ExportArguments,
     scope: &Scope,
     sink: &Sink,
     progress: &Progress,
 ) -> Result<u64, Failure> {
     let mut pinned = None;
     let work = async {
-        let cluster = connect_cluster(connection).await?;
+        let cluster = connect_cluster(&arguments.connection).await?;
         let cut = pinned.insert(
             PinnedCut::take(&cluster, scope)
                 .await
                 .map_err(Error::from)
                 .map_err(backup_failure)?,
         );
-        export::from_cut(cut, scope, sink, progress)
+        export::from_cut(cut, scope, arguments.form(), sink, progress)
             .await
             .map_err(backup_failure)?;
         Ok(cut.cut().time_ms)
@@ -114,7 +148,7 @@ async fn of_backup(
     if format != Format::Json {
         warn().await;
     }
-    export::from_backup(selection, sink, progress)
+    export::from_backup(selection, arguments.form(), sink, progress)
         .await
         .map_err(backup_failure)?;
     // With JSON, programs expect nothing but an error document on standard error if the export fails.

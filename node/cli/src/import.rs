@@ -1,85 +1,127 @@
-//! `flotilla import`, which writes the keys of a file with JSON lines to a cluster.
+//! `flotilla import`, which writes the keys of files or of a running Redis to a cluster.
 
-use super::backup::with_progress;
-use super::bulk::{block_on, connect_cluster, interruptible, limits};
-use super::connect::ConnectArguments;
-use super::output::{self, Format, json_list};
-use crate::backup::backup_failure;
-use clap::Args;
+mod arguments;
+mod follow;
+
+pub(super) use arguments::ImportArguments;
+
+use super::backup::{backup_failure, with_progress};
+use super::bulk::{block_on, connect_cluster, interruptible};
+use super::output::{self, Format, KeyFormat, json_list};
+use arguments::Action;
 use flotilla_backup::Progress;
-use flotilla_backup::lines::fence::ImportFence;
-use flotilla_backup::lines::import::{Import, Input, Summary};
+use flotilla_backup::follower::{Phase, Server, SourceSurvey, Spool};
+use flotilla_backup::import::Import;
+use flotilla_backup::import::fence::ImportFence;
 use flotilla_client::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::{counted, size};
+use flotilla_resp::Translator;
 use serde_json::json;
-use std::fs::File;
-use std::io::{self, ErrorKind, IsTerminal, Read};
-use std::path::{Path, PathBuf};
 
 const PARTLY_WRITTEN: &str = "some keys may have been written, and it is safe to repeat the command";
 const PARTLY_WRITTEN_PIECES: &str = "some keys may have been written, and a large collection may stay fenced until you repeat the command or add --abort to it";
 
-#[derive(Debug, Args)]
-pub(super) struct ImportArguments {
-    /// The file to read, or `-` for standard input [default: standard input].
-    file: Option<PathBuf>,
-    /// The database for the lines that name none.
-    #[arg(long, alias = "db", default_value_t = 0, value_name = "N")]
-    database: u16,
-    /// Check the file and the cluster's limits, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Give up interrupted imports: delete the collections that they have left incomplete, and remove their fences.
-    ///
-    /// Stop all imports first. The input is not read, and the other imported keys stay.
-    #[arg(long)]
-    abort: bool,
-    #[command(flatten)]
-    connection: ConnectArguments,
-}
+const PARTLY_REPLACED: &str = "the keys may stay fenced until you repeat the command or add --abort to it";
 
 pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Failure> {
-    if arguments.abort {
-        output::print(&block_on(abort(arguments, format))?);
-        return Ok(());
-    }
-    let summary = block_on(async {
-        let cluster = connect_cluster(&arguments.connection).await?;
-        let (limits, input) = (limits(&cluster).await?, arguments.open()?);
-        let progress = Progress::default();
-        let counters = progress.clone();
-        let check = tokio::task::spawn_blocking(move || Import::check(input, limits, &counters));
-        let import = with_progress("checking", &progress, check)
-            .await
-            .expect("the check runs to its end")
-            .map_err(backup_failure)?;
-        let summary = import.summary();
-        import.check_cluster(&cluster).await.map_err(backup_failure)?;
-        if !arguments.dry_run {
-            let hint = if summary.has_pieces {
-                PARTLY_WRITTEN_PIECES
-            } else {
-                PARTLY_WRITTEN
-            };
-            progress.reset();
-            let write = with_progress("importing", &progress, import.write(&cluster, &progress));
-            let write = async {
-                write
-                    .await
-                    .map_err(|error| partly_written(backup_failure(error), hint))
-            };
-            interruptible("the import", hint, write).await?;
-        }
-        Ok(summary)
-    })?;
-    if summary.is_limited && format != Format::Json {
-        output::remark(
-            "warning: the input lacks the keys beyond the limit of `kv scan`; use `flotilla export` instead",
-        );
-    }
-    output::print(&render(summary, arguments.dry_run, format));
+    let report = match arguments.action()? {
+        Action::Abort => block_on(abort(arguments, format)),
+        Action::Status => block_on(follow::status(arguments, format)),
+        Action::Finish => block_on(follow::finish(arguments, format)),
+        Action::Follow(server) => block_on(follow::run(arguments, server, format)),
+        Action::Copy(server) => block_on(copy(arguments, server, format)),
+    };
+    output::print(&report?);
     Ok(())
+}
+
+/// Imports the files, or one snapshot of `server`, and returns the report.
+async fn copy(
+    arguments: &ImportArguments,
+    server: Option<Server>,
+    format: Format,
+) -> Result<String, Failure> {
+    let cluster = connect_cluster(&arguments.connection).await?;
+    let settings = arguments.settings(&cluster, server.as_ref()).await?;
+    let (inputs, survey) = match server {
+        None => (arguments.open_files()?, SourceSurvey::default()),
+        Some(server) => {
+            let survey = survey(&server, format)?;
+            (
+                vec![blocking("receiving", move |progress| server.snapshot(progress)).await?],
+                survey,
+            )
+        }
+    };
+    let import = blocking("checking", move |progress| {
+        Import::check(inputs, settings, progress)
+    })
+    .await?;
+    import.check_cluster(&cluster).await.map_err(backup_failure)?;
+    let (summary, report) = (
+        import.summary,
+        render(&import, &survey, arguments.dry_run, format),
+    );
+    if !arguments.dry_run {
+        let hint = match summary.has_pieces {
+            _ if settings.replaces => PARTLY_REPLACED,
+            true => PARTLY_WRITTEN_PIECES,
+            false => PARTLY_WRITTEN,
+        };
+        let progress = Progress::default();
+        let write = with_progress("importing", &progress, import.write(&cluster, &progress));
+        let write = async {
+            write
+                .await
+                .map_err(|error| partly_written(backup_failure(error), hint))
+        };
+        interruptible("the import", hint, write).await?;
+    }
+    if summary.is_limited && format != Format::Json {
+        warn("the input lacks the keys beyond the limit of `kv scan`; use `flotilla export` instead");
+    }
+    Ok(report)
+}
+
+/// Runs `work` on a thread that may block, and shows its progress behind `label`.
+async fn blocking<T: Send + 'static>(
+    label: &str,
+    work: impl FnOnce(&Progress) -> flotilla_backup::Result<T> + Send + 'static,
+) -> Result<T, Failure> {
+    let progress = Progress::default();
+    let counters = progress.clone();
+    let outcome = with_progress(
+        label,
+        &progress,
+        tokio::task::spawn_blocking(move || work(&counters)),
+    )
+    .await;
+    outcome.expect("the work runs to its end").map_err(backup_failure)
+}
+
+fn warn(text: &str) {
+    output::remark(&format!("warning: {text}"));
+}
+
+/// Inspects the source, and warns of what will not work. The result has only the commands that Flotilla
+/// lacks.
+fn survey(server: &Server, format: Format) -> Result<SourceSurvey, Failure> {
+    let mut survey = server.survey().map_err(backup_failure)?;
+    survey.commands.retain(|(name, _)| !Translator::knows(name));
+    if format != Format::Json {
+        survey.warnings.iter().for_each(|warning| warn(warning));
+        for (name, calls) in &survey.commands {
+            let (name, times) = (
+                name.to_uppercase().replace('|', " "),
+                counted(*calls as usize, "time"),
+            );
+            warn(&format!(
+                "Flotilla lacks the command {name}, which the source has run {times}"
+            ));
+        }
+    }
+    Ok(survey)
 }
 
 /// Clears the fences of all imports, and returns the report.
@@ -88,26 +130,47 @@ async fn abort(arguments: &ImportArguments, format: Format) -> Result<String, Fa
     let mut fences = ImportFence::find(&cluster, &KeySpan::ALL)
         .await
         .map_err(backup_failure)?;
+    if let Some(database) = arguments.database {
+        let chosen: Vec<String> = fences
+            .iter()
+            .filter(|fence| fence.is_of_key() || fence.touches(database))
+            .map(|fence| fence.name.clone())
+            .collect();
+        fences.retain(|fence| chosen.contains(&fence.name));
+    }
     if fences.is_empty() {
         return Err(Failure::new(Code::NotFound, "no import has left a key fenced")
             .hint("to abort a restore, use `flotilla restore --abort`"));
+    }
+    // The follower may have opened some ranges already, so the keys in the others are complete too.
+    let status = Spool::find(&cluster).await.and_then(|spool| spool.status());
+    if status.is_ok_and(|status| status.checkpoint.phase == Phase::Finishing) {
+        return Err(Failure::new(
+            Code::Conflict,
+            "the import is complete, and clients may be using some of its keys",
+        )
+        .hint("remove the rest of its fence with `flotilla import finish --force`"));
     }
     if !is_dry {
         for fence in &mut fences {
             fence.clear(&cluster).await.map_err(backup_failure)?;
         }
     }
+    // A fence around whole databases has several parts.
+    fences.sort_by_key(|fence| (fence.name.clone(), !fence.is_incomplete));
+    fences.dedup_by(|one, other| one.name == other.name);
     if format == Format::Json {
         let item = |fence: &ImportFence| json!({ "fence": fence.name, "deleted": fence.is_incomplete, "dryRun": is_dry });
         return Ok(json_list("ImportAbort", fences.iter().map(item).collect()));
     }
-    let line = |ImportFence {
-                    name, is_incomplete, ..
-                }: &ImportFence| match (is_dry, is_incomplete) {
-        (true, true) => format!("would abort the {name}, and delete the incomplete key"),
-        (true, false) => format!("would abort the {name}, and keep the key"),
-        (false, true) => format!("aborted the {name}, and deleted the incomplete key"),
-        (false, false) => format!("aborted the {name}, and kept the key"),
+    let line = |fence: &ImportFence| {
+        let (name, keys) = (&fence.name, if fence.is_of_key() { "key" } else { "keys" });
+        match (is_dry, fence.is_incomplete) {
+            (true, true) => format!("would abort the {name}, and delete the incomplete {keys}"),
+            (true, false) => format!("would abort the {name}, and keep the {keys}"),
+            (false, true) => format!("aborted the {name}, and deleted the incomplete {keys}"),
+            (false, false) => format!("aborted the {name}, and kept the {keys}"),
+        }
     };
     Ok(fences.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
@@ -121,65 +184,48 @@ fn partly_written(failure: Failure, hint: &str) -> Failure {
     failure.hint(cause + hint)
 }
 
-impl ImportArguments {
-    fn open(&self) -> Result<Input, Failure> {
-        let (name, file) = match &self.file {
-            None if io::stdin().is_terminal() => {
-                return Err(Failure::new(Code::Usage, "there is no input to import")
-                    .hint("name a file, or pass `-` to type the lines"));
-            }
-            Some(path) if path != Path::new("-") => (path.display().to_string(), open_file(path)),
-            _ => ("standard input".to_owned(), copy_to_file(io::stdin().lock())),
-        };
-        let file = file.map_err(|error| {
-            let is_missing = error.kind() == ErrorKind::NotFound;
-            let code = if is_missing { Code::NotFound } else { Code::Failed };
-            Failure::new(code, format!("cannot read {name}: {error}"))
-        })?;
-        let database = self.database;
-        Ok(Input { file, name, database })
-    }
+/// Returns a line for each key that `import` leaves out.
+fn skipped_lines(import: &Import) -> impl Iterator<Item = String> {
+    import
+        .skipped
+        .iter()
+        .map(|(kind, key)| format!("left out {key}, because {kind} are not supported"))
 }
 
-fn open_file(path: &Path) -> io::Result<File> {
-    let file = File::open(path)?;
-    match file.metadata()? {
-        metadata if metadata.is_file() || metadata.is_dir() => Ok(file),
-        _ => copy_to_file(file),
-    }
-}
-
-/// Copies a pipe to a temporary file without a name, because the input is read twice.
-fn copy_to_file(mut pipe: impl Read) -> io::Result<File> {
-    let copied = tempfile::tempfile().and_then(|mut file| io::copy(&mut pipe, &mut file).map(|_| file));
-    copied.map_err(|error| {
-        let directory = std::env::temp_dir();
-        io::Error::other(format!(
-            "copying it to {} (TMPDIR) failed: {error}",
-            directory.display()
-        ))
-    })
-}
-
-fn render(summary: Summary, is_dry: bool, format: Format) -> String {
+fn render(import: &Import, survey: &SourceSurvey, is_dry: bool, format: Format) -> String {
+    let summary = import.summary;
     if format == Format::Json {
+        let skipped = import.skipped.iter().map(|(kind, key)| json!({ "database": key.database, "key": KeyFormat::Escaped.show(&key.name), "kind": kind }));
+        let commands = survey
+            .commands
+            .iter()
+            .map(|(name, calls)| json!({ "command": name, "calls": calls }));
         let item = json!({
             "keys": summary.entries,
             "bytes": summary.bytes,
             "expired": summary.expired,
             "inputIsLimited": summary.is_limited,
             "dryRun": is_dry,
+            "skipped": skipped.collect::<Vec<_>>(),
+            "unsupportedCommands": commands.collect::<Vec<_>>(),
+            "warnings": survey.warnings,
         });
         return json_list("Import", vec![item]);
     }
     let verb = if is_dry { "would import" } else { "imported" };
-    let imported = format!(
+    let mut total = format!(
         "{verb} {} ({})",
         counted(summary.entries as usize, "key"),
         size(summary.bytes)
     );
-    match summary.expired {
-        0 => imported,
-        expired => format!("{imported}, without {}", counted(expired as usize, "expired key")),
+    for (count, kind) in [
+        (summary.expired as usize, "expired key"),
+        (import.skipped.iter().count(), "unsupported key"),
+    ] {
+        total.extend((count > 0).then(|| format!(", without {}", counted(count, kind))));
     }
+    skipped_lines(import)
+        .chain([total])
+        .collect::<Vec<_>>()
+        .join("\n")
 }

@@ -166,26 +166,34 @@ enum Command {
     ///
     /// Example: `flotilla restore /backups/prod --at 2026-12-26T14:02:00Z --prefix cart: --as old:cart:`
     Restore(restore::RestoreArguments),
-    /// Write the keys of a cluster or of a backup as JSON lines.
+    /// Write the keys of a cluster or of a backup as JSON lines, or as an RDB file for Redis.
     ///
     /// The lines show one moment over all ranges, and are sorted by database and key. Each is an object such as
     /// `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, with the deadline in milliseconds since 1970.
     /// Bytes that are not UTF-8 go into `keyBase64` or `valueBase64`. An export from a backup needs no cluster, and
-    /// includes the keys that have expired since. A collection has `type` and the opaque `dataBase64` instead of a
-    /// value, and may take several lines. `flotilla import` reads the lines.
+    /// includes the keys that have expired since. A collection has a `type`, and an array or an object as its
+    /// value, and may take several lines. `flotilla import` reads both formats.
     ///
     /// Example: `flotilla export --repository /backups/prod --prefix cart:7`
     Export(export::ExportArguments),
-    /// Write keys from JSON lines to a cluster.
+    /// Write keys from RDB files, a running Redis or JSON lines to a cluster.
     ///
-    /// Each line is an object such as `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, as `flotilla
-    /// export` writes it. The database and the deadline, in milliseconds since 1970, are optional. `keyBase64` and
-    /// `valueBase64` take bytes that are not UTF-8. The output of `flotilla kv scan -o json` is accepted too.
+    /// With --follow, the target must be empty, and stays fenced while the writes of the Redis are applied.
+    /// `flotilla import status` shows the progress. `flotilla import finish` applies the last writes, and
+    /// opens the keys to clients. See docs/getting-started/moving-from-redis.md.
     ///
-    /// The whole input is checked first, and nothing is written if a line is malformed (exit code 2) or exceeds a
-    /// limit of the cluster (exit code 4). Existing keys are replaced, the last of several lines for one key wins,
-    /// and expired lines are left out. The import is not atomic, and it is safe to repeat it. Collections must be as
-    /// `flotilla export` wrote them, and need the role `admin`.
+    /// A JSON line is an object such as `{"database":0,"key":"a","value":"b","deadline":1798761600000}`, as
+    /// `flotilla export` writes it. The database and the deadline, in milliseconds since 1970, are optional.
+    /// `keyBase64` and `valueBase64` take bytes that are not UTF-8. The output of `flotilla kv scan -o json`
+    /// is accepted too.
+    ///
+    /// The whole input is checked first. Nothing is written if a line is malformed (exit code 2), a key is
+    /// not supported or exceeds a limit of the cluster (4), or an RDB file is damaged (71) or too new (73).
+    /// Existing keys are replaced, the last of several entries for one key wins, and expired keys are left
+    /// out. The import is not atomic, and it is safe to repeat it. Collections, --replace and --follow need
+    /// the role `admin`.
+    ///
+    /// Example: `flotilla import redis://old:6379 --follow`
     Import(import::ImportArguments),
     /// Inspect the files of stopped nodes, and recover from a lost majority.
     #[command(subcommand)]

@@ -301,7 +301,7 @@ fn render_abort(abort: &Abort, is_dry: bool, format: Format) -> Result<String, F
 }
 
 /// Asks the user to type the prefix whose keys are about to be deleted. Fails if there is no terminal.
-fn confirm(target: &Scope) -> Result<(), Failure> {
+pub(super) fn confirm(target: &Scope) -> Result<(), Failure> {
     let (keys, word) = match target {
         Scope::All => ("all keys of all databases".to_owned(), "all".to_owned()),
         Scope::Prefix { database, prefix } if prefix.is_empty() => {

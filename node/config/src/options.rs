@@ -266,6 +266,10 @@ pub struct RespOptions {
     pub exactly_once: bool,
     /// Whether clients present a certificate on the TLS port.
     pub tls_clients: ClientCertificates,
+    /// The addresses that Sentinel clients get for the ports without TLS and with TLS, if they are set.
+    pub advertise: [Option<String>; 2],
+    /// The service names that SENTINEL MASTERS lists.
+    pub services: Vec<String>,
 }
 
 /// The limits on requests, for all protocols.
@@ -342,6 +346,11 @@ impl fmt::Debug for RespOptions {
         write!(f, "connections_max: {}, ", self.connections_max)?;
         write!(f, "tls_clients: {:?}, ", self.tls_clients)?;
         write!(f, "exactly_once: {}, ", self.exactly_once)?;
+        write!(
+            f,
+            "advertise: {:?}, services: {:?}, ",
+            self.advertise, self.services
+        )?;
         write!(f, "databases: {}, strict: {} }}", self.databases, self.strict)
     }
 }

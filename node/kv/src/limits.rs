@@ -109,6 +109,10 @@ pub const PAGE_CHANGES_MAX: usize = 1024;
 pub const EXAMINED_CHANGES_MAX: usize = 4096;
 /// The maximum number of keys that one entry of a restore writes.
 pub const LOADED_KEYS_MAX: usize = 1024;
+/// The time after which a purge looks again at an expired key that it had to keep because it was mirrored, in
+/// milliseconds.
+pub const POSTPONED_EXPIRY_MS: u64 = 10_000;
+
 /// The maximum number of member rows that one entry of a restore or an import writes.
 pub const LOADED_MEMBERS_MAX: usize = 4096;
 /// The highest value to which a restore may raise a range's version counter. Versions must fit a signed 64-bit

@@ -18,6 +18,21 @@ pub enum Lifetime {
     Until(i64),
 }
 
+impl Lifetime {
+    /// Returns the deadline of a key that gets this lifetime at the time `now`, and has the deadline `old`.
+    /// The outer `None` means that the time is out of range.
+    pub(crate) fn deadline(self, now: u64, old: Option<u64>) -> Option<Option<u64>> {
+        let now = i64::try_from(now).ok()?;
+        let deadline = match self {
+            Lifetime::Forever => return Some(None),
+            Lifetime::Keep => return Some(old),
+            Lifetime::After(ms) => now.checked_add(ms)?,
+            Lifetime::Until(ms) => ms,
+        };
+        Some(Some(deadline.max(0).unsigned_abs()))
+    }
+}
+
 /// The state that `StringCommand::CompareAndSet` or `Query::Check` requires a key to be in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect<'a> {

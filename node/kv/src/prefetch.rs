@@ -224,9 +224,22 @@ impl<'s, S: State + ?Sized> Prefetch<'s, S> {
                 self.state.head(&user_row_key(piece.key.0));
             }
         }
+        if let Action::Put(changes)
+        | Action::Mirror {
+            changes: Some(changes),
+            ..
+        } = &write.action
+        {
+            for change in changes.iter().filter(|change| self.span.contains(change.key.0)) {
+                self.state.head(&user_row_key(change.key.0));
+            }
+        }
         let reads_keys = matches!(
             write.action,
-            Action::Fence { .. } | Action::Load { .. } | Action::LoadCollections { .. }
+            Action::Fence { .. }
+                | Action::Mirror { changes: None, .. }
+                | Action::Load { .. }
+                | Action::LoadCollections { .. }
         );
         if let Some(span) = self
             .span

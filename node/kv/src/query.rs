@@ -212,7 +212,7 @@ impl<'a> Query<'a> {
             Query::ScanKind(Scan { start, end, examine, .. }, _) => {
                 (Keys::From(Span::new(start, end)), AnswerSize::Keys(examine), BASE_LEVEL)
             }
-            Query::Typed(ref typed) => (Keys::list(&typed.keys, Read), AnswerSize::Tree, BASE_LEVEL),
+            Query::Typed(ref typed) => (Keys::list(&typed.keys, Read), AnswerSize::Tree, typed.operation.inner().level()),
             Query::Heads { ref keys, .. } => (Keys::list(keys, Read), Values, BASE_LEVEL),
             Query::Members(Members { key, .. }) => (Keys::one(key, Read), Rows, BASE_LEVEL),
             Query::Describe { key } | Query::Release { key, .. } => (Keys::one(key, Metadata), Short, BASE_LEVEL),

@@ -7,6 +7,8 @@
 //! and an implementation. CONTRIBUTING.md shows how to add one.
 
 pub mod bitfield;
+pub mod dump;
+pub mod elements;
 pub mod hash;
 pub mod hyperloglog;
 pub(crate) mod keys;

@@ -13,7 +13,7 @@
 
 use crate::limits::{BACKLOG_BYTES_MAX, BACKLOG_BYTES_SOFT, NODE_BYTES_MAX};
 use bytes::Bytes;
-use multiraft::{AnswerSink, Outcome};
+use multiraft::{AnswerSink, Outcome, Term};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -214,6 +214,10 @@ struct CountingSink {
 }
 
 impl AnswerSink for CountingSink {
+    fn may_propose(&self, number: u64, term: Term) -> bool {
+        self.inner.may_propose(number, term)
+    }
+
     fn answer(&self, number: u64, outcome: Outcome) {
         let (account, bytes) = (&self.account, counted_bytes(&outcome));
         if bytes == 0 {

@@ -17,13 +17,13 @@ use crate::connection::session::Session;
 use crate::connection::stream::Stream;
 use crate::limits::STALL_TIMEOUT;
 use crate::node::{Client, Node};
-use multiraft::{AnswerSink, Outcome};
+use multiraft::{AnswerSink, Outcome, Term};
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
+
 use tokio::time::{Instant, sleep_until};
 
 /// The target of this module's log lines. Users name it in `log.level`, so it must not change.
@@ -37,7 +37,7 @@ const READS_PER_YIELD: usize = 1024;
 /// The queue of answers that the connection's task has not processed yet.
 struct AnswerQueue {
     answers: Mutex<Vec<(u64, Outcome)>>,
-    wake: Arc<Notify>,
+    client: Arc<Client>,
 }
 
 impl AnswerSink for AnswerQueue {
@@ -47,8 +47,14 @@ impl AnswerSink for AnswerQueue {
         let first = answers.len() == 1;
         drop(answers);
         if first {
-            self.wake.notify_one();
+            self.client.wake.notify_one();
         }
+    }
+
+    /// Withdraws the requests of a dismissed client, which may already be writing the same keys through
+    /// another node.
+    fn may_propose(&self, _number: u64, _term: Term) -> bool {
+        !self.client.is_dismissed()
     }
 }
 
@@ -72,7 +78,7 @@ pub(crate) async fn run(node: Arc<Node>, client: Arc<Client>, stream: Stream) {
     }
     let arrived = Arc::new(AnswerQueue {
         answers: Mutex::default(),
-        wake: client.wake.clone(),
+        client: client.clone(),
     });
     let session = Session::new(node.clone(), client, stream.certificate.clone(), arrived.clone());
     let now = Instant::now();
@@ -208,7 +214,7 @@ impl Connection {
         }
         let (deadline, delay) = (self.deadline(), self.session.delayed_until());
         tokio::select! {
-            () = self.arrived.wake.notified() => Ok(()),
+            () = self.arrived.client.wake.notified() => Ok(()),
             ready = self.stream.readable(), if self.session.takes_input() => {
                 ready?;
                 self.read()

@@ -58,6 +58,10 @@ impl Program for CostlyProgram {
         self.program.run(environment)
     }
 
+    fn is_wanted(&self) -> bool {
+        flotilla_service::is_wanted(&self.ticket)
+    }
+
     fn finish(self: Box<Self>, result: Result<(), Outcome>) {
         let too_large = [
             Limit::Changes.outcome(),

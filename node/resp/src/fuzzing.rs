@@ -3,6 +3,8 @@
 use crate::bus::wire::{Batch, Kind, Message, Request, Response};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::scripts;
+use crate::sentinel::wire::{Address, Report};
+use crate::standing::Standing;
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User, hide_password};
 use multiraft::NodeId;
@@ -137,4 +139,27 @@ pub fn pubsub_call_seeds() -> Vec<Vec<u8>> {
         scripts::wire::Request::Flush.encode(),
     ];
     seeds.map(Vec::from).into()
+}
+
+/// Decodes the response to a poll between two gateways, and returns `true` if it is valid.
+pub fn sentinel_report(data: &[u8]) -> bool {
+    Report::decode(data)
+        .inspect(|report| assert_eq!(Report::decode(&report.encode()).as_ref(), Some(report)))
+        .is_some()
+}
+
+/// Returns the initial inputs for fuzzing the target `sentinel_report`.
+pub fn sentinel_report_seeds() -> Vec<Vec<u8>> {
+    let report = |standing| Report {
+        standing,
+        addresses: [Address::parse("node1:6380"), None],
+        names: vec!["mymaster".to_owned()],
+    };
+    [
+        Standing::Ready,
+        Standing::Reserve,
+        Standing::CutOff("no leader".to_owned()),
+    ]
+    .map(|standing| report(standing).encode().into())
+    .into()
 }

@@ -20,9 +20,10 @@
 //! 5. `bus` carries published messages between nodes, and `pubsub` holds the subscriptions of a connection.
 //!    `routine` runs a script as a program, and then sends what it has published.
 //!    `waiters` queues the blocking commands by key, and `blocking` runs them.
+//!    `sentinel` chooses a node for clients by the `standing` of all nodes.
 //! 6. `commands` has one file for each family of commands, and checks them against the user's rights.
 //! 7. `connection` serves a socket, and keeps the commands of a pipeline in order.
-//! 8. `port` accepts connections.
+//! 8. `port` accepts connections, and `translator` runs the handlers of commands outside a node.
 
 mod backlog;
 mod blocking;
@@ -49,7 +50,10 @@ mod quiet_read;
 mod room;
 mod routine;
 mod scripts;
+mod sentinel;
+mod standing;
 mod task;
+mod translator;
 mod visibility;
 mod waiters;
 mod workload;
@@ -67,6 +71,9 @@ pub use connection::stream::Stream;
 pub use node::{RespCounters, RespOptions};
 pub use port::{Handshake, Port};
 pub use program::ProgramCounters;
+pub use sentinel::SentinelOptions;
+pub use standing::Standing;
+pub use translator::Translator;
 
 use flotilla_service::Service;
 use node::{Client, Node};
@@ -89,17 +96,20 @@ pub async fn serve(
     shutdown: watch::Receiver<bool>,
 ) {
     let node = Arc::new(Node::new(service, options));
+    let uses_tls = |id| node.clients().get(&id).is_some_and(|client| client.is_tls);
     tokio::select! {
         () = serve_clients(node.clone(), ports, shutdown) => {}
         () = node.bus.maintain() => {}
         () = node.runner.maintain() => {}
         () = blocking::poll(&node) => {}
+        () = node.sentinel.maintain(&node.bus, uses_tls) => {}
     }
 }
 
 async fn serve_clients(node: Arc<Node>, mut ports: Vec<Port>, mut shutdown: watch::Receiver<bool>) {
     let mut connections = tokio::task::JoinSet::new();
     let mut policy_changes = node.options.guard.changes();
+    let mut standing = node.options.standing.clone();
     while !*shutdown.borrow() {
         tokio::select! {
             accepted = port::accept(&mut ports) => match accepted {
@@ -116,9 +126,11 @@ async fn serve_clients(node: Arc<Node>, mut ports: Vec<Port>, mut shutdown: watc
             Some(_) = connections.join_next() => {}
             // Idle connections must notice a change too, because it may close them.
             Ok(()) = policy_changes.changed() => node.wake_clients(),
+            Ok(()) = standing.changed() => node.dismiss_if_cut_off(),
             changed = shutdown.changed() => if changed.is_err() { break },
         }
     }
+    node.sentinel.stop();
     drop(ports);
     node.stop();
     while connections.join_next().await.is_some() {}
@@ -156,7 +168,9 @@ fn take(
     let Ok(local) = incoming.socket.local_addr() else {
         return;
     };
-    let client = Arc::new(Client::new(id, incoming.address, local));
+    let mut client = Client::new(id, incoming.address, local);
+    client.is_tls = incoming.is_tls();
+    let client = Arc::new(client);
     let (node, mut shutdown, task) = (node.clone(), shutdown.clone(), client.task.clone());
     let waiting = node.lobby.enter(id, task.clone());
     let handle = connections.spawn(async move {

@@ -7,8 +7,11 @@ use crate::denials::Denials;
 use crate::fanout::cursors::Cursors;
 use crate::lobby::{Lobby, Task};
 use crate::program::{ProgramCounters, Runner};
+use crate::protocol::spec::Spec;
 use crate::room::Room;
 use crate::scripts::{self, Scripts};
+use crate::sentinel::{self, Sentinel, SentinelOptions};
+use crate::standing::Standing;
 use crate::waiters::{Waiter, Waiters};
 use crate::workload::Workload;
 use bytes::Bytes;
@@ -23,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// The version of Redis that this gateway emulates. Clients use it to decide which features are available.
 pub(crate) const COMPATIBLE_VERSION: &str = "7.0.15";
@@ -67,6 +70,10 @@ pub struct RespOptions {
     pub slow: Arc<SlowLog>,
     /// The sampler that finds the hottest keys and the busiest clients.
     pub top: Arc<Top>,
+    /// The node's fitness for clients.
+    pub standing: watch::Receiver<Standing>,
+    /// The addresses and the names for Sentinel clients.
+    pub sentinel: SentinelOptions,
 }
 
 impl Default for RespOptions {
@@ -89,6 +96,8 @@ impl Default for RespOptions {
             counters: Arc::default(),
             slow: Arc::default(),
             top: Arc::default(),
+            standing: watch::channel(Standing::Ready).1,
+            sentinel: SentinelOptions::default(),
         }
     }
 }
@@ -162,6 +171,7 @@ pub(crate) struct Node {
     pub(crate) lobby: Arc<Lobby>,
     pub(crate) bus: Arc<Bus>,
     pub(crate) waiters: Arc<Waiters>,
+    pub(crate) sentinel: Arc<Sentinel>,
     pub(crate) denials: Denials,
     pub(crate) started: Instant,
     /// Whether the connections must stop executing commands, because the node shuts down.
@@ -178,6 +188,10 @@ pub(crate) struct Client {
     /// Wakes the connection's task, for example if an answer has arrived or the users have changed.
     pub(crate) wake: Arc<Notify>,
     pub(crate) task: Task,
+    pub(crate) is_tls: bool,
+    /// Whether the client has sent a command about keys or channels.
+    uses_cluster: AtomicBool,
+    is_dismissed: AtomicBool,
 }
 
 /// The settings that a client has made with AUTH, SELECT, CLIENT SETNAME and CLIENT SETINFO.
@@ -205,8 +219,14 @@ impl Node {
         ));
         let bus = Bus::new(service.clone(), options.counters.pubsub.clone());
         let waiters = Arc::new(Waiters::default());
-        listen(&*service, &bus, &scripts, waiters.clone());
+        let sentinel = Arc::new(Sentinel::new(
+            service.clone(),
+            &options.sentinel,
+            options.standing.clone(),
+        ));
+        listen(&*service, &bus, &scripts, &sentinel, waiters.clone());
         Node {
+            sentinel,
             runner,
             scripts,
             bus,
@@ -250,6 +270,33 @@ impl Node {
             .for_each(|client| client.wake.notify_one());
     }
 
+    /// Returns `true` if the node cannot serve keys, so that its clients should use another one.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        matches!(*self.options.standing.borrow(), Standing::CutOff(_))
+    }
+
+    /// Returns `false` if `client` must be disconnected instead of running the command `spec`, because the
+    /// node is cut off. Commands such as PING and INFO still work then.
+    pub(crate) fn admits(&self, client: &Client, spec: &Spec) -> bool {
+        if client.uses_cluster.load(Ordering::Relaxed) || !(spec.is_about_data() || spec.group == "pubsub") {
+            return true;
+        }
+        // The lock of the standing orders this store before `dismiss_if_cut_off`, unless the check sees the
+        // change.
+        client.uses_cluster.store(true, Ordering::Relaxed);
+        !self.is_cut_off()
+    }
+
+    /// Closes the connections that use keys or channels, if the node is cut off.
+    pub(crate) fn dismiss_if_cut_off(&self) {
+        if self.is_cut_off() {
+            self.clients()
+                .values()
+                .filter(|client| client.uses_cluster.load(Ordering::Relaxed))
+                .for_each(|client| client.dismiss());
+        }
+    }
+
     /// Makes all connections close after their pending replies, including those that register later.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -262,13 +309,23 @@ impl Node {
     }
 }
 
-/// Passes the messages of other nodes to `scripts` or to `bus`, and notifications about keys to `waiters`.
-fn listen(service: &dyn Service, bus: &Arc<Bus>, scripts: &Arc<Scripts>, waiters: Arc<Waiters>) {
+/// Passes the messages of other nodes to `scripts`, `sentinel` or `bus`, and notifications about keys to
+/// `waiters`.
+fn listen(
+    service: &dyn Service,
+    bus: &Arc<Bus>,
+    scripts: &Arc<Scripts>,
+    sentinel: &Arc<Sentinel>,
+    waiters: Arc<Waiters>,
+) {
+    let sentinel = Arc::downgrade(sentinel);
     let (bus, scripts) = (Arc::downgrade(bus), Arc::downgrade(scripts));
     service.listen(Box::new(move |message, respond| {
         if let Some(key) = changed_key(&message) {
             waiters.wake(key, None);
             return respond(Some(Bytes::new()));
+        } else if message == sentinel::wire::POLL {
+            return respond(sentinel.upgrade().map(|sentinel| sentinel.respond()));
         }
         let Some((bus, scripts)) = bus.upgrade().zip(scripts.upgrade()) else {
             return respond(None);
@@ -318,7 +375,21 @@ impl Client {
             facts: Mutex::default(),
             wake: Arc::default(),
             task: Task::default(),
+            is_tls: false,
+            uses_cluster: AtomicBool::new(false),
+            is_dismissed: AtomicBool::new(false),
         }
+    }
+
+    /// Closes the connection without sending its pending replies.
+    pub(crate) fn dismiss(&self) {
+        self.is_dismissed.store(true, Ordering::Relaxed);
+        self.wake.notify_one();
+    }
+
+    /// Returns `true` if [`Self::dismiss`] was called.
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Relaxed)
     }
 
     /// Returns the client's settings.

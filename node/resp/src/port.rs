@@ -29,6 +29,10 @@ pub(crate) struct AcceptedSocket {
 }
 
 impl AcceptedSocket {
+    pub(crate) fn is_tls(&self) -> bool {
+        self.handshake.is_some()
+    }
+
     /// Performs the handshake if the port has one, and returns the open connection.
     pub(crate) async fn open(self) -> io::Result<Stream> {
         let _ = self.socket.set_nodelay(true);

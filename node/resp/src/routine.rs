@@ -101,6 +101,10 @@ impl Program for RoutineProgram {
         Ok(())
     }
 
+    fn is_wanted(&self) -> bool {
+        flotilla_service::is_wanted(&self.ticket)
+    }
+
     fn finish(self: Box<Self>, result: Result<(), Outcome>) {
         if let Err(outcome) = result {
             let write = |reply: &mut Reply<'_>| write_outcome(reply, self.spec, &Shape::Plain, outcome);

@@ -827,7 +827,7 @@ const DIFFERENCES_INTRODUCTION: &str = "
 ## Differences from Redis 7.0.15
 
 A command that the tables above do not list is missing. That includes the geospatial commands, `FUNCTION`,
-`DUMP`, `RESTORE`, `SWAPDB`, `LCS`, `MONITOR` and the commands of replication. There are no keyspace
+`MIGRATE`, `SWAPDB`, `LCS`, `MONITOR` and the commands of replication. There are no keyspace
 notifications, and no key is ever evicted.
 
 | command | difference |

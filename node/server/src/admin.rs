@@ -16,6 +16,7 @@ pub(crate) mod refresh;
 mod replica_row;
 mod report;
 pub(crate) mod spans;
+mod standing;
 pub mod stats;
 mod survey;
 mod traffic;

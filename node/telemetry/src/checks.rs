@@ -118,9 +118,15 @@ impl Health {
         started.then_some(()).ok_or_else(|| "still starting".to_owned())
     }
 
+    /// Returns `true` if the node has announced that it is about to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.draining.load(Ordering::Relaxed)
+    }
+
     fn draining_answer(&self) -> Result<(), String> {
-        let draining = self.draining.load(Ordering::Relaxed);
-        (!draining).then_some(()).ok_or_else(|| "stopping".to_owned())
+        (!self.is_stopping())
+            .then_some(())
+            .ok_or_else(|| "stopping".to_owned())
     }
 
     fn note(&self, report: &mut Report, kind: Kind, name: &'static str, answer: Result<(), String>) {

@@ -224,6 +224,8 @@ pub enum Bug {
     ChainPassesItsCut,
     /// A restore removes the fence of each span as soon as that span is loaded.
     LoadRemovesFence,
+    /// A range applies a delayed copy of an earlier step of a mirror.
+    MirrorIgnoresSteps,
     /// A leader that transfers its leadership does not withdraw its published lease.
     LeaseOutlastsTransfer,
     /// A leader keeps its published lease while a committed entry, such as a split, waits to be applied.
@@ -252,7 +254,7 @@ pub enum Bug {
 
 impl Bug {
     /// All seeded bugs.
-    pub const ALL: [Bug; 117] = [
+    pub const ALL: [Bug; 118] = [
         Bug::DiskReportsEarly,
         Bug::DiskReportsEntriesEarly,
         Bug::DiskReportsCheckpointsEarly,
@@ -358,6 +360,7 @@ impl Bug {
         Bug::CutDropsPending,
         Bug::ChainPassesItsCut,
         Bug::LoadRemovesFence,
+        Bug::MirrorIgnoresSteps,
         Bug::LeaseOutlastsTransfer,
         Bug::LeaseOutlastsSplit,
         Bug::LeasedReadIgnoresFreeze,
@@ -513,6 +516,7 @@ impl Bug {
                 | Bug::CutDropsPending
                 | Bug::ChainPassesItsCut
                 | Bug::LoadRemovesFence
+                | Bug::MirrorIgnoresSteps
         )
     }
 

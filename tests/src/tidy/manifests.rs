@@ -53,6 +53,7 @@ const RULES: &[Rule] = &[
             "flotilla-meta",
             "flotilla-placement",
             "flotilla-request",
+            "flotilla-resp",
             "flotilla-server",
             "flotilla-service",
             "flotilla-telemetry",
@@ -127,12 +128,17 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folder: "node/backup",
-        ours: &["flotilla-client"],
+        ours: &["flotilla-client", "flotilla-kv", "flotilla-rdb"],
         forbidden: &["redb"],
     },
     Rule {
+        folder: "node/rdb",
+        ours: &[],
+        forbidden: IMPURE,
+    },
+    Rule {
         folder: "node/kv",
-        ours: &["multiraft"],
+        ours: &["multiraft", "flotilla-rdb"],
         forbidden: IMPURE,
     },
     Rule {
@@ -146,6 +152,7 @@ const RULES: &[Rule] = &[
             "multiraft",
             "flotilla-access",
             "flotilla-kv",
+            "flotilla-rdb",
             "flotilla-script",
             "flotilla-service",
         ],

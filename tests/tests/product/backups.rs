@@ -2,7 +2,7 @@
 //! the library, so they do not depend on `flotilla restore`.
 
 mod follow;
-mod site;
+pub(crate) mod site;
 
 use flotilla_client::Transaction;
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};

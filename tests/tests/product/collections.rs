@@ -206,6 +206,12 @@ impl Rounds {
     }
 }
 
+/// Returns an endless sequence of random commands on all types.
+pub(crate) fn random_commands() -> impl Iterator<Item = Words> {
+    let mut draw = Draw::new(seed());
+    std::iter::repeat_with(move || command(&mut draw))
+}
+
 /// Returns a random command, which a script sometimes runs.
 fn command(draw: &mut Draw) -> Words {
     let command = match draw.below(24) {

@@ -1,12 +1,17 @@
-//! Runs real workers and producers of Celery, RQ and BullMQ on three nodes, with each queue's keys in several
-//! ranges. `tests/run` installs the libraries.
+//! Runs real workers and producers of Celery, RQ, BullMQ and Sidekiq on three nodes, with each queue's keys
+//! in several ranges. `tests/run` installs the libraries.
 //!
 //! Each library has a script in `tests/clients`, which takes these arguments:
 //!
 //! * `work PORT` runs a worker. It appends the number of each job that it does to the file `$JOBS_DONE`.
 //! * `produce PORT COUNT` enqueues the jobs from 0 to `COUNT - 1`, and checks their results.
 //! * `produce PORT --faults` enqueues jobs until it is killed. It appends the number of each acknowledged job to the
-//!   file `$JOBS_ACKNOWLEDGED`.
+//!   file `$JOBS_ACKNOWLEDGED`. Except for BullMQ, it pauses while the file `$JOBS_HOLD` exists, and then
+//!   appends to `$JOBS_HELD`.
+//!
+//! If `PORT` is a list with commas, the script uses those ports as Sentinels.
+
+mod sentinel;
 
 use crate::clients::packages;
 use crate::redis_differential::layouts::{self, committed, hex, ranges, start_with, succeeds};
@@ -200,10 +205,10 @@ impl Queue {
             .append(true)
             .open(&self.log)
             .expect("a log");
-        let program = if self.script.ends_with(".py") {
-            python()
-        } else {
-            "node".into()
+        let program = match self.script.rsplit('.').next() {
+            Some("py") => python(),
+            Some("rb") => "ruby".into(),
+            _ => "node".into(),
         };
         Command::new(program)
             .arg(self.script)
@@ -213,6 +218,8 @@ impl Queue {
             .env("NODE_PATH", packages())
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("JOBS_DONE", &self.done)
+            .env("JOBS_HOLD", self.log.with_extension("hold"))
+            .env("JOBS_HELD", self.log.with_extension("held"))
             .env("JOBS_ACKNOWLEDGED", &self.acknowledged)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a log"))

@@ -4,6 +4,7 @@ use super::{Scope, fences};
 use crate::format::LeftOut;
 use flotilla_client::protocol::spans::{Cut, KeySpan, SpanRequest, SpanResponse};
 use flotilla_client::{Client, ClientOptions, Error, NodeRow, SpanError, Witness};
+use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -15,6 +16,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shortest and the longest wait between two attempts, before the jitter.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// The number of ranges to which `send_to_all` sends its requests at once.
+const RANGES_AT_ONCE: usize = 32;
 
 /// A connection to a cluster, and direct connections to those of its nodes that this machine can reach. It is
 /// cheap to clone.
@@ -28,6 +32,8 @@ pub struct Cluster {
     direct: Arc<Mutex<BTreeMap<u64, DirectConnection>>>,
     /// The witness that checks the responses, if a rollback of the cluster must be detected.
     witness: Option<Witness>,
+    /// Whether a request that a node does not support is retried.
+    awaits_level: bool,
 }
 
 /// The direct connection to one node.
@@ -51,6 +57,7 @@ impl Cluster {
             options,
             direct: Arc::default(),
             witness: None,
+            awaits_level: false,
         };
         cluster.refresh().await;
         cluster
@@ -60,6 +67,15 @@ impl Cluster {
     pub(crate) fn with_witness(&self, witness: Witness) -> Cluster {
         Cluster {
             witness: Some(witness),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the same connections, which also retry unsupported requests. For a moment after its start, a
+    /// node does not know that all nodes support them.
+    pub(crate) fn awaiting_level(&self) -> Cluster {
+        Cluster {
+            awaits_level: true,
             ..self.clone()
         }
     }
@@ -135,6 +151,7 @@ impl Cluster {
         loop {
             let error = match request(self.connection(preferred, attempt)).await {
                 Err(error) if error.is_transient() => error,
+                Err(SpanError::Request(error)) if self.awaits_level && error.is_unsupported() => error.into(),
                 outcome => return outcome,
             };
             if first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIMEOUT {
@@ -163,6 +180,36 @@ impl Cluster {
             rest = span.after(end);
         }
         Ok(())
+    }
+
+    /// Sends the request that `request` builds to all ranges of `spans`, with retries.
+    ///
+    /// After an error, no further range is begun, but the requests in flight are awaited. Otherwise one of
+    /// them could take effect after the caller has undone the step.
+    pub(crate) async fn send_to_all(
+        &self,
+        spans: &[KeySpan],
+        request: impl Fn(KeySpan) -> SpanRequest,
+    ) -> Result<(), SpanError> {
+        let mut parts = Vec::new();
+        for span in spans {
+            parts.extend(
+                self.retry(None, async |client| Ok(client.divide(span).await?))
+                    .await?,
+            );
+        }
+        let failure = OnceLock::new();
+        let serve = async |part| {
+            if failure.get().is_none()
+                && let Err(error) = self.write_span(None, part, &request).await
+            {
+                let _ = failure.set(error);
+            }
+        };
+        stream::iter(parts)
+            .for_each_concurrent(RANGES_AT_ONCE, serve)
+            .await;
+        failure.into_inner().map_or(Ok(()), Err)
     }
 
     /// Takes a cut of `scope`, with retries on other coordinators. Fails with `Fenced` if one of its keys is fenced.

@@ -1,11 +1,13 @@
 //! Decodes the JSON object of one key, and words what is wrong with a malformed one.
 
-use super::{Entry, data};
+use super::plain::CollectionLine;
+use super::{Entry, data, elements};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use flotilla_client::protocol::DATABASE_PREFIX;
 use flotilla_client::protocol::collections::Piece;
+use flotilla_rdb::{Key, Kind};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -30,10 +32,19 @@ pub(super) struct Fields {
     kind: Option<Value>,
     data_base64: Option<Value>,
     deadline: Option<Value>,
+    piece: Option<Value>,
+    more: Option<bool>,
+}
+
+/// The content of one line.
+pub(super) enum Line {
+    /// A string, or a piece of a collection in the opaque form.
+    Entry(Entry),
+    Collection(CollectionLine),
 }
 
 /// Decodes a line that is not blank. `database` applies if the line names none. The error says what is wrong.
-pub(super) fn line(line: &[u8], database: u16) -> Result<Entry, String> {
+pub(super) fn line(line: &[u8], database: u16) -> Result<Line, String> {
     let text = std::str::from_utf8(line).map_err(|error| {
         let at = error.valid_up_to();
         format!(
@@ -52,7 +63,7 @@ pub(super) fn line(line: &[u8], database: u16) -> Result<Entry, String> {
             let fields = serde_json::from_str::<Fields>(text);
             fields
                 .map_err(|error| syntax_problem(&error))?
-                .into_entry(database)
+                .into_line(text, database)
         }
         other => Err(format!(
             r#"expected an object such as {{"key":"a","value":"b"}}, but found `{}`"#,
@@ -75,6 +86,48 @@ pub(super) fn syntax_problem(error: &serde_json::Error) -> String {
 }
 
 impl Fields {
+    /// Checks the fields of the line `text`, and returns its content.
+    fn into_line(mut self, text: &str, database: u16) -> Result<Line, String> {
+        let Some(name) = self
+            .kind
+            .take_if(|_| self.data_base64.is_none())
+            .filter(|name| name != "string")
+        else {
+            return self.into_entry(database).map(Line::Entry);
+        };
+        let kind = Kind::ALL.into_iter().find(|kind| name == kind.name());
+        let kind = kind.ok_or_else(|| wrong("type", "string, list, set, zset, hash or stream", &name))?;
+        let earlier_of = |piece: Value| {
+            integer_of(&piece)
+                .and_then(|number| number.checked_sub(1))
+                .ok_or_else(|| wrong("piece", "a number from 1", &piece))
+        };
+        let (earlier, has_more) = (
+            self.piece.take().map_or(Ok(0), earlier_of)?,
+            self.more.take() == Some(true),
+        );
+        // The value is parsed again, because a `Value` has lost the order of an object's fields.
+        self.value = Some(Value::from(""));
+        let Entry {
+            database,
+            key: name,
+            deadline,
+            ..
+        } = self.into_entry(database)?;
+        let elements = elements::read(kind, text).map_err(|error| syntax_problem(&error))?;
+        Ok(Line::Collection(CollectionLine {
+            key: Key {
+                database,
+                name,
+                deadline,
+                kind,
+            },
+            elements,
+            earlier,
+            has_more,
+        }))
+    }
+
     /// Checks the fields, and returns their entry. `database` applies if the fields name none.
     pub(super) fn into_entry(mut self, database: u16) -> Result<Entry, String> {
         let database = self.database.as_ref().map_or(Ok(database), database_of)?;
@@ -97,13 +150,21 @@ impl Fields {
 
     /// Returns the string, or the head and the piece of a collection.
     fn take_content(&mut self) -> Result<(Bytes, Option<Piece>), String> {
-        match (self.kind.take(), self.data_base64.take(), self.value.take(), self.value_base64.take()) {
+        match (
+            self.kind.take(),
+            self.data_base64.take(),
+            self.value.take(),
+            self.value_base64.take(),
+        ) {
+            _ if self.piece.is_some() || self.more.is_some() => {
+                Err("only a collection has `piece` and `more`".to_owned())
+            }
             (None, None, plain, base64) => Ok((bytes_of("value", plain, base64)?, None)),
             (Some(Value::String(kind)), encoded @ Some(_), None, None) => {
                 let (head, piece) = data::decode(&kind, bytes_of("data", None, encoded)?)?;
                 Ok((head, Some(piece)))
             }
-            _ => Err("a collection needs `type` and `dataBase64` and has no value, and a string has neither of them".to_owned()),
+            _ => Err("a line with `dataBase64` needs `type`, and has no value".to_owned()),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The fuzz target for the reader of JSON lines.
 
-use super::{Entry, data, read};
+use super::{Entry, Item, data, read};
 use bytes::Bytes;
 use flotilla_client::protocol::collections::{Member, Piece};
 use std::convert::Infallible;
@@ -26,14 +26,20 @@ pub fn lines(bytes: &[u8]) -> bool {
 
 fn entries_of(bytes: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
-    let outcome = read(bytes, 0, |_, entry| {
-        entries.push(entry);
+    let outcome = read(bytes, 0, u64::MAX, |_, item| {
+        // Pieces that were assembled from elements have no opaque form.
+        if let Item::Entry(entry) = item
+            && entry.collection.as_ref().is_none_or(Piece::is_whole)
+        {
+            entries.push(entry);
+        }
         Ok::<(), Infallible>(())
     });
     outcome.ok().map(|_| entries)
 }
 
-/// Returns valid inputs for [`lines`]: an export, lines in UTF-16, a document of `kv scan`, and the data of a collection.
+/// Returns valid inputs for [`lines`]: an export, lines in UTF-16, a document of `kv scan`, the data of a
+/// collection, and collections in plain JSON.
 pub fn lines_seeds() -> Vec<Vec<u8>> {
     let text = Entry {
         database: 0,
@@ -69,6 +75,13 @@ pub fn lines_seeds() -> Vec<Vec<u8>> {
         .iter()
         .for_each(|entry| entry.write_line(&mut export));
     let windows = "\u{feff}{\"key\":\"\u{1f980}\",\"value\":\"\"}\r\n\r\n".encode_utf16();
+    let plain = [
+        r#"{"key":"h","type":"hash","value":[[{"base64":"/w=="},"b"]]}"#,
+        r#"{"key":"z","type":"zset","value":{"a":1.5},"piece":1,"more":true}"#,
+        r#"{"key":"z","type":"zset","value":{"b":"inf"},"piece":2}"#,
+        r#"{"key":"x","type":"stream","value":{"entries":[{"id":"1-1","fields":["a","b"]}]}}"#,
+        r#"{"key":"y","type":"stream","value":{"groups":[{"name":"g","lastDeliveredId":"0-0"}]}}"#,
+    ];
     let scan =
         r#"{"apiVersion":"v1","items":[{"key":{"utf8":"a"},"value":{"hex":"ff"}}],"kind":"KeyValueList"}"#;
     vec![
@@ -76,5 +89,6 @@ pub fn lines_seeds() -> Vec<Vec<u8>> {
         windows.flat_map(u16::to_le_bytes).collect(),
         scan.into(),
         data,
+        plain.join("\n").into(),
     ]
 }

@@ -2,8 +2,10 @@
 //!
 //! Both are streamed, so memory use depends only on the largest entry.
 
+use super::decode::{self, Line};
+use super::plain::{CollectionReader, incomplete};
 use super::text::{self, BUFFER_BYTES, BYTE_ORDER_MARK};
-use super::{Entry, decode};
+use super::{Entry, Item};
 use bytes::Bytes;
 use flotilla_client::protocol::collections::Piece;
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -62,7 +64,8 @@ impl<E> From<io::Error> for ReadError<E> {
     }
 }
 
-/// Passes each entry of `input` to `take`, in order. An entry that names no database gets `database`.
+/// Passes each entry of `input` to `take`, in order. An entry that names no database gets `database`. A
+/// collection with an element of more than `value_bytes_max` bytes is unsupported.
 ///
 /// # Errors
 ///
@@ -71,35 +74,50 @@ impl<E> From<io::Error> for ReadError<E> {
 pub fn read<E>(
     input: impl Read,
     database: u16,
-    mut take: impl FnMut(Place, Entry) -> Result<(), E>,
+    value_bytes_max: u64,
+    mut take: impl FnMut(Place, Item) -> Result<(), E>,
 ) -> Result<Ending, ReadError<E>> {
-    let incomplete = |place, entry: &Entry| {
-        let key = entry.key.escape_ascii();
-        let problem = format!(
-            "the collection `{key}` is incomplete: its lines must all be present, in order and alike in their other fields"
-        );
-        ReadError::Malformed(place, problem)
-    };
-    // The place of a piece that is not the last one, and its successor without the members.
-    let mut expected: Option<(Place, Entry)> = None;
-    let outcome = read_entries(input, database, |place, entry| {
-        let piece = entry.collection.as_ref();
-        match (expected.take(), piece.filter(|piece| !piece.from.is_empty())) {
-            (None, None) => {}
-            (Some((_, expected)), Some(piece)) if expected == starting_at(&entry, &piece.from) => {}
-            (Some((_, expected)), _) => return Err(incomplete(place, &expected)),
-            (None, Some(_)) => return Err(incomplete(place, &entry)),
-        }
-        expected = piece.and_then(|piece| Some((place, starting_at(&entry, piece.next.as_ref()?))));
-        take(place, entry).map_err(ReadError::Caller)
+    // The opaque piece that must come next, without its members.
+    let mut expected: Option<Entry> = None;
+    let (mut collections, mut last_place) = (CollectionReader::new(value_bytes_max), Place::Line(1));
+    let outcome = read_entries(input, database, |place, line| {
+        last_place = place;
+        let items = match (line, &expected, &collections.open) {
+            (Line::Collection(_), Some(open), _) => Err(incomplete(&open.key)),
+            (Line::Entry(_), _, Some((open, _))) => Err(incomplete(&open.name)),
+            (Line::Collection(line), ..) => collections.take(line),
+            (Line::Entry(entry), ..) => check_piece(&mut expected, &entry).map(|()| vec![Item::Entry(entry)]),
+        };
+        let items = items.map_err(|problem| ReadError::Malformed(place, problem))?;
+        items
+            .into_iter()
+            .try_for_each(|item| take(place, item))
+            .map_err(ReadError::Caller)
     });
-    match (outcome, expected) {
-        (Ok(_), Some((place, entry))) => Err(incomplete(place, &entry)),
+    let open = expected
+        .map(|entry| entry.key)
+        .or(collections.open.map(|(key, _)| key.name));
+    match (outcome, open) {
+        (Ok(_), Some(key)) => Err(ReadError::Malformed(last_place, incomplete(&key))),
         (Ok(ending), None) => Ok(ending),
         (Err(ReadError::Caller(error)), _) => Err(error),
         (Err(ReadError::Io(error)), _) => Err(ReadError::Io(error)),
         (Err(ReadError::Malformed(place, problem)), _) => Err(ReadError::Malformed(place, problem)),
     }
+}
+
+/// Checks that `entry` continues a collection exactly if that is `expected`, and notes which piece must
+/// follow it.
+fn check_piece(expected: &mut Option<Entry>, entry: &Entry) -> Result<(), String> {
+    let piece = entry.collection.as_ref();
+    let found = piece
+        .filter(|piece| !piece.from.is_empty())
+        .map(|piece| starting_at(entry, &piece.from));
+    if found != *expected {
+        return Err(incomplete(&expected.as_ref().unwrap_or(entry).key));
+    }
+    *expected = piece.and_then(|piece| Some(starting_at(entry, piece.next.as_ref()?)));
+    Ok(())
 }
 
 /// Returns a copy of `entry` with an empty piece that starts at `from`.
@@ -119,7 +137,7 @@ fn starting_at(entry: &Entry, from: &Bytes) -> Entry {
 fn read_entries<E>(
     input: impl Read,
     database: u16,
-    take: impl FnMut(Place, Entry) -> Result<(), E>,
+    take: impl FnMut(Place, Line) -> Result<(), E>,
 ) -> Result<Ending, ReadError<E>> {
     let (start, input) = text::peek(input, START_BYTES)?;
     if let Some(reason) = text::foreign_format(&start) {
@@ -140,7 +158,7 @@ fn read_entries<E>(
 fn read_lines<E>(
     mut input: impl BufRead,
     database: u16,
-    mut take: impl FnMut(Place, Entry) -> Result<(), E>,
+    mut take: impl FnMut(Place, Line) -> Result<(), E>,
 ) -> Result<(), ReadError<E>> {
     let (mut line, mut number) = (Vec::new(), 0);
     while next_line(&mut input, &mut line)? {
@@ -187,14 +205,14 @@ fn next_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
 fn read_document<E>(
     input: impl Read,
     database: u16,
-    mut take: impl FnMut(Place, Entry) -> Result<(), E>,
+    mut take: impl FnMut(Place, Line) -> Result<(), E>,
 ) -> Result<Ending, ReadError<E>> {
     let (mut number, mut stop) = (0, None);
     let mut take_item = |fields: decode::Fields| {
         number += 1;
         let place = Place::Item(number);
         stop = match fields.into_entry(database) {
-            Ok(entry) => take(place, entry).err().map(ReadError::Caller),
+            Ok(entry) => take(place, Line::Entry(entry)).err().map(ReadError::Caller),
             Err(problem) => Some(ReadError::Malformed(place, problem)),
         };
         stop.is_none()

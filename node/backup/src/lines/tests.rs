@@ -37,7 +37,10 @@ fn written(entries: &[Entry]) -> Vec<u8> {
 /// Reads `input` with 9 as the default database.
 fn parsed(input: impl AsRef<[u8]>) -> Result<(Vec<Entry>, Ending), String> {
     let mut entries = Vec::new();
-    let outcome = read(input.as_ref(), 9, |_, entry| {
+    let outcome = read(input.as_ref(), 9, u64::MAX, |_, item| {
+        let Item::Entry(entry) = item else {
+            panic!("{item:?}")
+        };
         entries.push(entry);
         Ok::<(), Infallible>(())
     });
@@ -219,7 +222,8 @@ fn a_collection_is_read_only_with_all_its_pieces_unchanged() {
         String::from_utf8(line).unwrap()
     };
     let [first, second, last] = [line("", Some("b")), line("b", Some("c")), line("c", None)];
-    let problem = |lines: &[&str]| match read(lines.concat().as_bytes(), 0, |_, _| Ok::<(), ()>(())) {
+    let problem = |lines: &[&str]| match read(lines.concat().as_bytes(), 0, u64::MAX, |_, _| Ok::<(), ()>(()))
+    {
         Err(ReadError::Malformed(place, problem)) => format!("{place}: {problem}"),
         other => format!("{other:?}"),
     };
@@ -243,5 +247,40 @@ fn a_collection_is_read_only_with_all_its_pieces_unchanged() {
         ),
     ] {
         assert!(problem(lines).starts_with(expected), "{}", problem(lines));
+    }
+}
+
+#[test]
+fn a_malformed_collection_in_plain_json_is_rejected() {
+    let first = r#"{"key":"k","type":"set","value":["a"],"piece":1,"more":true}"#;
+    for (earlier, fields, problem) in [
+        ("", r#""type":"bag","value":[]"#, "`type` must be"),
+        ("", r#""type":"list","value":[]"#, "cannot be empty"),
+        ("", r#""type":"list","value":[1]"#, "a string in quotes"),
+        ("", r#""type":"zset","value":{"a":"nan"}"#, "a score must be"),
+        (
+            "",
+            r#""type":"stream","value":{"entries":[{"id":"0-0","fields":["a","b"]}]}"#,
+            "must ascend",
+        ),
+        ("", r#""type":"set","value":["b"],"piece":2"#, "incomplete"),
+        (first, r#""type":"set","value":["b"],"piece":3"#, "incomplete"),
+        (
+            first,
+            r#""type":"set","value":["b"],"piece":2,"more":true"#,
+            "incomplete",
+        ),
+        (first, r#""value":"b""#, "incomplete"),
+        (
+            first,
+            r#""type":"set","value":["a"],"piece":2"#,
+            "`a` occurs twice",
+        ),
+    ] {
+        let error = parsed(format!("{earlier}\n{{\"key\":\"k\",{fields}}}")).unwrap_err();
+        assert!(
+            error.starts_with("line 2") && error.contains(problem),
+            "{fields}: {error}"
+        );
     }
 }

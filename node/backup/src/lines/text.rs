@@ -12,7 +12,7 @@ const UNITS_AT_ONCE: usize = 1024;
 const INVALID: u8 = 0xff;
 
 /// The first bytes of the formats that are not accepted, with the reason.
-const FOREIGN_FORMATS: [(&[u8], &str); 6] = [
+const FOREIGN_FORMATS: [(&[u8], &str); 5] = [
     (b"\xff\xfe\0\0", "the text is UTF-32: save it as UTF-8"),
     (b"\0\0\xfe\xff", "the text is UTF-32: save it as UTF-8"),
     (
@@ -24,10 +24,6 @@ const FOREIGN_FORMATS: [(&[u8], &str); 6] = [
         "the data is compressed with zstd: pipe it through `zstd -dc`",
     ),
     (b"PK\x03\x04", "the data is a zip archive: unpack it first"),
-    (
-        b"REDIS0",
-        "the data is an RDB file of Redis, which cannot be imported",
-    ),
 ];
 
 /// Reads up to `count` bytes. Returns them, and a reader that yields them again before the rest of `input`.

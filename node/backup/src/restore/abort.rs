@@ -3,7 +3,7 @@
 use super::fence::{self, Fence, Fences, Phase};
 use super::name;
 use crate::cut::Cluster;
-use crate::lines::fence::{is_of_import, unfinished_import};
+use crate::import::fence::{is_of_import, unfinished_import};
 use crate::merge::Mapping;
 use crate::{Error, ErrorKind};
 use flotilla_client::protocol::spans::{KeySpan, SpanRequest};
@@ -78,8 +78,10 @@ impl Abort {
             AbortEffect::DeletesLoadedKeys | AbortEffect::DeletesAllKeys
         ) {
             // Mark all spans first, so that an emptied span never counts as loaded.
-            fence::send_to_all(cluster, &spans, |span| SpanRequest::Abort(span, self.name())).await?;
-            fence::send_to_all(cluster, &spans, |span| self.deletion(span)).await?;
+            cluster
+                .send_to_all(&spans, |span| SpanRequest::Abort(span, self.name()))
+                .await?;
+            cluster.send_to_all(&spans, |span| self.deletion(span)).await?;
         }
         Ok(fence::remove(cluster, &spans, &self.fence.name).await?)
     }

@@ -8,11 +8,6 @@ use super::name::RestoreName;
 use crate::cut::Cluster;
 use flotilla_client::SpanError;
 use flotilla_client::protocol::spans::{FenceState, KeySpan, SpanRequest};
-use futures_util::{StreamExt, stream};
-use std::sync::OnceLock;
-
-/// The number of ranges to which one step sends its requests at once.
-const RANGES_AT_ONCE: usize = 32;
 
 /// The next step of a restore that has a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,41 +167,9 @@ pub(super) async fn remove(
     spans: &[KeySpan],
     name: &RestoreName,
 ) -> Result<(), SpanError> {
-    send_to_all(cluster, spans, |span| {
-        SpanRequest::Unfence(span, name.to_string())
-    })
-    .await
-}
-
-/// Sends the request that `request` builds to all ranges of `spans`, with retries.
-///
-/// After an error, no further range is begun, but the requests in flight are awaited. Otherwise one of them could
-/// take effect after the caller has undone the step.
-pub(super) async fn send_to_all(
-    cluster: &Cluster,
-    spans: &[KeySpan],
-    request: impl Fn(KeySpan) -> SpanRequest,
-) -> Result<(), SpanError> {
-    let mut parts = Vec::new();
-    for span in spans {
-        parts.extend(
-            cluster
-                .retry(None, async |client| Ok(client.divide(span).await?))
-                .await?,
-        );
-    }
-    let failure = OnceLock::new();
-    let serve = async |part| {
-        if failure.get().is_none()
-            && let Err(error) = cluster.write_span(None, part, &request).await
-        {
-            let _ = failure.set(error);
-        }
-    };
-    stream::iter(parts)
-        .for_each_concurrent(RANGES_AT_ONCE, serve)
-        .await;
-    failure.into_inner().map_or(Ok(()), Err)
+    cluster
+        .send_to_all(spans, |span| SpanRequest::Unfence(span, name.to_string()))
+        .await
 }
 
 #[cfg(test)]

@@ -225,6 +225,12 @@ pub enum SpanRequest {
         /// At most 256 fenced spans in key order, each with the name of its restore.
         fences: Vec<(KeySpan, String)>,
     },
+    /// Changes stored rows for `flotilla import`. The bytes are a log entry of a range, whose format is not
+    /// part of this protocol. The response is `Done`.
+    WriteRows(#[serde(with = "blob")] Bytes),
+    /// Reads stored rows for `flotilla import`, with a request that is as opaque as that of `WriteRows`. The
+    /// response is `Rows`.
+    ReadRows(#[serde(with = "blob")] Bytes),
 }
 
 /// The response to a [`SpanRequest`]. In each variant, `end` is the exclusive end of the keys that it covers,
@@ -256,6 +262,8 @@ pub enum SpanResponse {
     Cut(Cut),
     /// The request had no effect.
     Refused(SpanRefusal),
+    /// The range's opaque answer to `ReadRows`.
+    Rows(#[serde(with = "blob")] Bytes),
 }
 
 /// The reason why a [`SpanRequest`] had no effect.
@@ -495,7 +503,7 @@ pub struct CutRange {
 impl SpanRequest {
     /// Returns `true` if the request may change replicated state.
     pub fn is_write(&self) -> bool {
-        use SpanRequest::{Abort, AddFeed, Fence, Load, LoadCollections, RemoveFeed, Unfence};
+        use SpanRequest::{Abort, AddFeed, Fence, Load, LoadCollections, RemoveFeed, Unfence, WriteRows};
         matches!(
             self,
             AddFeed(..)
@@ -505,6 +513,7 @@ impl SpanRequest {
                 | LoadCollections { .. }
                 | Abort(..)
                 | Unfence(..)
+                | WriteRows(_)
         )
     }
 }

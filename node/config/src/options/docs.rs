@@ -51,6 +51,8 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("certs.server_cert", "/etc/ssl/flotilla/fullchain.pem"),
     ("certs.server_key", "/etc/ssl/flotilla/key.pem"),
     ("certs.client_ca", "/etc/ssl/flotilla/applications.crt"),
+    ("resp.advertise", "redis1.example.com:6379"),
+    ("resp.advertise_tls", "redis1.example.com:6380"),
     ("storage.log_dir", "/mnt/fast/flotilla"),
     ("resp.password", EXAMPLE_PASSWORDS[0]),
     ("security_log.file", "/var/log/flotilla/security.log"),

@@ -521,6 +521,33 @@ pub const TABLE: &[OptionSpec] = &[
         set: |o, v| client_certificates(v).map(|clients| o.resp.tls_clients = clients),
     },
     OptionSpec {
+        key: "resp.advertise",
+        form: "HOST:PORT",
+        default: "",
+        doc: "The address that Sentinel clients get for this node's Redis port. Defaults to `listen.resp`, \
+             with the host of `advertise` instead of a wildcard address. See docs/operating/failover.md.",
+        scope: Scope::Node,
+        set: |o, v| values::host_port(v).map(|at| o.resp.advertise[0] = Some(at)),
+    },
+    OptionSpec {
+        key: "resp.advertise_tls",
+        form: "HOST:PORT",
+        default: "",
+        doc: "The address that Sentinel clients get for this node's Redis port with TLS. Defaults to \
+             `listen.resp_tls`, with the host of `advertise` instead of a wildcard address.",
+        scope: Scope::Node,
+        set: |o, v| values::host_port(v).map(|at| o.resp.advertise[1] = Some(at)),
+    },
+    OptionSpec {
+        key: "resp.services",
+        form: "NAME,...",
+        default: "mymaster,flotilla",
+        doc: "The service names that SENTINEL MASTERS lists. redis-py, and therefore Celery and RQ, can use \
+             only these names. Other clients can use any name.",
+        scope: Scope::Any,
+        set: |o, v| values::services(v).map(|names| o.resp.services = names),
+    },
+    OptionSpec {
         key: "resp.allow_flush",
         form: SWITCH,
         default: "false",

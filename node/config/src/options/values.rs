@@ -128,6 +128,19 @@ pub fn members(text: &str) -> Result<Vec<(NodeId, String)>, String> {
     Ok(members.into_iter().collect())
 }
 
+/// Parses a comma-separated list of service names.
+pub fn services(text: &str) -> Result<Vec<String>, String> {
+    let check = |name: &str| match (1..=128).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_graphic())
+    {
+        true => Ok(name.to_owned()),
+        false => Err(format!(
+            "`{name}` is not a service name: use 1 to 128 ASCII characters without spaces"
+        )),
+    };
+    text.split(',').map(str::trim).map(check).collect()
+}
+
 /// Parses a list of the form `host:port,host:port,...`.
 pub fn endpoints(text: &str) -> Result<Vec<String>, String> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());

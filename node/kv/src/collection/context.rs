@@ -80,6 +80,7 @@ pub(crate) struct Context<'c> {
     keys: &'c [Slice<'c>],
     clock: u64,
     stamp: u64,
+    now: u64,
     random: Cell<u64>,
     saved: RefCell<SavedChanges>,
 }
@@ -101,9 +102,16 @@ impl<'c> Context<'c> {
             keys,
             clock: counters.clock,
             stamp,
+            now: stamp,
             random: Cell::new(seed),
             saved: RefCell::default(),
         }
+    }
+
+    /// Returns the context with another result of [`Self::now`]. Keys still expire by the group clock.
+    pub(crate) fn at(mut self, now: u64) -> Self {
+        self.now = now;
+        self
     }
 
     /// Returns the keys that the request names.
@@ -118,7 +126,7 @@ impl<'c> Context<'c> {
 
     /// Returns the range's time in milliseconds since 1970.
     pub(crate) fn now(&self) -> u64 {
-        self.stamp
+        self.now
     }
 
     /// Returns a pseudorandom number, which is the same on every replica.
@@ -140,7 +148,8 @@ impl<'c> Context<'c> {
             .ok_or(Failure::NeedsProgram)
     }
 
-    fn record(&self, key: &[u8]) -> Result<Option<Record>, Stop> {
+    /// Returns the row of `key`, or `None` if the key does not exist.
+    pub(crate) fn record(&self, key: &[u8]) -> Result<Option<Record>, Stop> {
         self.budget.spend(1, 0)?;
         let row = self.state.get(&user_row_key(key));
         let record = row.map(|row| Record::decode(row).expect("rows are checked when they are read"));
@@ -179,6 +188,23 @@ impl<'c> Context<'c> {
         let mut collection = Collection::empty(self.state, self.budget, key, kind);
         collection.is_changed = true;
         collection
+    }
+
+    /// Returns a collection as [`Self::create`] does, but with the contents of a valid `head` if there is
+    /// one.
+    pub(crate) fn resume(&self, key: &[u8], kind: Kind, head: Option<&Bytes>) -> Collection<'c> {
+        let mut collection = self.create(key, kind);
+        if let Some(head) = head {
+            collection.load(head);
+        }
+        collection
+    }
+
+    /// Replaces the deadline of the key that was saved last.
+    pub(crate) fn set_saved_deadline(&self, deadline: Option<u64>) {
+        if let Some(saved) = self.saved.borrow_mut().0.last_mut() {
+            saved.1 = deadline;
+        }
     }
 
     /// Saves the changes of `collection`. If it has none, its key keeps its version.

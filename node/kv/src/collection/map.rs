@@ -307,6 +307,11 @@ impl<'c> Collection<'c> {
         })
     }
 
+    /// Returns the collection's head and its new member rows, or `None` if it is empty.
+    pub(crate) fn into_rows(self) -> Option<(Bytes, Vec<(Bytes, Bytes)>)> {
+        self.into_stored().map(StoredCollection::into_rows)
+    }
+
     /// Returns the form in which the collection is stored, or `None` if its key is to be deleted. A collection that
     /// has become large stays so.
     pub(super) fn into_stored(mut self) -> Option<StoredCollection> {

@@ -73,7 +73,8 @@ fn hash_in(part: &[u8]) -> u64 {
     hash.fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
-fn member(stored: (Bytes, Bytes)) -> Member {
+/// Returns the name and the value in a part of family 0.
+pub(crate) fn member(stored: (Bytes, Bytes)) -> Member {
     member_of(1 + HASH_BYTES, stored)
 }
 

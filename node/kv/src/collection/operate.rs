@@ -1,6 +1,7 @@
 //! The interface between the data types and the requests that carry their operations.
 
 use super::context::{Context, Outcome};
+use crate::feature_level::BASE_LEVEL;
 
 /// The effect of an operation on the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +22,11 @@ pub(crate) trait Operate {
     /// Returns the length to which the operation may extend a string, if it writes one.
     fn string_length(&self) -> Option<u64> {
         None
+    }
+
+    /// Returns the feature level that has introduced the operation.
+    fn level(&self) -> u16 {
+        BASE_LEVEL
     }
 
     /// Runs the operation on the keys of `context`.

@@ -56,6 +56,16 @@ impl StoredCollection {
         }
     }
 
+    /// Returns the head, and the member rows that are written.
+    pub(super) fn into_rows(mut self) -> (Bytes, Vec<(Bytes, Bytes)>) {
+        let head = head::encode(&self.summary, &self.body());
+        let rows = self
+            .members
+            .drain()
+            .filter_map(|(part, value)| Some((Bytes::copy_from_slice(&part), value?)));
+        (head, rows.collect())
+    }
+
     /// Returns a value that serializes as the collection's [`head::Body`].
     fn body(&self) -> impl Serialize {
         let extents = || {

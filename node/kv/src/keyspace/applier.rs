@@ -12,12 +12,16 @@ use super::state::{
 };
 use crate::answer::Failure;
 use crate::keyspace::segments::Spans;
-use crate::limits::{DEADLINE_MAX, VALUE_BYTES_MAX};
+use crate::limits::{DEADLINE_MAX, POSTPONED_EXPIRY_MS, VALUE_BYTES_MAX};
 use crate::operands::Lifetime;
 use crate::record::Record;
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::rc::Rc;
+
+/// The value of a row of the deadline index that lies after its key's deadline, because the key was mirrored
+/// then.
+const POSTPONED: &[u8] = &[1];
 
 /// Applies one batch of entries of one group. The group's counters are read once and written once.
 pub struct Applier<'s, S: State + ?Sized> {
@@ -36,6 +40,8 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) largest_change: u64,
     /// The work on collections that the current entry may still do.
     pub(crate) budget: Budget,
+    /// The original time of a command that is replayed from another server. The group clock is then 0.
+    pub(crate) replayed_at: Option<u64>,
     /// The keys whose collections this batch has changed or deleted. Blocked clients may wait for them.
     pub changed_collections: Vec<Bytes>,
 }
@@ -71,6 +77,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             recorded: Vec::new(),
             largest_change: 0,
             budget: Budget::none(),
+            replayed_at: None,
             changed_collections: Vec::new(),
         }
     }
@@ -103,29 +110,35 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
         let (start, end) = deadline_rows();
         let clock = self.counters.clock;
         let (mut due, mut next) = (Vec::new(), u64::MAX);
-        self.state.scan(start, end, &mut |row, _| {
+        self.state.scan(start, end, &mut |row, mark| {
             let (deadline, _) = read_deadline_row(row).expect("only index rows lie between the bounds");
             if deadline > clock || due.len() == most {
                 next = deadline;
                 return ControlFlow::Break(());
             }
-            due.push((Bytes::copy_from_slice(row), deadline));
+            due.push((Bytes::copy_from_slice(row), deadline, mark == POSTPONED));
             ControlFlow::Continue(())
         });
         let mut has_shrunk = false;
-        for (index_row, deadline) in due {
+        for (index_row, deadline, is_postponed) in due {
             let (_, key) = read_deadline_row(&index_row).expect("it was read before");
             // The index row may be stale. A split moves keys away but leaves their index rows, and a later
             // merge may bring the keys back with other deadlines, or not at all.
             let found = self.span.contains(key).then(|| self.find_head(key));
-            let found = found.filter(|found| found.stored_deadline == Some(deadline));
+            let is_due = |stored: u64| stored == deadline || (is_postponed && stored < deadline);
+            let found = found.filter(|found| found.stored_deadline.is_some_and(is_due));
             if found.as_ref().and_then(KeyLookup::generation).is_some() && is_locked(self.state, key) {
                 next = next.min(deadline);
                 continue;
             }
             self.state.delete(&index_row);
             has_shrunk = true;
-            if let Some(found) = found {
+            if found.is_some() && self.is_mirrored(key) {
+                let later = clock.saturating_add(POSTPONED_EXPIRY_MS);
+                self.state
+                    .put(deadline_row(later, key), Bytes::from_static(POSTPONED));
+                next = next.min(later);
+            } else if let Some(found) = found {
                 self.uncount(&found.row, found.weight().expect("it has a deadline"));
                 self.discard_members(&found);
                 self.counters.version += 1;
@@ -169,21 +182,29 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Converts `lifetime` to a deadline at the current group clock. `old` is the key's current deadline.
     pub(crate) fn deadline(&self, lifetime: Lifetime, old: Option<u64>) -> Result<Option<u64>, Failure> {
-        let now = i64::try_from(self.counters.clock).map_err(|_| Failure::InvalidLifetime)?;
-        let deadline = match lifetime {
-            Lifetime::Forever => return Ok(None),
-            Lifetime::Keep => return Ok(old),
-            Lifetime::After(ms) => now.checked_add(ms).ok_or(Failure::InvalidLifetime)?,
-            Lifetime::Until(ms) => ms,
-        };
-        Ok(Some(deadline.max(0).unsigned_abs()))
+        lifetime.deadline(self.now(), old).ok_or(Failure::InvalidLifetime)
+    }
+
+    /// Returns the time from which lifetimes are counted, which is normally the group clock.
+    pub(crate) fn now(&self) -> u64 {
+        self.replayed_at.unwrap_or(self.counters.clock)
+    }
+
+    /// Returns `true` if `key` mirrors a key of another server, which alone decides when it expires.
+    fn is_mirrored(&self, key: &[u8]) -> bool {
+        self.spans.as_ref().is_some_and(|spans| spans.is_mirrored(key))
+    }
+
+    /// Returns `true` if a write of `key` with this `deadline` deletes the key.
+    pub(super) fn is_too_late(&self, key: &[u8], deadline: Option<u64>) -> bool {
+        deadline.is_some_and(|deadline| deadline <= self.counters.clock && !self.is_mirrored(key))
     }
 
     /// Writes a value with the given deadline, or deletes the key if that deadline has already passed.
     pub(crate) fn write_until(&mut self, found: &KeyLookup, deadline: Option<u64>, value: &[u8]) {
-        match deadline {
-            Some(deadline) if deadline <= self.counters.clock => self.remove(found),
-            deadline => self.write(found, deadline, &[value]),
+        match self.is_too_late(found.key(), deadline) {
+            true => self.remove(found),
+            false => self.write(found, deadline, &[value]),
         }
     }
 

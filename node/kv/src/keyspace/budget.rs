@@ -37,6 +37,11 @@ impl Budget {
         Budget::new(PROGRAM_BUDGET_PARTS, PROGRAM_BUDGET_BYTES, true)
     }
 
+    /// Returns a budget without a limit, for work outside a node.
+    pub(crate) fn unlimited() -> Budget {
+        Budget::new(usize::MAX, usize::MAX, true)
+    }
+
     /// Returns a budget that allows no work. The coordinator of a transaction has it, because it has no member rows.
     pub(crate) fn none() -> Budget {
         Budget::new(0, 0, false)

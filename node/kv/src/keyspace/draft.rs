@@ -74,6 +74,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             recorded: Vec::new(),
             largest_change: self.largest_change,
             budget: self.budget.clone(),
+            replayed_at: self.replayed_at,
             changed_collections: std::mem::take(&mut self.changed_collections),
         };
         let (is_kept, result) = run(&mut drafted);

@@ -147,6 +147,15 @@ pub fn decode_head(head: &[u8]) -> Option<(Summary, Body<'_>)> {
     Some((Summary::decode(head)?, decode(body_of(head)).ok()?))
 }
 
+/// Returns a copy of a valid `head` in which `change` has changed the summary.
+pub fn with_summary(head: &[u8], change: impl FnOnce(&mut Summary)) -> Bytes {
+    let Some(mut summary) = Summary::decode(head) else {
+        return Bytes::copy_from_slice(head);
+    };
+    change(&mut summary);
+    [&summary.encode()[..], body_of(head)].concat().into()
+}
+
 /// Returns the encoded body of a head.
 pub(crate) fn body_of(head: &[u8]) -> &[u8] {
     head.get(Summary::BYTES..).unwrap_or_default()

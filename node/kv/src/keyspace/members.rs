@@ -162,7 +162,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     ) -> Option<Summary> {
         // The stored collection counts even if it has expired, because a transaction may have locked it before.
         let kept = found.generation().filter(|_| !is_new);
-        if deadline.is_some_and(|deadline| deadline <= self.counters.clock) || (kept.is_none() && !is_new) {
+        if self.is_too_late(found.key(), deadline) || (kept.is_none() && !is_new) {
             self.remove(found);
             return None;
         }

@@ -39,7 +39,7 @@ impl<K: Ord + Borrow<[u8]>> Overlay for SmallMap<K, Option<Bytes>> {
 }
 
 /// The order in which a scan visits rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Direction {
     /// Ascending order.
     Forward,

@@ -70,6 +70,8 @@ pub enum FenceState {
     Aborted,
     /// The segment's only key has some pieces of its restored collection.
     Partial,
+    /// The segment mirrors the keys of another server, and has reached this step (`spans/mirror.rs`).
+    Mirroring(u64),
 }
 
 /// A span whose keys all have the same settings.
@@ -266,6 +268,23 @@ impl Spans {
     pub(crate) fn fenced(&self, span: Span<'_>) -> Option<(&[u8], &Fence)> {
         self.overlapping(span)
             .find_map(|segment| Some((&segment.span.start[..], segment.fence.as_ref()?)))
+    }
+
+    /// Returns `true` if `key` lies in a segment that mirrors another server.
+    pub(crate) fn is_mirrored(&self, key: &[u8]) -> bool {
+        let at = self
+            .segments
+            .partition_point(|segment| segment.span.start[..] <= *key);
+        let segment = self.segments[..at]
+            .last()
+            .filter(|segment| segment.span.as_span().contains(key));
+        matches!(
+            segment.and_then(|segment| segment.fence.as_ref()),
+            Some(Fence {
+                state: FenceState::Mirroring(_),
+                ..
+            })
+        )
     }
 
     /// Returns the spans of the fenced segments.

@@ -26,6 +26,13 @@ pub trait Source {
     /// Returns the answer to `Query::Members`. Fails if the key has another version.
     fn members(&self, read: Members<'_>) -> Option<Page>;
 
+    /// Returns the value of one part of the collection at `key`. The outer `None` means that the workspace
+    /// should fetch a page with [`Self::members`] instead.
+    fn member(&self, key: &[u8], part: &[u8]) -> Option<Option<Bytes>> {
+        let _ = (key, part);
+        None
+    }
+
     /// Returns the program's time in milliseconds since 1970. It must not change once this was called.
     fn time(&self) -> u64;
 }
@@ -116,7 +123,14 @@ impl<'s> Cache<'s> {
             return self.keys.get(key)?.row.clone();
         }
         if self.known_around(row, Direction::Forward).is_none() {
-            let (_, _, part) = members::split(row)?;
+            let (key, generation, part) = members::split(row)?;
+            self.keys
+                .get(&key[..])?
+                .summary()
+                .filter(|summary| summary.generation == generation)?;
+            if let Some(value) = self.source.member(&key, part) {
+                return value;
+            }
             let end = members::end_of(&row[..row.len() - part.len()]);
             self.fetch(row, &end, Direction::Forward)?;
         }

@@ -69,6 +69,16 @@ impl<'s> Workspace<'s> {
 
     /// Runs an encoded command or query that names its keys, and returns its encoded answer.
     pub fn run(&mut self, request: Step<'_>) -> Bytes {
+        self.run_at(request, None)
+    }
+
+    /// Runs an encoded command that another server has executed at the time `ms`, and returns its encoded
+    /// answer. The command has no limit on its work. The source's time must be 0, so that no key expires.
+    pub fn replay(&mut self, command: &[u8], ms: u64) -> Bytes {
+        self.run_at(Step::Write(Slice(command)), Some(ms))
+    }
+
+    fn run_at(&mut self, request: Step<'_>, replayed_at: Option<u64>) -> Bytes {
         let decoded = match request {
             Step::Read(query) => Query::decode(query.0).map(DecodedStep::Read),
             Step::Write(command) => Command::decode(command.0).map(DecodedStep::Write),
@@ -82,7 +92,8 @@ impl<'s> Workspace<'s> {
             _ => return answer::failed(Failure::Undecodable),
         }
         let mut applier = Applier::begin(&mut self.rows);
-        applier.budget = Budget::of_program();
+        applier.budget = replayed_at.map_or_else(Budget::of_program, |_| Budget::unlimited());
+        applier.replayed_at = replayed_at;
         applier.counters = Counters::of_copies(self.source.time(), self.version);
         let answer = applier.step(&decoded);
         self.version = applier.counters.version;

@@ -95,29 +95,31 @@ impl<S: State + ?Sized> Reader<'_, S> {
         let Some(summary) = head.and_then(|(record, _)| Summary::of(&record)) else {
             return Ok(answer::nil());
         };
-        let prefix = members::prefix(read.key.0, summary.generation);
-        let [start, end] = [read.start, read.end].map(|part| [&prefix[..], part.0].concat());
+        Ok(answer::page(&read.page(self.state, summary.generation)))
+    }
+}
+
+impl Members<'_> {
+    /// Returns the requested rows of the key's collection, which has this `generation`.
+    pub(crate) fn page<S: State + ?Sized>(&self, state: &S, generation: u64) -> Page {
+        let prefix = members::prefix(self.key.0, generation);
+        let [start, end] = [self.start, self.end].map(|part| [&prefix[..], part.0].concat());
         let (mut page, mut bytes) = (Page::default(), 0);
         let visit: Visit<'_> = &mut |row, value| {
             let part = Bytes::copy_from_slice(&row[prefix.len()..]);
             bytes += part.len() + value.len();
             page.rows.push((part.clone(), Some(value.clone())));
-            if page.rows.len() < read.count.min(SCAN_EXAMINED_MAX) as usize && bytes < SCAN_BYTES_MAX {
+            if page.rows.len() < self.count.min(SCAN_EXAMINED_MAX) as usize && bytes < SCAN_BYTES_MAX {
                 return ControlFlow::Continue(());
             }
             page.next = Some(part);
             ControlFlow::Break(())
         };
-        match read.direction {
+        match self.direction {
             _ if start >= end => {}
-            Direction::Forward => self
-                .state
-                .scan(Bound::Included(&start), Bound::Excluded(&end), visit),
-            Direction::Backward => {
-                self.state
-                    .scan_back(Bound::Included(&start), Bound::Excluded(&end), visit)
-            }
+            Direction::Forward => state.scan(Bound::Included(&start), Bound::Excluded(&end), visit),
+            Direction::Backward => state.scan_back(Bound::Included(&start), Bound::Excluded(&end), visit),
         }
-        Ok(answer::page(&page))
+        page
     }
 }

@@ -8,7 +8,7 @@ use super::protocol::{Piece, Refusal};
 use crate::encoding::Slice;
 use crate::keyspace::applier::{Applier, KeyLookup};
 use crate::keyspace::change::CollectionChange;
-use crate::keyspace::head::{Summary, body_of};
+use crate::keyspace::head::{Summary, with_summary};
 use crate::keyspace::members;
 use crate::keyspace::span::Span;
 use crate::keyspace::state::State;
@@ -18,11 +18,9 @@ use bytes::Bytes;
 /// Returns a head without the numbers that depend on its range and its key, so that equal collections are equal in
 /// backups and exports.
 pub fn portable_head(head: &[u8]) -> Bytes {
-    let Some(mut summary) = Summary::decode(head) else {
-        return Bytes::copy_from_slice(head);
-    };
-    (summary.generation, summary.member_bytes) = (u64::from(!summary.is_packed()), 0);
-    [&summary.encode()[..], body_of(head)].concat().into()
+    with_summary(head, |summary| {
+        (summary.generation, summary.member_bytes) = (u64::from(!summary.is_packed()), 0)
+    })
 }
 
 /// Returns `true` if one entry for `span` may hold these pieces.
@@ -92,10 +90,9 @@ impl<S: State + ?Sized> Applier<'_, S> {
         if !piece.change.is_new && !piece.continues(&found) {
             return has_expired.then_some(()).ok_or(Refusal::PiecesMissing);
         }
-        let mut summary =
-            Summary::decode(piece.change.head.0).expect("pieces are checked before they are written");
-        summary.member_bytes = piece.member_bytes()[1];
-        let head = [&summary.encode()[..], body_of(piece.change.head.0)].concat();
+        let head = with_summary(piece.change.head.0, |summary| {
+            summary.member_bytes = piece.member_bytes()[1]
+        });
         let change = CollectionChange {
             head: Slice(&head),
             ..piece.change.clone()

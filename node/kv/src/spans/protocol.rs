@@ -4,8 +4,9 @@
 //! names that end. A request that a range cannot serve gets an ordinary `Answer::Failed`, such as `WrongRange`.
 
 use crate::encoding::{Slice, decode, encode_as};
-use crate::keyspace::change::CollectionChange;
+use crate::keyspace::change::{Change, CollectionChange};
 pub use crate::keyspace::history::{Effect, Event};
+use crate::keyspace::overlay::Direction;
 use crate::keyspace::segments::{Feed, KeySpan, Segment};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -65,6 +66,40 @@ pub enum Action<'a> {
     },
     /// Writes pieces outside a fence, and keeps the other keys of the span.
     Import(Vec<Piece<'a>>),
+    /// Installs changes outside a fence, in the order of their keys. Each must replace its key.
+    Put(Vec<Change<'a>>),
+    /// Changes the keys of a fenced span as one step of mirroring another server.
+    Mirror {
+        /// The name of the fence.
+        fence: &'a str,
+        /// The number of the step. The entry is refused if the range has seen a later one.
+        step: u64,
+        /// The changes in the order of their keys, or `None` to delete the keys of the span. A deletion
+        /// covers less than the span if it has too many keys.
+        changes: Option<Vec<Change<'a>>>,
+    },
+}
+
+/// The rows of one key that a [`Read::Rows`] asks for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WantedRows {
+    /// The key.
+    pub key: Vec<u8>,
+    /// The member rows to read, or `None` for the key's own row.
+    pub parts: Option<WantedParts>,
+}
+
+/// A page of member rows.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WantedParts {
+    /// The inclusive lower bound of the parts.
+    pub start: Vec<u8>,
+    /// The exclusive upper bound of the parts, or `None` to read only the part `start`.
+    pub end: Option<Vec<u8>>,
+    /// The end of the interval at which the page begins.
+    pub direction: Direction,
+    /// The maximum number of parts.
+    pub count: u32,
 }
 
 /// A read of a span. Any of them may answer `Refused`.
@@ -79,6 +114,9 @@ pub enum Read {
     /// Reads the changes after the version of each span. The spans follow each other without a gap. Answers
     /// `Changes` or `Indexing`.
     Changes(Vec<(KeySpan, u64)>),
+    /// Reads rows even if they are fenced or have expired. Answers `Rows` for the first item, and for those
+    /// after it that the range can return at once.
+    Rows(Vec<WantedRows>),
 }
 
 /// The answer to a [`Write`] or a [`Read`].
@@ -131,6 +169,9 @@ pub enum Body<'a> {
         /// The keys in ascending order, each with whether its value is the head of a collection.
         rows: Vec<(Row<'a>, bool)>,
     },
+    /// An encoded answer for each `WantedRows`: `Record` or `Nil` for a key's own row, and otherwise a
+    /// `Page`.
+    Rows(Vec<Slice<'a>>),
 }
 
 /// The reason why a range refused a request for a span.
@@ -211,7 +252,9 @@ impl<'a> Write<'a> {
             Action::AddFeed(_)
             | Action::Fence { .. }
             | Action::LoadCollections { .. }
-            | Action::Import(_) => true,
+            | Action::Import(_)
+            | Action::Put(_) => true,
+            Action::Mirror { changes, .. } => changes.as_ref().is_some_and(|changes| !changes.is_empty()),
             Action::Load { rows, .. } => !rows.is_empty(),
             Action::RemoveFeed(_) | Action::Abort(_) | Action::Unfence(_) | Action::Invalidate => false,
         }

@@ -3,6 +3,7 @@
 //! These reads ignore the locks of transactions. A change that is not installed yet has no version, and follows
 //! every position that a reader can get now.
 
+use super::mirror;
 use super::protocol::{Body, Read, Refusal, Row};
 use crate::answer::{Failure, failed};
 use crate::encoding::Slice;
@@ -23,6 +24,9 @@ use std::ops::{Bound, ControlFlow};
 /// Evaluates an encoded [`Read`] at the leader's time `stamp`, for a range with these `bounds`.
 pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds: Span<'_>) -> Bytes {
     let read = Read::decode(query);
+    if let Some(Read::Rows(wanted)) = &read {
+        return mirror::read_rows(state, bounds, wanted);
+    }
     let Some((read, wanted)) = read.as_ref().and_then(|read| Some((read, extent(read)?))) else {
         return failed(Failure::Undecodable);
     };
@@ -47,6 +51,7 @@ pub fn evaluate<S: State + ?Sized>(state: &S, query: &[u8], stamp: Stamp, bounds
             events: Vec::new(),
         }
         .until(span.end),
+        (Read::Rows(_), _) => unreachable!("it has no extent"),
         (Read::List(_), _) => list(state, span, version, stamp.0.max(counters.clock)),
         (Read::Changes(after), _) => {
             let within = after
@@ -79,6 +84,7 @@ pub fn can_be_merged<S: State + ?Sized>(state: &S) -> bool {
 fn extent(read: &Read) -> Option<Span<'_>> {
     let span = match read {
         Read::Describe(span) | Read::Position(span) | Read::List(span) => span.as_span(),
+        Read::Rows(_) => return None,
         Read::Changes(after) => {
             let follows =
                 |(one, _): &(KeySpan, u64), (next, _): &(KeySpan, u64)| one.end.as_ref() == Some(&next.start);

@@ -464,6 +464,43 @@ fn a_position_from_before_a_recovery_never_becomes_valid_again() {
 }
 
 #[test]
+fn a_mirrored_key_outlives_its_deadline_until_its_fence_is_removed() {
+    let mirror = |step| {
+        let change = crate::Change {
+            key: Slice(b"m"),
+            content: crate::Content::String(Slice(b"v")),
+            deadline: Some(5),
+        };
+        Action::Mirror {
+            fence: "f",
+            step,
+            changes: Some(vec![change]),
+        }
+    };
+    let is_stored =
+        |range: &Range, key: &str| range.rows.contains_key(&crate::state::user_row(key.as_bytes()));
+    let mut range = Range {
+        time: 10,
+        ..Range::default()
+    };
+    assert_eq!(range.write(span("m", "n"), mirror(1)), Err(Refusal::NotFenced));
+    range.write(span("k", "n"), fence("f", false)).unwrap();
+    range.write(span("m", "n"), mirror(2)).unwrap();
+    range.apply_all(&[put("z", "neighbour"), expire("z", 5)]);
+    let mut right = range.split("l");
+    right.apply(upkeep());
+    right.time = 60_000;
+    right.keep_up();
+    assert!(is_stored(&right, "m") && !is_stored(&right, "z"));
+    assert_eq!(right.write(span("m", "n"), mirror(1)), Err(Refusal::NotFenced));
+    right.write(span("l", "n"), Action::Unfence("f")).unwrap();
+    assert_eq!(right.query(&Query::Get { key: Slice(b"m") }), Answer::Nil);
+    right.time += crate::limits::POSTPONED_EXPIRY_MS;
+    right.keep_up();
+    assert!(!is_stored(&right, "m"));
+}
+
+#[test]
 fn a_retried_command_gets_its_kept_answer_behind_a_fence() {
     let mut range = Range::with_feed(1 << 20);
     let once = |number| {

@@ -1,10 +1,12 @@
 //! Applies the log entries that change feeds and fences, and that load keys behind a fence.
 
-use super::pieces;
 use super::protocol::{Action, Body, Piece, Refusal, Row, Write};
+use super::{mirror, pieces};
 use crate::answer::Failure;
+use crate::encoding::Slice;
 use crate::info::{Access, Keys};
 use crate::keyspace::applier::{Applier, KeyLookup};
+use crate::keyspace::change::{Change, Content};
 use crate::keyspace::rows::heads_with_lengths;
 use crate::keyspace::segments::{Feed, Fence, FenceState, Segment, Spans};
 use crate::keyspace::span::Span;
@@ -64,6 +66,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
                     .map(|stop| end = stop),
             },
             Action::Import(pieces) => return self.import(locks, span, &pieces),
+            Action::Put(changes) => return self.put_changes(locks, span, &changes),
+            Action::Mirror { fence, step, changes } => {
+                return Ok(self.mirror(span, fence, step, changes.as_deref()));
+            }
             Action::Abort(restore) => set_fence(&mut spans, span, restore, Some(FenceState::Aborted)),
             Action::Unfence(restore) => set_fence(&mut spans, span, restore, None),
             Action::Invalidate => {
@@ -97,7 +103,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     }
 
     /// Returns the first keys of `span`, up to one more than an entry may delete.
-    fn stored(&self, span: Span<'_>) -> Vec<KeyLookup> {
+    pub(super) fn stored(&self, span: Span<'_>) -> Vec<KeyLookup> {
         let mut stored = Vec::new();
         heads_with_lengths(self.state, span, FLUSH_KEYS_MAX + 1, |key, head, length| {
             stored.push(KeyLookup::new(
@@ -109,17 +115,36 @@ impl<S: State + ?Sized> Applier<'_, S> {
         stored
     }
 
+    /// Fails if `key` is locked or fenced.
+    fn check_open(&self, locks: &Locks, key: Slice<'_>) -> Result<(), Failure> {
+        match Keys::one(key, Access::Write) {
+            keys if locks.blocks(keys) => Err(Failure::Locked),
+            keys if self.is_fenced(keys) => Err(Failure::Loading),
+            _ => Ok(()),
+        }
+    }
+
+    /// Installs the changes that lie in `span`, unless one of their keys is locked or fenced.
+    fn put_changes(
+        &mut self,
+        locks: &Locks,
+        span: Span<'_>,
+        changes: &[Change<'_>],
+    ) -> Result<Bytes, Failure> {
+        let changes = &changes[..changes.partition_point(|change| span.contains(change.key.0))];
+        changes
+            .iter()
+            .try_for_each(|change| self.check_open(locks, change.key))?;
+        changes.iter().for_each(|change| self.install(change));
+        Ok(Body::Done.until(span.end))
+    }
+
     /// Writes the pieces that lie in `span`, unless one of their keys is locked or fenced.
     fn import(&mut self, locks: &Locks, span: Span<'_>, pieces: &[Piece<'_>]) -> Result<Bytes, Failure> {
         let pieces = &pieces[..pieces.partition_point(|piece| span.contains(piece.key.0))];
-        for piece in pieces {
-            let keys = || Keys::one(piece.key, Access::Write);
-            if locks.blocks(keys()) {
-                return Err(Failure::Locked);
-            } else if self.is_fenced(keys()) {
-                return Err(Failure::Loading);
-            }
-        }
+        pieces
+            .iter()
+            .try_for_each(|piece| self.check_open(locks, piece.key))?;
         // Only a piece that is alone in its entry can be refused.
         let outcome = pieces.iter().try_for_each(|piece| self.write_piece(piece));
         Ok(outcome
@@ -141,7 +166,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             .filter(|fence| fence.restore == restore)
             .map(|fence| fence.state)
         {
-            None | Some(FenceState::Aborted) => return Err(Refusal::NotFenced),
+            None | Some(FenceState::Aborted | FenceState::Mirroring(_)) => return Err(Refusal::NotFenced),
             Some(FenceState::Loaded) => return Ok(()),
             Some(FenceState::Raised | FenceState::Partial) => {}
         }
@@ -237,6 +262,14 @@ fn is_valid(write: &Write<'_>) -> bool {
                 are_valid(rows) && pieces::are_valid(pieces, span) && !pieces.iter().any(is_string)
             }
             Action::Import(pieces) => pieces::are_valid(pieces, span),
+            Action::Put(changes) => {
+                let is_update = |change: &Change<'_>| matches!(&change.content, Content::Collection(change) if !change.is_new);
+                mirror::are_valid(changes, span) && !changes.iter().any(is_update)
+            }
+            Action::Mirror {
+                changes: Some(changes),
+                ..
+            } => mirror::are_valid(changes, span),
             _ => true,
         }
 }

@@ -146,7 +146,7 @@ fn order<'h>(hash: &'h Collection<'_>) -> &'h [Fingerprint] {
     hash.meta().as_chunks().0
 }
 
-fn put(hash: &mut Collection<'_>, field: &[u8], value: &[u8]) -> Result<(), Failure> {
+pub(super) fn put(hash: &mut Collection<'_>, field: &[u8], value: &[u8]) -> Result<(), Failure> {
     let is_ordered = order(hash).len() as u64 == hash.length;
     if hash.put_named(field, value)?.is_none() && is_ordered {
         match order(hash).len() < ORDERED_FIELDS_MAX {
@@ -168,7 +168,7 @@ fn put_all(hash: &mut Collection<'_>, pairs: &[(Slice<'_>, Slice<'_>)]) -> Resul
 
 fn remove(hash: &mut Collection<'_>, field: &[u8]) -> Result<(), Failure> {
     if hash.remove_named(field)?.is_some()
-        && let Some(at) = rank(hash, field)
+        && let Some(at) = rank(order(hash), field)
     {
         let order = order(hash);
         hash.set_meta([&order[..at], &order[at + 1..]].concat().into_flattened());
@@ -177,9 +177,16 @@ fn remove(hash: &mut Collection<'_>, field: &[u8]) -> Result<(), Failure> {
 }
 
 /// Returns the position of `field` in the order of insertion, if the hash keeps that order.
-fn rank(hash: &Collection<'_>, field: &[u8]) -> Option<usize> {
+fn rank(order: &[Fingerprint], field: &[u8]) -> Option<usize> {
     let wanted = fingerprint(field);
-    order(hash).iter().position(|known| *known == wanted)
+    order.iter().position(|known| *known == wanted)
+}
+
+/// Sorts `fields` into the order of their insertion, given the `meta` of their hash.
+pub(super) fn sort_fields(meta: &[u8], fields: &mut [Member]) {
+    if let order @ [_, ..] = meta.as_chunks().0 {
+        fields.sort_by_cached_key(|(field, _)| rank(order, field));
+    }
 }
 
 fn trees((field, value): Member) -> (Tree, Tree) {
@@ -188,9 +195,7 @@ fn trees((field, value): Member) -> (Tree, Tree) {
 
 /// Returns `pairs` in the order of their insertion, if the hash keeps that order.
 fn ordered(hash: &Collection<'_>, mut pairs: Vec<Member>) -> impl Iterator<Item = (Tree, Tree)> + use<> {
-    if !order(hash).is_empty() {
-        pairs.sort_by_cached_key(|(field, _)| rank(hash, field));
-    }
+    sort_fields(hash.meta(), &mut pairs);
     pairs.into_iter().map(trees)
 }
 

@@ -211,7 +211,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         record: &Record,
         to: &[u8],
     ) -> Result<Vec<(Bytes, Bytes)>, Failure> {
-        if Summary::of(record).is_some_and(|summary| summary.length > PROGRAM_CHANGED_ROWS_MAX as u64) {
+        let is_too_long = |summary: Summary| summary.length > PROGRAM_CHANGED_ROWS_MAX as u64;
+        if self.replayed_at.is_none() && Summary::of(record).is_some_and(is_too_long) {
             return Err(self.budget.exhaust());
         }
         let (mut rows, mut spent) = (Vec::new(), self.budget.spend(record.is_collection.into(), 0));

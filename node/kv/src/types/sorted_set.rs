@@ -4,7 +4,7 @@
 //! family 1 places it in the order (`sorted_set/order.rs`).
 
 mod combine;
-mod order;
+pub(super) mod order;
 mod selection;
 
 pub use combine::{Aggregate, Combination, CombinedOutput, SetOperator};

@@ -11,6 +11,7 @@
 //! The head holds the stream's own counters and its first and last IDs. An empty stream keeps its key.
 
 mod claim;
+pub(super) mod elements;
 mod entries;
 mod group;
 mod id;

@@ -4,6 +4,7 @@
 //! locks and rights need no knowledge of the operations. `collection.rs` describes how an operation runs.
 
 use super::bitfield::BitfieldOperation;
+use super::dump::DumpOperation;
 use super::hash::HashOperation;
 use super::hyperloglog::HyperLogLogOperation;
 use super::list::ListOperation;
@@ -14,7 +15,6 @@ use super::stream::StreamOperation;
 use crate::answer::{self, Failure};
 use crate::collection::{Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
-use crate::feature_level::BASE_LEVEL;
 use crate::info::{Access, AnswerSize, CommandInfo, Growth, Keys};
 use crate::keyspace::applier::Applier;
 use crate::keyspace::budget::Budget;
@@ -46,7 +46,7 @@ macro_rules! data_types {
         }
 
         impl TypedOperation<'_> {
-            fn inner(&self) -> &dyn Operate {
+            pub(crate) fn inner(&self) -> &dyn Operate {
                 match self {
                     $(Self::$variant(operation) => operation,)*
                 }
@@ -78,6 +78,8 @@ data_types! {
     Bitfield(BitfieldOperation),
     /// An operation on streams.
     Stream(StreamOperation<'a>),
+    /// The serialization or the replacement of a whole value.
+    Dump(DumpOperation<'a>),
 }
 
 impl<'a> Typed<'a> {
@@ -100,7 +102,7 @@ impl<'a> Typed<'a> {
             keys: Keys::list(&self.keys, access),
             growth,
             answer: AnswerSize::Tree,
-            level: BASE_LEVEL,
+            level: self.operation.inner().level(),
         }
     }
 
@@ -127,7 +129,8 @@ impl<'a> Typed<'a> {
             &self.keys,
             (counters, counters.clock),
             seed,
-        );
+        )
+        .at(applier.now());
         let outcome = self.operation.inner().run(&context);
         let saved = context.finish();
         if outcome.is_ok() {

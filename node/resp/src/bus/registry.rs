@@ -161,14 +161,15 @@ impl Registry {
         while steps < DELIVERY_STEPS_SOFT
             && let Some((age, message)) = batch.messages.get(counts.len())
         {
+            // A delayed message skips younger subscriptions, because their clients may have received it on
+            // another node.
             let count = match (counts.len() as u64) < seen {
                 true => 0,
-                false => loop {
-                    match self.deliver(message, *age, now, &mut steps) {
-                        Some(count) => break count,
-                        None => self.evict(&message.channel),
-                    }
-                },
+                false => self.deliver(
+                    message,
+                    &|subscription| subscription.existed(*age, now),
+                    &mut steps,
+                ),
             };
             counts.push(count);
         }
@@ -258,10 +259,43 @@ impl Registry {
         });
     }
 
-    /// Queues `message` for the matching subscriptions, and returns their number, or `None` as `matching` does. A message
-    /// that was delayed skips the subscriptions that are younger than it, because their clients may have received it on
-    /// another node.
-    fn deliver(&self, message: &Message, age: Duration, now: Instant, steps: &mut usize) -> Option<u32> {
+    /// Sends a message of this node itself to those of its subscribers for whose IDs `is_meant` returns
+    /// `true`.
+    pub(crate) fn announce(&mut self, channel: &'static str, payload: Bytes, is_meant: &dyn Fn(u64) -> bool) {
+        let message = Message {
+            kind: Kind::Channel,
+            channel: channel.into(),
+            payload,
+        };
+        self.deliver(
+            &message,
+            &|subscription| is_meant(subscription.subscriber.id),
+            &mut 0,
+        );
+    }
+
+    /// Queues `message` for the matching subscriptions that `is_meant` accepts, and returns their number.
+    fn deliver(
+        &mut self,
+        message: &Message,
+        is_meant: &dyn Fn(&Subscription) -> bool,
+        steps: &mut usize,
+    ) -> u32 {
+        loop {
+            match self.try_deliver(message, is_meant, steps) {
+                Some(count) => return count,
+                None => self.evict(&message.channel),
+            }
+        }
+    }
+
+    /// Does the work of `deliver`, or returns `None` as `matching` does.
+    fn try_deliver(
+        &self,
+        message: &Message,
+        is_meant: &dyn Fn(&Subscription) -> bool,
+        steps: &mut usize,
+    ) -> Option<u32> {
         let groups = self.matching(message, steps)?;
         if groups.is_empty() {
             return Some(0);
@@ -269,7 +303,7 @@ impl Registry {
         let receivers = groups.iter().map(|(_, subscriptions)| subscriptions.len()).sum();
         let (shared, mut delivered) = (SharedMessage::new(message.clone(), receivers, &self.queued), 0);
         for (pattern, subscriptions) in groups {
-            for Subscription { subscriber, .. } in subscriptions.values().filter(|it| it.existed(age, now)) {
+            for Subscription { subscriber, .. } in subscriptions.values().filter(|it| is_meant(it)) {
                 let (shared, pattern) = (shared.clone(), pattern.cloned());
                 if subscriber.offer(Push { shared, pattern }) {
                     delivered += 1;

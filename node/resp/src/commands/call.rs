@@ -136,6 +136,16 @@ impl<'a> Call<'a> {
         check_length("key", key.len(), self.node.options.key_bytes_max)
     }
 
+    /// Returns an error if an argument exceeds the configured maximum length. RESTORE checks the strings
+    /// inside its payload instead.
+    pub(crate) fn check_values(&self) -> Result<(), Refused> {
+        let longest = self.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
+        match longest <= self.node.options.value_bytes_max || self.spec.name == "restore" {
+            true => Ok(()),
+            false => check_length("argument", longest, self.node.options.value_bytes_max),
+        }
+    }
+
     pub(crate) fn reply(&mut self) -> Reply<'_> {
         Reply {
             out: self.out,

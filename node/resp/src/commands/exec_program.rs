@@ -158,6 +158,10 @@ impl Program for ExecProgram {
         Ok(())
     }
 
+    fn is_wanted(&self) -> bool {
+        flotilla_service::is_wanted(&self.pending.ticket)
+    }
+
     fn finish(self: Box<Self>, result: Result<(), Outcome>) {
         let ExecProgram {
             node,

@@ -156,6 +156,27 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "sentinel",
+        &[
+            "CKQUORUM <service>",
+            "    Return the number of nodes that can serve clients.",
+            "GET-MASTER-ADDR-BY-NAME <service>",
+            "    Return the host and the port of the node that the service should use.",
+            "MASTER <service>",
+            "    Describe the node that the service should use.",
+            "MASTERS",
+            "    Describe the node of each service in the option resp.services.",
+            "MYID",
+            "    Return the ID of this node.",
+            "REPLICAS <service>",
+            "    Return an empty list, because every node accepts writes.",
+            "SENTINELS <service>",
+            "    List the other nodes that can serve clients.",
+            "SLAVES <service>",
+            "    An older name of REPLICAS.",
+        ],
+    ),
+    (
         "slowlog",
         &[
             "GET [<count>]",

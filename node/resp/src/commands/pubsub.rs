@@ -7,6 +7,7 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::pubsub;
+use crate::sentinel::SWITCH_CHANNEL;
 use crate::task::{self, Class, Task};
 use bytes::Bytes;
 use multiraft::Refusal;
@@ -89,6 +90,10 @@ fn publish(call: &mut Call<'_>) -> Outcome {
     check(call)?;
     let (channel, payload) = (call.argument(1), call.argument(2));
     check_length("message", channel.len() + payload.len(), MESSAGE_BYTES_MAX)?;
+    // Clients would connect to any address in such a message, and send their password there.
+    if channel == SWITCH_CHANNEL.as_bytes() {
+        return Err(format!("ERR only nodes can publish to the channel {SWITCH_CHANNEL}").into());
+    }
     let message = Message {
         kind: kind_of(call.spec),
         channel: Bytes::copy_from_slice(channel),
@@ -146,6 +151,9 @@ fn subscribe(call: &mut Call<'_>) -> Outcome {
         return Err("ERR too many subscriptions on this node: use another node".into());
     }
     for name in names.iter() {
+        if name == SWITCH_CHANNEL.as_bytes() {
+            call.node.sentinel.start();
+        }
         call.session.subscriptions.add(kind, name);
         confirm(call, Some(name));
     }

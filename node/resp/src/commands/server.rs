@@ -9,6 +9,7 @@ use crate::fanout::keyspace::Info;
 use crate::limits::{CONFIG_PATTERN_STEPS, PATTERN_STEPS_MAX};
 use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::Refused;
+use crate::standing::Standing;
 use flotilla_access::EventKind;
 use flotilla_kv::glob;
 use flotilla_service::RangeRoute;
@@ -124,6 +125,10 @@ fn server(call: &Call<'_>) -> String {
     [
         format!("redis_version:{COMPATIBLE_VERSION}"),
         format!("flotilla_version:{}", env!("CARGO_PKG_VERSION")),
+        match &*call.node.options.standing.borrow() {
+            Standing::CutOff(reason) => format!("flotilla_serving:0\r\nflotilla_problem:{reason}"),
+            Standing::Ready | Standing::Reserve => "flotilla_serving:1".into(),
+        },
         "redis_mode:standalone".into(),
         format!("os:{}", std::env::consts::OS),
         "arch_bits:64".into(),

@@ -7,8 +7,8 @@
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::listed::{check_count, descriptions};
 use super::{
-    bitfield, bitmap, connection, hash, hyperloglog, keys, list, permission, script, server, set, sort,
-    sorted_set, stream, string, tools, transaction, users,
+    bitfield, bitmap, connection, dump, hash, hyperloglog, keys, list, permission, script, sentinel, server,
+    set, sort, sorted_set, stream, string, tools, transaction, users,
 };
 use crate::limits::LISTED_NAMES_MAX;
 use crate::node::RespCounters;
@@ -71,6 +71,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<&Handler>> = LazyLock::new(|| {
         bitfield::COMMANDS,
         bitmap::COMMANDS,
         connection::COMMANDS,
+        dump::COMMANDS,
         hash::COMMANDS,
         list::COMMANDS,
         sorted_set::COMMANDS,
@@ -78,6 +79,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<&Handler>> = LazyLock::new(|| {
         hyperloglog::COMMANDS,
         keys::COMMANDS,
         super::pubsub::COMMANDS,
+        sentinel::COMMANDS,
         server::COMMANDS,
         set::COMMANDS,
         stream::COMMANDS,

@@ -225,7 +225,7 @@ impl Session {
 
     /// Returns `true` if the connection must be closed without sending its pending output.
     pub(crate) fn is_aborted(&self) -> bool {
-        self.state.subscriptions.has_missed() || self.is_evicted()
+        self.state.subscriptions.has_missed() || self.is_evicted() || self.state.client.is_dismissed()
     }
 
     /// Returns `true` if the connection must be closed, because the node holds too many unread replies.
@@ -314,7 +314,7 @@ impl Session {
     /// Executes as many buffered commands as possible, sends their requests, and writes the completed replies
     /// to `out`.
     pub(crate) fn advance(&mut self) {
-        if self.is_evicted() {
+        if self.is_evicted() || self.state.client.is_dismissed() {
             return;
         }
         self.state.settle_select();
@@ -464,15 +464,13 @@ impl Session {
         if arguments.len() == 0 {
             return;
         }
-        let name = arguments.get(0);
-        let is_repeated = |at: &usize| COMMANDS[*at].spec.name.as_bytes().eq_ignore_ascii_case(name);
-        let found = self
-            .last_command
-            .filter(is_repeated)
-            .or_else(|| table::find(name));
+        let found = find_command(arguments.get(0), self.last_command);
         self.last_command = found;
         let handler = found.map_or(&UNKNOWN_COMMAND, |at| COMMANDS[at]);
         let spec = &handler.spec;
+        if !self.node.admits(&self.state.client, spec) {
+            return self.close();
+        }
         if !self.pipeline.is_answered() && users::is_edit(spec, &arguments) {
             self.edit = Some(EditProgress::Postponed);
             return;
@@ -530,6 +528,12 @@ impl Session {
             None => self.pipeline.reply(format, take_reply(&mut self.scratch)),
         }
     }
+}
+
+/// Returns the index of the command `name` in `COMMANDS`. It tries the index of the `previous` command first.
+fn find_command(name: &[u8], previous: Option<usize>) -> Option<usize> {
+    let is_repeated = |at: &usize| COMMANDS[*at].spec.name.as_bytes().eq_ignore_ascii_case(name);
+    previous.filter(is_repeated).or_else(|| table::find(name))
 }
 
 /// Takes the reply out of `scratch`, which keeps its allocation only if that is small.
@@ -663,6 +667,5 @@ fn check(call: &mut Call<'_>, id: Option<CommandId>) -> Result<(), Refused> {
         checked => checked?,
     }
     id.map_or(Ok(()), |id| check_subscribed_mode(call, id))?;
-    let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
-    check_length("argument", longest, call.node.options.value_bytes_max)
+    call.check_values()
 }

@@ -6,6 +6,7 @@ use flotilla_placement::health::readiness::{Readiness, Stage};
 use flotilla_placement::health::settling::{self, Circumstances};
 use flotilla_placement::health::{Facts, NodeReport, Service, Verdict, judge};
 use flotilla_placement::pace::survey_pause;
+use flotilla_resp::Standing;
 use flotilla_telemetry::checks::{Check, Kind};
 use multiraft::GroupId;
 use std::collections::BTreeSet;
@@ -39,6 +40,8 @@ pub(crate) struct Monitor {
     latest: watch::Sender<LatestSurvey>,
     report: Mutex<Option<Arc<SharedReport>>>,
     wanted: Notify,
+    /// The fitness of this node for Redis clients, which `standing.rs` maintains.
+    pub(crate) standing: watch::Sender<Standing>,
 }
 
 /// A report that is finished or still being made.
@@ -81,6 +84,7 @@ impl Default for Monitor {
             }),
             report: Mutex::default(),
             wanted: Notify::new(),
+            standing: watch::Sender::new(Standing::Reserve),
         }
     }
 }
@@ -89,6 +93,11 @@ impl Monitor {
     /// Returns the latest verdict.
     pub(super) fn verdict(&self) -> Arc<Verdict> {
         self.latest.borrow().verdict.clone()
+    }
+
+    /// Returns the results of the readiness checks in the latest verdict.
+    pub(super) fn readiness(&self) -> Readiness {
+        self.latest.borrow().readiness.clone()
     }
 
     /// Returns a report that was begun at most `max_age` ago, and runs `make` if there is none. Callers share an unfinished report too,

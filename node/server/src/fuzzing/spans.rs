@@ -89,7 +89,7 @@ fn piece() -> Piece<'static> {
     }
 }
 
-fn writes() -> [Write<'static>; 8] {
+fn writes() -> [Write<'static>; 10] {
     let (name, restore) = ("feed".to_owned(), "restore");
     let feed = Feed {
         name,
@@ -125,7 +125,21 @@ fn writes() -> [Write<'static>; 8] {
         write(Action::Unfence(restore)),
         write(Action::Import(vec![piece()])),
         write(Action::RemoveFeed("feed")),
+        write(Action::Put(changes())),
+        write(Action::Mirror {
+            fence: restore,
+            step: 1,
+            changes: Some(changes()),
+        }),
     ]
+}
+
+fn changes() -> Vec<flotilla_kv::Change<'static>> {
+    vec![flotilla_kv::Change {
+        key: row().key,
+        content: flotilla_kv::Content::Collection(piece().change),
+        deadline: Some(1),
+    }]
 }
 
 fn captured() -> Captured {

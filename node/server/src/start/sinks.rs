@@ -15,9 +15,10 @@ use crate::start::write_durably;
 use bytes::Bytes;
 use flotilla_access::Guard;
 use flotilla_config::exit::{Code, Failure, directory};
+use flotilla_config::options::NodeOptions;
 use flotilla_request::call_kind::CallKind;
 use flotilla_request::requests::{Requests, refusal};
-use flotilla_resp::{RespCounters, RespOptions};
+use flotilla_resp::{RespCounters, RespOptions, SentinelOptions};
 use multiraft::host::Rafts;
 use multiraft::{NodeId, Refusal};
 use rustls::pki_types::CertificateDer;
@@ -175,8 +176,26 @@ pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) ->
         counters: counters.clone(),
         slow: overview.slow.clone(),
         top: overview.top.clone(),
+        standing: overview.monitor.standing.subscribe(),
+        sentinel: SentinelOptions {
+            addresses: client_addresses(options),
+            services: options.resp.services.clone(),
+        },
         ..RespOptions::default()
     }
+}
+
+/// Returns the addresses at which clients reach the Redis ports without TLS and with TLS.
+fn client_addresses(options: &NodeOptions) -> [Option<String>; 2] {
+    let host = options.advertise.rsplit_once(':').unwrap_or_default().0;
+    let [plain, tls] = &options.resp.advertise;
+    [(options.listen.resp, plain), (options.listen.resp_tls, tls)].map(|(bound, advertised)| {
+        Some(match (bound?, advertised) {
+            (_, Some(advertised)) => advertised.clone(),
+            (bound, None) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
+            (bound, None) => bound.to_string(),
+        })
+    })
 }
 
 /// Returns the secret of the node's QUIC endpoint. The first start generates it and saves it in the data

@@ -140,6 +140,7 @@ impl Core {
                 () = overview.access.run() => {}
                 () = overview.clone().monitor_health() => {}
                 () = overview.clone().keep_history() => {}
+                () = overview.clone().keep_standing() => {}
                 () = upkeep::sample(&overview.loads) => {}
                 () = crate::admin::spans::peers::expire_pins(&overview.view) => {}
                 () = keep_time(&overview.clocks) => {}

@@ -84,6 +84,15 @@ pub(super) fn unfences_early(bug: Option<Bug>) -> bool {
     bug == Some(Bug::LoadRemovesFence)
 }
 
+/// Returns the number that a range sees for this `step` of a mirror.
+pub(super) fn mirror_step(bug: Option<Bug>, step: u64) -> u64 {
+    if bug == Some(Bug::MirrorIgnoresSteps) {
+        0
+    } else {
+        step
+    }
+}
+
 impl World {
     /// Returns the function through which `node` replies to the call `request`. With a seeded bug of a cut's
     /// participant, the node confirms its captures without reading the ranges again, and may end its hold as soon

@@ -103,7 +103,7 @@ impl Options {
             late_max: 100 * MS,
             lost_calls: 0,
             evasions: 0,
-            has_restores: bug == Bug::LoadRemovesFence,
+            has_restores: matches!(bug, Bug::LoadRemovesFence | Bug::MirrorIgnoresSteps),
         };
         match bug {
             Bug::PageEndsWithinVersion | Bug::MergeLosesHistory => {

@@ -9,7 +9,8 @@ use crate::clock::{MS, Nanos};
 use crate::keys;
 use bytes::Bytes;
 use flotilla_client::protocol::spans::{KeySpan, Record, SpanRequest};
-use flotilla_kv::{Answer, Condition, Failure, Lifetime, Query, Slice, StringCommand};
+use flotilla_kv::spans::protocol::{Action, Write};
+use flotilla_kv::{Answer, Change, Condition, Content, Failure, Lifetime, Query, Slice, Span, StringCommand};
 use flotilla_service::Kind;
 
 const WRITE_PAUSE: Nanos = 30 * MS;
@@ -90,7 +91,10 @@ async fn restore(port: &mut Port, spans: &[KeySpan], number: u64) {
             restore: name.clone(),
             span,
         };
-        port.write_all(span, load).await;
+        match number % 2 {
+            0 => mirror(port, span, &name, &record(span)).await,
+            _ => port.write_all(span, load).await,
+        }
         if bugs::unfences_early(port.bug) {
             port.write_all(span, |part| SpanRequest::Unfence(part, name.clone()))
                 .await;
@@ -108,6 +112,44 @@ async fn restore(port: &mut Port, spans: &[KeySpan], number: u64) {
         world.totals.restores += 1;
     })
     .await;
+}
+
+/// Leaves only `record` in a fenced span, as a follower of Redis would. The key first gets another value and
+/// a deadline in the past. A copy of that step arrives again at the end, when the range may have been split
+/// or merged.
+async fn mirror(port: &mut Port, span: &KeySpan, fence: &str, record: &Record) {
+    let bug = port.bug;
+    let request = |step: u64, part: KeySpan| {
+        let (value, deadline) = if step == 2 {
+            (&b"earlier"[..], Some(1))
+        } else {
+            (&record.value[..], None)
+        };
+        let change = Change {
+            key: Slice(&record.key),
+            content: Content::String(Slice(value)),
+            deadline,
+        };
+        let changes = (step > 1).then(|| Vec::from_iter(part.contains(&record.key).then_some(change)));
+        let span = Span {
+            start: &part.start,
+            end: part.end.as_deref(),
+        }
+        .into();
+        let step = bugs::mirror_step(bug, step);
+        SpanRequest::WriteRows(
+            Write {
+                span,
+                action: Action::Mirror { fence, step, changes },
+            }
+            .encode(),
+        )
+    };
+    for step in 1..=3 {
+        port.write_all(span, |part| request(step, part)).await;
+        port.pause(WRITE_PAUSE).await;
+    }
+    port.ask(&request(2, span.clone())).await;
 }
 
 /// Reads a key as any client does. If the read succeeds, the fence must be gone and the key must be `restored`.

@@ -13,17 +13,17 @@ use std::time::Instant;
 use tempfile::NamedTempFile;
 
 /// The values and deadlines of keys, by their databases and their escaped names.
-pub(super) type Contents = BTreeMap<(u16, String), (String, Option<u64>)>;
+pub(crate) type Contents = BTreeMap<(u16, String), (String, Option<u64>)>;
 
-pub(super) struct Site {
-    pub(super) cluster: Cluster,
-    pub(super) client: blocking::Client,
+pub(crate) struct Site {
+    pub(crate) cluster: Cluster,
+    pub(crate) client: blocking::Client,
     options: ClientOptions,
     runtime: tokio::runtime::Runtime,
 }
 
 /// A running command. It is killed when it is dropped.
-pub(super) struct Process {
+pub(crate) struct Process {
     child: Child,
     stdout: NamedTempFile,
     stderr: NamedTempFile,
@@ -31,15 +31,15 @@ pub(super) struct Process {
 
 /// The outcome of a command.
 #[derive(Debug)]
-pub(super) struct CommandOutcome {
-    pub(super) code: Option<i32>,
-    pub(super) stdout: String,
-    pub(super) stderr: String,
+pub(crate) struct CommandOutcome {
+    pub(crate) code: Option<i32>,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
 }
 
 impl Site {
     /// Starts a cluster with one range, and waits until all nodes accept requests for spans.
-    pub(super) fn start(nodes: usize) -> Site {
+    pub(crate) fn start(nodes: usize) -> Site {
         let cluster = Cluster::start(nodes, 1, &[]);
         let path = |name: &str| cluster.dir.path().join(name);
         let tls =
@@ -76,7 +76,7 @@ impl Site {
     }
 
     /// Returns the absolute path that a command sees for the relative path `name`.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.cluster
             .dir
             .path()
@@ -86,7 +86,7 @@ impl Site {
     }
 
     /// Starts the command with the words of `line`, in the cluster's directory.
-    pub(super) fn spawn(&self, line: &str) -> Process {
+    pub(crate) fn spawn(&self, line: &str) -> Process {
         let (stdout, stderr) = (
             NamedTempFile::new().expect("a temporary file"),
             NamedTempFile::new().expect("a temporary file"),
@@ -107,22 +107,22 @@ impl Site {
         }
     }
 
-    pub(super) fn run(&self, line: &str) -> CommandOutcome {
+    pub(crate) fn run(&self, line: &str) -> CommandOutcome {
         self.spawn(line).wait()
     }
 
-    pub(super) fn create(&self, arguments: &str) -> BackupId {
+    pub(crate) fn create(&self, arguments: &str) -> BackupId {
         self.run(&format!("backup create {arguments}")).created()
     }
 
-    pub(super) fn split(&self, keys: &str) {
+    pub(crate) fn split(&self, keys: &str) {
         wait_until("the splits", || {
             self.run(&format!("range split --at {keys}")).code == Some(0)
         });
     }
 
     /// Sends a request for all keys.
-    pub(super) fn call(&self, request: impl Fn(KeySpan) -> SpanRequest) {
+    pub(crate) fn call(&self, request: impl Fn(KeySpan) -> SpanRequest) {
         self.runtime.block_on(async {
             let client = Client::connect(self.options.clone()).await.expect("a connection");
             client
@@ -133,7 +133,7 @@ impl Site {
     }
 
     /// Returns the size of the changes that the first range keeps.
-    pub(super) fn history_bytes(&self) -> u64 {
+    pub(crate) fn history_bytes(&self) -> u64 {
         let described = self.runtime.block_on(async {
             let client = Client::connect(self.options.clone()).await.expect("a connection");
             client.span_call(SpanRequest::Describe(KeySpan::ALL)).await
@@ -145,7 +145,7 @@ impl Site {
     }
 
     /// Kills the first node, starts it again, and waits until it serves reads.
-    pub(super) fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.cluster.nodes[0].kill();
         self.cluster.nodes[0].spawn();
         wait_until("the restart", || self.client.get(b"any").is_ok());
@@ -159,26 +159,26 @@ impl Site {
         .expect("a valid location")
     }
 
-    pub(super) fn ids(&self, repository: &str) -> Vec<BackupId> {
+    pub(crate) fn ids(&self, repository: &str) -> Vec<BackupId> {
         self.runtime
             .block_on(self.repository(repository).ids())
             .expect("a listing")
     }
 
     /// Returns the paths of all files in a repository, which need not exist.
-    pub(super) fn files(&self, repository: &str) -> Vec<String> {
+    pub(crate) fn files(&self, repository: &str) -> Vec<String> {
         let objects = self.runtime.block_on(self.repository(repository).list(""));
         objects.into_iter().flatten().map(|object| object.path).collect()
     }
 
-    pub(super) fn wait_for_file(&self, repository: &str, suffix: &str) {
+    pub(crate) fn wait_for_file(&self, repository: &str, suffix: &str) {
         wait_until(suffix, || {
             self.files(repository).iter().any(|file| file.ends_with(suffix))
         });
     }
 
     /// Waits like [`Site::wait_for_file`], but without pauses, so that it returns as soon as the file exists.
-    pub(super) fn spin_until_file(&self, repository: &str, suffix: &str) {
+    pub(crate) fn spin_until_file(&self, repository: &str, suffix: &str) {
         let start = Instant::now();
         while !self.files(repository).iter().any(|file| file.ends_with(suffix)) {
             assert!(start.elapsed() < WAIT_TIMEOUT, "no file ends with {suffix}");
@@ -186,7 +186,7 @@ impl Site {
     }
 
     /// Returns the state that the chain up to backup `id` describes.
-    pub(super) fn read(&self, repository: &str, id: &BackupId, identity: Option<&str>) -> Contents {
+    pub(crate) fn read(&self, repository: &str, id: &BackupId, identity: Option<&str>) -> Contents {
         let (repository, mut contents) = (self.repository(repository), Contents::new());
         let identity = identity.map(|file| {
             self.runtime
@@ -221,7 +221,7 @@ impl Site {
 
     /// Asserts that `contents` has the keys and values that the cluster has now, and deadlines for the same keys.
     #[track_caller]
-    pub(super) fn assert_current(&self, contents: &Contents) {
+    pub(crate) fn assert_current(&self, contents: &Contents) {
         let mut current = Vec::new();
         for database in 0..8 {
             let client = self.client.with_database(database);
@@ -242,17 +242,17 @@ impl Site {
 }
 
 impl Process {
-    pub(super) fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
     /// Sends `signal`, and waits for the exit.
-    pub(super) fn end(self, signal: Signal) -> CommandOutcome {
+    pub(crate) fn end(self, signal: Signal) -> CommandOutcome {
         self.signal(signal);
         self.wait()
     }
 
-    pub(super) fn wait(mut self) -> CommandOutcome {
+    pub(crate) fn wait(mut self) -> CommandOutcome {
         wait_until("the command exits", || {
             self.child.try_wait().expect("a status").is_some()
         });
@@ -264,21 +264,21 @@ impl Process {
     }
 
     /// Returns the backups that the process has reported so far.
-    pub(super) fn backups(&self) -> Vec<BackupId> {
+    pub(crate) fn backups(&self) -> Vec<BackupId> {
         backups(&content(&self.stdout))
     }
 
     /// Returns how often the process has written `text` to stderr.
-    pub(super) fn remarks(&self, text: &str) -> usize {
+    pub(crate) fn remarks(&self, text: &str) -> usize {
         content(&self.stderr).matches(text).count()
     }
 
     /// Sends `signal` without waiting for its effect.
-    pub(super) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
     }
 
-    pub(super) fn wait_for_remark(&self, text: &str) {
+    pub(crate) fn wait_for_remark(&self, text: &str) {
         wait_until(text, || content(&self.stderr).contains(text));
     }
 }
@@ -296,14 +296,14 @@ impl Drop for Process {
 impl CommandOutcome {
     /// Asserts that the command has succeeded, and returns the backup that it has reported.
     #[track_caller]
-    pub(super) fn created(&self) -> BackupId {
+    pub(crate) fn created(&self) -> BackupId {
         assert_eq!(self.code, Some(0), "{self:?}");
         backups(&self.stdout).remove(0)
     }
 }
 
 #[track_caller]
-pub(super) fn assert_fails(ended: &CommandOutcome, code: i32, text: &str) {
+pub(crate) fn assert_fails(ended: &CommandOutcome, code: i32, text: &str) {
     assert!(
         ended.code == Some(code) && ended.stderr.contains(text),
         "expected {code} and `{text}`: {ended:?}"

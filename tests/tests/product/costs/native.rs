@@ -228,8 +228,38 @@ impl Session {
                     earlier: PieceTotals::default(),
                 }
             }
-            _ => return Err(format!("there is no native request {name} with these arguments").into()),
+            _ => rows_request(name, &span, arguments)?,
         })
+    }
+}
+
+fn rows_request(name: &str, span: &KeySpan, arguments: &[&[u8]]) -> Outcome<SpanRequest> {
+    use flotilla_kv::spans::protocol::{Action, Read, WantedRows, Write};
+    use flotilla_kv::{Change, Content, Slice};
+    let changes = arguments.chunks_exact(2).map(|pair| Change {
+        key: Slice(pair[0]),
+        content: Content::String(Slice(pair[1])),
+        deadline: None,
+    });
+    let wanted = arguments.iter().map(|key| WantedRows {
+        key: key.to_vec(),
+        parts: None,
+    });
+    let span = flotilla_kv::Span {
+        start: &span.start,
+        end: span.end.as_deref(),
+    }
+    .into();
+    match name {
+        "WriteRows" => Ok(SpanRequest::WriteRows(
+            Write {
+                span,
+                action: Action::Put(changes.collect()),
+            }
+            .encode(),
+        )),
+        "ReadRows" => Ok(SpanRequest::ReadRows(Read::Rows(wanted.collect()).encode())),
+        _ => Err(format!("there is no native request {name} with these arguments").into()),
     }
 }
 

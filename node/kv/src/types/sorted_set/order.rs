@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
 /// The family of the ordered parts.
-pub(super) const FAMILY: u8 = 1;
+pub(in crate::types) const FAMILY: u8 = 1;
 /// The length of an ordered part without the name.
 pub(super) const PREFIX_BYTES: usize = 9;
 const SIGN: u64 = 1 << 63;
@@ -89,7 +89,7 @@ pub(super) fn part_of(score: f64, name: &[u8]) -> RowKey {
 }
 
 /// Returns the member that an ordered part describes.
-pub(super) fn scored(row: Row) -> ScoredMember {
+pub(in crate::types) fn scored(row: Row) -> ScoredMember {
     let score = score_in(row.0.get(1..).unwrap_or_default());
     (named::member_of(PREFIX_BYTES, row).0, score)
 }
@@ -110,7 +110,7 @@ pub(super) fn score(set: &Collection<'_>, name: &[u8]) -> Result<Option<f64>, Fa
 }
 
 /// Adds the member `name`, or changes its score.
-pub(super) fn put(set: &mut Collection<'_>, name: &[u8], score: f64) -> Result<(), Failure> {
+pub(in crate::types) fn put(set: &mut Collection<'_>, name: &[u8], score: f64) -> Result<(), Failure> {
     if let Some(old) = set.put_named(name, &sortable(score).to_be_bytes())? {
         set.remove_seen(&part_of(score_in(&old), name), &named::value_with(name, &[]));
     }

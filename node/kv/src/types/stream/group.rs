@@ -74,7 +74,7 @@ impl Backlog {
 /// The stored fields of a group.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GroupState {
-    number: u64,
+    pub(super) number: u64,
     /// The ID after which the group's new entries begin.
     pub(super) last_delivered: Id,
     /// The number of entries that were ever added up to `last_delivered`, if it is known.

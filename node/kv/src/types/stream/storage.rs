@@ -53,23 +53,32 @@ pub(super) struct Stream<'c> {
 
 impl<'c> Stream<'c> {
     pub(super) fn open(context: &'c Context<'c>, key: &'c [u8]) -> Result<Stream<'c>, Stop> {
-        let parts = context.open(key, Kind::Stream)?;
+        Ok(Stream::of(context, key, context.open(key, Kind::Stream)?))
+    }
+
+    /// Returns the handle for the open collection `parts`.
+    pub(super) fn of(context: &'c Context<'c>, key: &'c [u8], parts: Collection<'c>) -> Stream<'c> {
         let meta = decode(parts.meta());
-        Ok(Stream {
+        Stream {
             context,
             key,
             parts,
             meta,
             stored_meta: meta,
-        })
+        }
     }
 
-    /// Saves the changes of the stream, if it has any.
-    pub(super) fn save(mut self) {
+    /// Returns the collection with all changes of the stream.
+    pub(super) fn into_parts(mut self) -> Collection<'c> {
         if self.meta != self.stored_meta {
             self.parts.set_meta(encode(&self.meta));
         }
-        self.context.save(self.parts);
+        self.parts
+    }
+
+    /// Saves the changes of the stream, if it has any.
+    pub(super) fn save(self) {
+        self.context.save(self.into_parts());
     }
 
     /// Returns a number that no other group or consumer of this stream has had.

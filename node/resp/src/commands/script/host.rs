@@ -3,7 +3,7 @@
 //! Each command passes the same checks and the same handler as a client's command. Its request then runs in the script's
 //! workspace, and its encoded reply is converted for Lua.
 
-use crate::commands::call::{Call, Handler, QueuedCommand, SessionState, Work, check_length};
+use crate::commands::call::{Call, Handler, QueuedCommand, SessionState, Work};
 use crate::commands::permission;
 use crate::dispatch::step_of;
 use crate::fanout::gather::Gather;
@@ -52,7 +52,7 @@ fn is_forbidden(spec: &Spec) -> bool {
 
 /// Returns an error unless a script may run the command of `call`.
 fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refused> {
-    let (spec, options) = (call.spec, &call.node.options);
+    let spec = call.spec;
     if !spec.takes(call.arguments.len()) {
         return Err("ERR Wrong number of args calling Redis command from script".into());
     } else if is_forbidden(spec) {
@@ -63,8 +63,7 @@ fn check(call: &Call<'_>, id: CommandId, is_read_only: bool) -> Result<(), Refus
     if is_read_only && (spec.flags.contains(&"write") || spec.name.ends_with("publish")) {
         return Err("ERR Write commands are not allowed from read-only scripts.".into());
     }
-    let longest = call.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
-    check_length("argument", longest, options.value_bytes_max)
+    call.check_values()
 }
 
 impl ScriptHost<'_, '_, '_> {

@@ -126,6 +126,16 @@ impl Checks<'_> {
                 named_span(span, restore.as_deref().unwrap_or("import"))?;
                 self.records(records)?;
             }
+            SpanRequest::WriteRows(_) | SpanRequest::ReadRows(_)
+                if !self.service.allows(kv::feature_level::WINDOW_LEVEL) =>
+            {
+                return Err(bad_request(UNSUPPORTED));
+            }
+            SpanRequest::ReadRows(query) if query.len() > ADMIN_BYTES_MAX => {
+                return Err(bad_request(format!(
+                    "a read of rows may have at most {ADMIN_BYTES_MAX} bytes"
+                )));
+            }
             SpanRequest::Cut { span, .. } => named_span(span, "cut")?,
             SpanRequest::CutAround { span, fences, .. } => {
                 named_span(span, "cut")?;

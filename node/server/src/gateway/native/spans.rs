@@ -64,6 +64,17 @@ pub fn request(request: &SpanRequest) -> Option<(Bytes, Kind, Bytes)> {
         } => (span, load(restore.as_deref(), records, *earlier)?),
         SpanRequest::Abort(span, restore) => (span, Action::Abort(restore)),
         SpanRequest::Unfence(span, restore) => (span, Action::Unfence(restore)),
+        SpanRequest::WriteRows(entry) => {
+            let write = Write::decode(entry)
+                .filter(|write| matches!(write.action, Action::Put(_) | Action::Mirror { .. }))?;
+            return Some((write.span.start.into(), Kind::Write, entry.clone()));
+        }
+        SpanRequest::ReadRows(query) => {
+            let Read::Rows(wanted) = Read::decode(query)? else {
+                return None;
+            };
+            return Some((wanted.into_iter().next()?.key.into(), Kind::Read, query.clone()));
+        }
         _ => return None,
     };
     Some((
@@ -147,6 +158,7 @@ pub fn response(reply: Reply<'_>) -> Option<SpanResponse> {
             is_current,
             events: events.into_iter().map(event).collect::<Option<_>>()?,
         }),
+        Body::Rows(_) => SpanResponse::Rows(reply.encode()),
         Body::Indexing => return None,
         Body::Refused(refusal) => SpanResponse::Refused(match refusal {
             Refusal::NoFeed => SpanRefusal::NoFeed,
@@ -218,7 +230,7 @@ fn segment(segment: kv::spans::Segment) -> Segment {
     };
     let state = |state| match state {
         kv::spans::FenceState::Raised => FenceState::Raised,
-        kv::spans::FenceState::Loaded => FenceState::Loaded,
+        kv::spans::FenceState::Loaded | kv::spans::FenceState::Mirroring(_) => FenceState::Loaded,
         kv::spans::FenceState::Aborted => FenceState::Aborted,
         kv::spans::FenceState::Partial => FenceState::Partial,
     };

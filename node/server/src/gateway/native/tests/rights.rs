@@ -158,6 +158,8 @@ fn span_requests() -> Vec<(Callers, SpanRequest)> {
         ("a", SpanRequest::Load { span: span(), restore: name(), records: Vec::new() }),
         ("a", SpanRequest::Abort(span(), name())),
         ("a", SpanRequest::Unfence(span(), name())),
+        ("a", SpanRequest::WriteRows(Bytes::new())),
+        ("a", SpanRequest::ReadRows(Bytes::new())),
         ("ba", SpanRequest::Cut { span: span(), pin: true }),
         ("ba", SpanRequest::CutAround { span: span(), pin: true, fences: vec![(span(), name())] }),
         ("ba", SpanRequest::KeepCut(cut)),

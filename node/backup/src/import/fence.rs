@@ -3,7 +3,7 @@
 //! Between two pieces, the key has its full length but only some of its members. The fence keeps clients and backups from
 //! that state. It outlasts a killed import, so `flotilla status` reports the key until an import clears it.
 
-use crate::cut::Cluster;
+use crate::cut::{Cluster, Scope};
 use crate::{Error, ErrorKind, Result, pieces};
 use flotilla_client::protocol::collections::PieceTotals;
 use flotilla_client::protocol::spans::{FenceState, KeySpan, Record, Segment, SpanRequest, split_stored_key};
@@ -12,7 +12,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 /// The start of the name of an import's fence. Later versions must recognize it.
-const NAME_START: &str = "import of key ";
+const NAME_START: &str = "import of ";
+
+/// The start of the name of a fence around one key. Other fences cover whole databases (`mirror.rs`).
+const KEY_NAME_START: &str = "import of key ";
 /// The number of characters of a key that a name shows. It keeps the name within the limit of 256 bytes.
 const KEY_CHARS_MAX: usize = 160;
 /// The time within which a running import is expected to write the first piece behind its fence.
@@ -61,7 +64,7 @@ pub(crate) fn is_of_import(fence: &str) -> bool {
 
 /// Returns the error for a command that finds the fence of an import in its way.
 pub(crate) fn unfinished_import(name: &str) -> Error {
-    Error::new(ErrorKind::Conflict, format!("a key is fenced by the {name}"))
+    Error::new(ErrorKind::Conflict, format!("some keys are fenced by the {name}"))
         .with_hint("nothing was changed; let that import finish, repeat it, or run `flotilla import --abort`")
 }
 
@@ -69,7 +72,15 @@ pub(crate) fn unfinished_import(name: &str) -> Error {
 fn name(stored: &[u8], run: u32) -> String {
     let (database, key) = split_stored_key(stored);
     let shown: String = key.escape_ascii().take(KEY_CHARS_MAX).map(char::from).collect();
-    format!("{NAME_START}\"{shown}\" of database {database}, run {run:08x}")
+    format!("{KEY_NAME_START}\"{shown}\" of database {database}, run {run:08x}")
+}
+
+/// Returns a new name for a fence around whole databases. `source` names the input.
+pub(crate) fn mirror_name(source: &str) -> String {
+    format!(
+        "{NAME_START}{source}, run {:08x}",
+        RandomState::new().hash_one(()) as u32
+    )
 }
 
 /// Writes one of several pieces. Raises the fence before the first piece, and removes it after the last one.
@@ -110,7 +121,7 @@ pub(super) async fn write_piece(
     Ok(())
 }
 
-/// The fence of an import that has not finished its key.
+/// The fence of an import that has not finished its key, or a part of the fence around whole databases.
 pub struct ImportFence {
     pub(super) span: KeySpan,
     /// The name of the fence, which shows the key.
@@ -122,6 +133,40 @@ pub struct ImportFence {
 }
 
 impl ImportFence {
+    /// Returns `true` if the fence covers one key, and not whole databases.
+    pub fn is_of_key(&self) -> bool {
+        self.name.starts_with(KEY_NAME_START)
+    }
+
+    /// Returns `true` if the fence covers some keys of `database`.
+    pub fn touches(&self, database: u16) -> bool {
+        KeySpan::of_prefix(database, b"")
+            .iter()
+            .any(|span| span.overlap(&self.span).is_some())
+    }
+
+    /// Clears the fences of all earlier imports within `scope`. Fails if one of them extends beyond it.
+    pub(crate) async fn clear_within(cluster: &Cluster, scope: &Scope) -> Result<()> {
+        let (fences, spans) = (ImportFence::find(cluster, &KeySpan::ALL).await?, scope.spans());
+        let (inside, outside): (Vec<_>, Vec<_>) = fences
+            .into_iter()
+            .partition(|fence| spans.iter().any(|span| span.overlap(&fence.span).is_some()));
+        let is_wider = |fence: &&ImportFence| {
+            *scope != Scope::All
+                && (outside.iter().any(|other| other.name == fence.name)
+                    || !spans
+                        .iter()
+                        .any(|span| span.overlap(&fence.span).as_ref() == Some(&fence.span)))
+        };
+        if let Some(wider) = inside.iter().find(is_wider) {
+            return Err(unfinished_import(&wider.name));
+        }
+        for mut fence in inside {
+            fence.clear(cluster).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the fences of imports within `span`.
     ///
     /// # Errors
@@ -133,12 +178,14 @@ impl ImportFence {
             .await?;
         let of_import = |Segment { span, fence, .. }| {
             let (name, state) = fence.filter(|(name, _)| is_of_import(name))?;
-            let is_incomplete = !matches!(state, FenceState::Raised | FenceState::Loaded);
+            let is_complete = state == FenceState::Loaded && name.starts_with(KEY_NAME_START);
+            let is_incomplete = state != FenceState::Raised && !is_complete;
+            let is_raised = state == FenceState::Raised && name.starts_with(KEY_NAME_START);
             Some(ImportFence {
                 span,
                 name,
                 is_incomplete,
-                is_raised: state == FenceState::Raised,
+                is_raised,
             })
         };
         Ok(segments.into_iter().filter_map(of_import).collect())

@@ -1,0 +1,194 @@
+//! Encodes the entries of an export in one of its forms.
+
+use crate::lines::Entry;
+use crate::lines::plain::CollectionWriter;
+use crate::{Error, ErrorKind, Result};
+use flotilla_kv::types::elements::ElementReader;
+use flotilla_rdb::{Element, Key, Kind, Writer};
+
+/// The form of an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// JSON lines in which collections are plain JSON.
+    Lines,
+    /// JSON lines in which collections are opaque, as release 0.1.2 writes and reads them.
+    OpaqueLines,
+    /// An RDB file.
+    Rdb,
+}
+
+enum Output {
+    Lines(CollectionWriter, Vec<u8>),
+    Rdb(Box<Writer>),
+}
+
+impl Output {
+    fn begin(&mut self, key: Key, length: u64) {
+        match self {
+            Output::Lines(collection, _) => *collection = CollectionWriter::new(key),
+            Output::Rdb(writer) => writer.begin(&key, length),
+        }
+    }
+
+    fn add(&mut self, element: Element) {
+        match self {
+            Output::Lines(collection, out) => collection.add(element, out),
+            Output::Rdb(writer) => writer.add(element),
+        }
+    }
+
+    /// Ends the key, and returns `None` if that leaves the output invalid.
+    fn end(&mut self) -> Option<()> {
+        match self {
+            Output::Lines(collection, out) => collection.write(false, out),
+            Output::Rdb(writer) => writer.end().then_some(())?,
+        }
+        Some(())
+    }
+}
+
+/// The output of an export that has not been written yet.
+pub(super) struct Encoder {
+    form: Form,
+    output: Output,
+    /// The collection whose next piece is expected.
+    open: Option<ElementReader>,
+}
+
+impl Encoder {
+    pub(super) fn new(form: Form) -> Encoder {
+        let output = match form {
+            Form::Lines | Form::OpaqueLines => Output::Lines(CollectionWriter::default(), Vec::new()),
+            Form::Rdb => Output::Rdb(Box::new(Writer::of_file())),
+        };
+        Encoder {
+            form,
+            output,
+            open: None,
+        }
+    }
+
+    /// Adds the next entry. Fails if its collection is malformed.
+    pub(super) fn add(&mut self, entry: Entry) -> Result<()> {
+        if let Output::Lines(_, out) = &mut self.output
+            && (self.form == Form::OpaqueLines || entry.collection.is_none())
+        {
+            entry.write_line(out);
+            return Ok(());
+        }
+        let name = entry.key.clone();
+        self.add_elements(entry).ok_or_else(|| {
+            Error::new(
+                ErrorKind::NewerFormat,
+                format!(
+                    "cannot read the elements of the collection `{}`",
+                    name.escape_ascii()
+                ),
+            )
+            .with_hint("use the version of Flotilla that has written it")
+        })
+    }
+
+    fn add_elements(&mut self, entry: Entry) -> Option<()> {
+        let key = |kind| Key {
+            database: entry.database,
+            name: entry.key,
+            deadline: entry.deadline,
+            kind,
+        };
+        let Some(piece) = entry.collection else {
+            self.output.begin(key(Kind::String), 1);
+            self.output.add(Element::Item(entry.value));
+            return self.output.end();
+        };
+        if piece.from.is_empty() {
+            let (kind, length) = self.open.insert(ElementReader::new(&entry.value)?).describe();
+            self.output.begin(key(kind), length);
+        }
+        let reader = self.open.as_mut()?;
+        let elements = piece
+            .members
+            .into_iter()
+            .filter_map(|member| reader.take(member.part, member.value?));
+        elements.for_each(|element| self.output.add(element));
+        if piece.next.is_some() {
+            return Some(());
+        }
+        self.open
+            .take()?
+            .finish()
+            .into_iter()
+            .for_each(|element| self.output.add(element));
+        self.output.end()
+    }
+
+    /// Returns the output so far, if it has at least `bytes_min` bytes.
+    pub(super) fn take(&mut self, bytes_min: usize) -> Option<Vec<u8>> {
+        match &mut self.output {
+            Output::Lines(_, out) => (out.len() >= bytes_min).then(|| std::mem::take(out)),
+            Output::Rdb(writer) => (writer.buffered() >= bytes_min).then(|| writer.take()),
+        }
+    }
+
+    /// Returns the rest of the output.
+    pub(super) fn finish(self) -> Vec<u8> {
+        match self.output {
+            Output::Lines(_, out) => out,
+            Output::Rdb(writer) => writer.finish(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::import::{Input, Settings};
+    use crate::lines::Item;
+    use flotilla_client::protocol::collections::Piece;
+    use flotilla_rdb::fuzzing::sample_file;
+    use std::io::Write;
+
+    /// Imports `bytes` as a cluster would store them, and returns their export.
+    fn converted(bytes: &[u8], form: Form) -> Vec<u8> {
+        let input = Input {
+            file: tempfile::tempfile().unwrap(),
+            name: String::new(),
+        };
+        (&input.file).write_all(bytes).unwrap();
+        let (mut encoder, mut members, mut settings) = (Encoder::new(form), Vec::new(), Settings::default());
+        settings.limits.value_bytes = 100;
+        let read = input.read(&settings, &mut |_, item| {
+            let Item::Entry(mut entry) = item else {
+                panic!("{item:?}")
+            };
+            if let Some(piece) = &mut entry.collection {
+                members.append(&mut piece.members);
+                if piece.next.is_some() {
+                    return Ok(());
+                }
+                members.sort_by(|one, other| one.part.cmp(&other.part));
+                *piece = Piece {
+                    members: std::mem::take(&mut members),
+                    ..Piece::default()
+                };
+            }
+            encoder.add(entry)
+        });
+        read.unwrap();
+        encoder.finish()
+    }
+
+    #[test]
+    fn all_types_keep_their_elements_through_both_forms() {
+        for length in [1, 100, 10_000] {
+            let (file, lines) = (sample_file(length), converted(&sample_file(length), Form::Lines));
+            let again = converted(&lines, Form::Rdb);
+            assert_eq!(again.len(), file.len());
+            assert!(
+                again == converted(&file, Form::Rdb) && converted(&again, Form::Lines) == lines,
+                "{length}"
+            );
+        }
+        assert_eq!(converted(&sample_file(1), Form::Rdb), sample_file(1));
+    }
+}

@@ -1,0 +1,120 @@
+//! The thread that stores the source's commands in the spool as they arrive.
+//!
+//! It never waits for the cluster, because the source disconnects a replica that reads slowly.
+
+use super::address::Server;
+use super::connection::{SILENCE_MAX, SourceConnection, StreamPosition};
+use super::segments::SegmentWriter;
+use super::spool::{HISTORY, LINK, LinkReport, Spool};
+use crate::{Error, ErrorKind, Result};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// The interval between acknowledgements, and between attempts to reconnect.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The progress of the receiver.
+#[derive(Clone)]
+pub(super) struct Reception {
+    /// The end of the stored stream.
+    pub(super) end: StreamPosition,
+    /// The reason why the connection is down. The receiver has stopped unless its kind is `CannotConnect`.
+    pub(super) problem: Option<Error>,
+}
+
+/// Starts to receive from `server` at the end of the spool, or at the offset `applied` if that is later.
+/// If `connection` is given, its stream must continue at that offset. The thread ends when the result is
+/// dropped.
+pub(super) fn start(
+    server: Option<Server>,
+    connection: Option<SourceConnection>,
+    spool: &Spool,
+    applied: u64,
+) -> Result<watch::Receiver<Reception>> {
+    let writer = SegmentWriter::open(spool, applied)?;
+    let end = StreamPosition {
+        history: spool.load(HISTORY)?,
+        offset: writer.end,
+    };
+    let (state, reception) = watch::channel(Reception { end, problem: None });
+    if let Some(server) = server {
+        let receiver = Receiver {
+            server,
+            spool: spool.clone(),
+            writer,
+            state,
+        };
+        std::thread::spawn(move || receiver.run(connection));
+    }
+    Ok(reception)
+}
+
+struct Receiver {
+    server: Server,
+    spool: Spool,
+    writer: SegmentWriter,
+    state: watch::Sender<Reception>,
+}
+
+impl Receiver {
+    fn run(mut self, mut first: Option<SourceConnection>) {
+        while let Err(error) = first
+            .take()
+            .map_or_else(|| self.reconnect(), Ok)
+            .and_then(|connection| self.receive(connection))
+        {
+            let is_final = error.kind() != ErrorKind::CannotConnect;
+            self.report(Some(error));
+            if is_final || self.state.is_closed() {
+                return;
+            }
+            // pace: The source is down or unreachable, and gives no signal when that changes.
+            std::thread::sleep(INTERVAL);
+        }
+    }
+
+    fn reconnect(&self) -> Result<SourceConnection> {
+        let (mut connection, end) = (
+            SourceConnection::open(&self.server)?,
+            self.state.borrow().end.clone(),
+        );
+        let history = connection.resume(&end)?;
+        self.spool.save(HISTORY, &history)?;
+        self.state.send_modify(|state| state.end.history = history);
+        Ok(connection)
+    }
+
+    /// Stores commands until the connection fails or the follower ends.
+    fn receive(&mut self, mut connection: SourceConnection) -> Result<()> {
+        connection.set_timeout(INTERVAL)?;
+        let (mut last_read, mut due, mut bytes) = (Instant::now(), Instant::now(), Vec::new());
+        loop {
+            if due <= Instant::now() {
+                connection.send(&[b"REPLCONF", b"ACK", self.writer.end.to_string().as_bytes()])?;
+                self.report(None);
+                due = Instant::now() + INTERVAL;
+            }
+            bytes.clear();
+            match connection.read(u64::MAX, &mut bytes)? {
+                _ if self.state.is_closed() => return Ok(()),
+                None if last_read.elapsed() > SILENCE_MAX => {
+                    return Err(connection.lost("the source is silent"));
+                }
+                None => continue,
+                Some(_) => self.writer.append(&bytes)?,
+            }
+            self.state.send_modify(|state| state.end.offset = self.writer.end);
+            last_read = Instant::now();
+        }
+    }
+
+    fn report(&self, problem: Option<Error>) {
+        let report = LinkReport {
+            offset: self.writer.end,
+            problem: problem.as_ref().map(Error::to_string),
+        };
+        // The file only informs the operator, so a failure to write it must not stop the import.
+        let _ = self.spool.save(LINK, &report);
+        self.state.send_modify(|state| state.problem = problem);
+    }
+}

@@ -1,0 +1,234 @@
+//! The directory in which a follower keeps everything that it needs to resume.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `snapshot.rdb` | The source's snapshot, until it is copied. |
+//! | `stream-OFFSET` | The source's commands, until they are applied (`segments.rs`). |
+//! | `history` | The replication ID of those commands. |
+//! | `checkpoint` | The follower's progress, with the changes that may not have reached all ranges. |
+//! | `link` | The state of the connection to the source, for `import status`. |
+//! | `follower.lock` | Nothing. A running follower locks it. |
+//! | `finish.lock` | Nothing. `import finish` locks it, so its request ends with its process. |
+
+use crate::{Error, ErrorKind, Result};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+pub(super) const SNAPSHOT: &str = "snapshot.rdb";
+pub(super) const HISTORY: &str = "history";
+pub(super) const CHECKPOINT: &str = "checkpoint";
+pub(super) const LINK: &str = "link";
+pub(super) const FOLLOWER_LOCK: &str = "follower.lock";
+pub(super) const FINISH_LOCK: &str = "finish.lock";
+
+/// The first byte of the small files.
+const FORMAT: u8 = 1;
+
+/// The number of attempts to take a lock, and the pause between them.
+const LOCK_ATTEMPTS: (usize, Duration) = (20, Duration::from_millis(25));
+
+/// The stage that a follower has reached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The snapshot is being received or checked, or the target is being fenced. A restart repeats all that.
+    #[default]
+    Preparing,
+
+    /// The snapshot is being written.
+    Copying,
+    /// The source's commands are being applied.
+    Following,
+    /// The fence is being removed.
+    Finishing,
+    /// Clients can use the keys.
+    Finished,
+}
+
+/// The last changes that a follower has sent. Sending them again is harmless.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Redo {
+    #[default]
+    Nothing,
+    /// The changes in an encoded `Command::Install`.
+    Install(Vec<u8>),
+    /// The deletion of one database, or of all fenced keys.
+    Clear(Option<u16>),
+}
+
+/// The progress of a follower, which is durable before the cluster gets the changes that it describes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The stage of the import.
+    pub phase: Phase,
+    /// The number of the snapshot's keys that are copied.
+    pub copied_keys: u64,
+    /// The number of the snapshot's keys that are to be copied.
+    pub snapshot_keys: u64,
+    /// The number of the source's writes that were applied.
+    pub applied_writes: u64,
+    /// The number of the source's writes that were left out because they are not supported.
+    pub skipped_writes: u64,
+    /// The offset in the source's stream up to which the commands are applied.
+    pub offset: u64,
+    /// The database that the stream has selected at that offset.
+    pub(super) selected: u16,
+    pub(super) fence: String,
+    /// See `Settings::databases`.
+    pub(super) databases: Option<(u16, u16)>,
+    /// Whether the keys that the target had are deleted.
+    pub(super) replaces: bool,
+    /// The number of the snapshot's windows that are copied.
+    pub(super) windows: u64,
+    /// The highest step that a range may have seen.
+    pub(super) step: u64,
+    pub(super) redo: Redo,
+}
+
+/// The state of the connection to the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkReport {
+    /// The offset in the source's stream up to which the spool has the commands.
+    pub offset: u64,
+    /// The reason why the connection is down, or `None` while it works.
+    pub problem: Option<String>,
+}
+
+/// The path of a spool.
+#[derive(Clone, Debug)]
+pub struct Spool(pub PathBuf);
+
+/// Returns the error for a failed `action` on a local file.
+pub(super) fn cannot(action: &str, error: &io::Error) -> Error {
+    let message = format!("cannot {action}: {error}");
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::new(ErrorKind::Conflict, message)
+            .with_hint("free some space there, and repeat the command"),
+        _ => Error::new(ErrorKind::Io, message),
+    }
+}
+
+impl Spool {
+    /// Runs `work` on the path of the file `name`, and adds that path to its error.
+    pub(super) fn with<T>(&self, name: &str, work: impl FnOnce(&Path) -> io::Result<T>) -> Result<T> {
+        let path = self.0.join(name);
+        work(&path).map_err(|error| cannot(&format!("use {}", path.display()), &error))
+    }
+
+    /// Creates the directory, unless it is a spool or is empty. Other files could be overwritten.
+    pub(super) fn prepare(&self) -> Result<()> {
+        let is_empty = self.with("", |path| {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+            Ok(path
+                .read_dir()?
+                .flatten()
+                .all(|entry| entry.file_name() == "lost+found"))
+        })?;
+        match is_empty || self.exists() {
+            true => Ok(()),
+            false => Err(Error::new(
+                ErrorKind::Conflict,
+                format!("{} has other files", self.0.display()),
+            )
+            .with_hint("name a new directory with --spool")),
+        }
+    }
+
+    /// Returns `true` if a follower has used the directory.
+    pub fn exists(&self) -> bool {
+        self.0.join(FOLLOWER_LOCK).exists()
+    }
+
+    /// Creates or empties the file `name`. Only its owner can read it, because it may hold values.
+    pub(super) fn create(&self, name: &str) -> Result<File> {
+        self.with(name, |path| {
+            File::options()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o600)
+                .open(path)
+        })
+    }
+
+    pub(super) fn remove(&self, name: &str) -> Result<()> {
+        self.with(name, |path| {
+            if path.exists() {
+                fs::remove_file(path)
+            } else {
+                Ok(())
+            }
+        })
+    }
+
+    /// Locks the file `name` until the result is dropped. Returns `None` if another process has locked it.
+    pub(super) fn lock(&self, name: &str) -> Result<Option<File>> {
+        let file = self.create(name)?;
+        for _ in 0..LOCK_ATTEMPTS.0 {
+            match file.try_lock() {
+                // pace: `locked_at` holds the lock for an instant, and a killed process needs a moment to
+                // end.
+                Err(fs::TryLockError::WouldBlock) => std::thread::sleep(LOCK_ATTEMPTS.1),
+                outcome => return self.with(name, |_| Ok(outcome.map(|()| Some(file))?)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the time of the last call of [`Self::lock`] for the file `name`, if that file is locked now.
+    pub(super) fn locked_at(&self, name: &str) -> Option<SystemTime> {
+        let file = File::open(self.0.join(name)).ok()?;
+        let is_locked = matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+        is_locked.then(|| file.metadata().ok()?.modified().ok())?
+    }
+
+    /// Replaces the file `name` atomically. All files except `LINK` are durable afterwards.
+    pub(super) fn save(&self, name: &str, value: &impl Serialize) -> Result<()> {
+        let temporary = format!("{name}.new");
+        let (mut file, sync) = (self.create(&temporary)?, |file: File| {
+            if name == LINK { Ok(()) } else { file.sync_all() }
+        });
+        self.with(name, |path| {
+            file.write_all(&encode(value))?;
+            sync(file)?;
+            fs::rename(self.0.join(temporary), path)?;
+            sync(File::open(&self.0)?)
+        })
+    }
+
+    /// Returns the value in the file `name`, or the default if there is no such file.
+    pub(super) fn load<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T> {
+        let bytes = self.with(name, |path| {
+            path.try_exists()?.then(|| fs::read(path)).transpose()
+        })?;
+        bytes.map_or(Ok(T::default()), |bytes| {
+            decode(&bytes).ok_or_else(|| self.damaged(name))
+        })
+    }
+
+    pub(super) fn damaged(&self, name: &str) -> Error {
+        let message = format!(
+            "{} is damaged, or another version has written it",
+            self.0.join(name).display()
+        );
+        Error::new(ErrorKind::Damaged, message).with_hint("begin again with --replace and a new --spool")
+    }
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = postcard::to_extend(value, vec![FORMAT]).expect("plain data always encodes");
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    bytes
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (content, checksum) = bytes.split_last_chunk()?;
+    let body = content
+        .strip_prefix(&[FORMAT])
+        .filter(|_| crc32fast::hash(content).to_le_bytes() == *checksum)?;
+    postcard::from_bytes(body).ok()
+}

@@ -1,0 +1,80 @@
+//! Writes the keys of RDB files and of JSON lines to a cluster.
+//!
+//! The files are read twice (`input.rs`). The first pass checks every entry, so that a bad file changes
+//! nothing (`check.rs`). The second pass collects *windows* of consecutive entries (`window.rs`). Each window
+//! is sorted and divided into batches that lie in one range, which are written concurrently. If a key may
+//! occur twice, a window starts only after the one before it is written, so that the last entry wins.
+//!
+//! Normally clients keep using the cluster (`open.rs`), and only a large collection is fenced while its
+//! pieces arrive (`fence.rs`). An import that replaces whole databases, or that follows a server, fences all
+//! their keys.
+
+mod check;
+pub mod fence;
+mod input;
+mod open;
+mod unsupported;
+mod window;
+
+pub use check::{Import, Summary};
+pub use input::{Input, Settings};
+pub use unsupported::{UnsupportedKey, UnsupportedKeys};
+pub(crate) use window::Windows;
+
+use crate::cut::Cluster;
+use crate::mirror::{INSTALL_STEPS, Mirror};
+use crate::{Error, Progress, Result, pieces};
+use fence::ImportFence;
+use futures_util::future::LocalBoxFuture;
+
+impl Import {
+    /// Checks that the cluster accepts the collections of the inputs from this client. It changes no key.
+    ///
+    /// # Errors
+    ///
+    /// Fails if some nodes are too old for collections, or if the client is not an admin.
+    pub async fn check_cluster(&self, cluster: &Cluster) -> Result<()> {
+        if self.summary.has_collections {
+            let unsupported =
+                |error| Error::from(error).context("cannot import collections, so nothing was changed");
+            pieces::check_support(cluster).await.map_err(unsupported)?;
+        }
+        Ok(())
+    }
+
+    /// Writes all entries, and replaces the keys that exist. With [`Settings::replaces`], it first deletes
+    /// all other keys too.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request fails for good, or if a file has changed since the check. Some entries may have
+    /// been written by then.
+    pub fn write<'a>(self, cluster: &'a Cluster, progress: &'a Progress) -> LocalBoxFuture<'a, Result<()>> {
+        progress.set_total(self.summary.bytes);
+        match self.settings.replaces {
+            true => Box::pin(self.replace(cluster, progress)),
+            false => Box::pin(open::write(self, cluster, progress)),
+        }
+    }
+
+    async fn replace(self, cluster: &Cluster, progress: &Progress) -> Result<()> {
+        let (mirror, mut step) = (
+            Mirror::new(
+                cluster,
+                fence::mirror_name("files"),
+                self.settings.target_database(),
+            ),
+            0,
+        );
+        ImportFence::clear_within(cluster, &self.settings.scope()).await?;
+        mirror.raise(true).await?;
+        mirror.clear(step, None).await?;
+        let mut windows = Windows::read(self, true);
+        while let Some(window) = windows.next().await? {
+            step += INSTALL_STEPS;
+            mirror.install(step, window.changes()).await?;
+            window.count(progress);
+        }
+        mirror.lift().await
+    }
+}

@@ -1,0 +1,211 @@
+//! The first pass of an import, which checks all entries and notes what the second pass must know in advance.
+
+use super::input::{Input, Settings};
+use super::unsupported::{UnsupportedKey, UnsupportedKeys};
+use crate::lines::{Ending, Entry, Item, Place};
+use crate::target::{Limits, now_ms};
+use crate::{Error, ErrorKind, Progress, Result};
+use bytes::Bytes;
+use flotilla_client::protocol::DATABASE_PREFIX;
+use flotilla_client::protocol::spans::stored_key;
+use std::collections::{BTreeSet, HashMap};
+
+/// A database and a key.
+type Name = (u16, Bytes);
+
+/// The contents of valid inputs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The number of entries to write. A key counts as often as it occurs.
+    pub entries: u64,
+    /// The size of the keys and values of these entries.
+    pub bytes: u64,
+    /// The number of entries that are left out because their deadline has passed.
+    pub expired: u64,
+    /// Whether an input is a document of `kv scan` that its `--limit` has cut short.
+    pub is_limited: bool,
+    /// Whether there is a collection to write.
+    pub has_collections: bool,
+    /// Whether a collection has several pieces, so that an interruption can leave it fenced.
+    pub has_pieces: bool,
+}
+
+/// Inputs that have been checked, and that are ready to be written. Their items are numbered from 1.
+#[derive(Default)]
+pub struct Import {
+    /// The numbers that the check has found.
+    pub summary: Summary,
+    /// The keys that are left out.
+    pub skipped: UnsupportedKeys,
+    pub(super) inputs: Vec<Input>,
+    pub(super) settings: Settings,
+    pub(super) items: u64,
+    /// Whether some key may occur twice or has several pieces, because the keys do not ascend strictly.
+    pub(super) is_unsorted: bool,
+    /// The stored keys of the collections that have several pieces.
+    pub(super) large: BTreeSet<Bytes>,
+    /// The complete head of each of these collections, by the number of its first piece.
+    pub(super) heads: HashMap<u64, Bytes>,
+    /// The time of the check. It decides in both passes whether an entry has expired.
+    checked_ms: u64,
+    /// For a key that is left out, the number of the item that cancels its earlier entries.
+    cancelled: HashMap<Name, u64>,
+    highest: Option<Name>,
+    /// The number of the first piece of an unfinished collection, and the summary before it.
+    open: Option<(u64, Summary)>,
+}
+
+impl Import {
+    /// Reads and checks all inputs. This blocks the thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an input cannot be read or is malformed, or if it has unsupported keys that must not be
+    /// skipped.
+    pub fn check(inputs: Vec<Input>, settings: Settings, progress: &Progress) -> Result<Import> {
+        let mut import = Import {
+            settings,
+            checked_ms: now_ms(),
+            ..Import::default()
+        };
+        for input in &inputs {
+            let ending = input.read(&settings, &mut |place, item| {
+                import.items += 1;
+                match item {
+                    Item::Unsupported(key, kind) => import.leave_out((key.database, key.name), kind),
+                    Item::Entry(entry) => {
+                        progress.add(entry.bytes(), entry.keys());
+                        place.map_or(Ok(()), |place| import.check_line(&input.name, place, &entry))?;
+                        import.add(&entry, place.is_some() || inputs.len() > 1);
+                    }
+                }
+                Ok(())
+            })?;
+            import.summary.is_limited |= ending == Ending::Limited;
+        }
+        match (!settings.skips_unsupported)
+            .then(|| import.skipped.error())
+            .flatten()
+        {
+            Some(error) => Err(error),
+            None => Ok(Import { inputs, ..import }),
+        }
+    }
+
+    /// Rejects a line that exceeds a limit, so that the error can name its place.
+    fn check_line(&self, file: &str, place: Place, entry: &Entry) -> Result<()> {
+        let shortfall = self.settings.limits.shortfall(needed_by(entry));
+        shortfall
+            .filter(|_| !self.settings.skips_unsupported && !self.has_expired(entry))
+            .map_or(Ok(()), |shortfall| {
+                let message = format!("{file}, {place}: the entry needs the option {shortfall}");
+                let hint = "nothing was changed; raise the option on all nodes, or remove the entry";
+                Err(Error::new(ErrorKind::Conflict, message).with_hint(hint))
+            })
+    }
+
+    /// Counts an entry. `may_repeat` says whether its key may have occurred before.
+    fn add(&mut self, entry: &Entry, may_repeat: bool) {
+        let (name, is_first) = ((entry.database, entry.key.clone()), entry.keys() > 0);
+        let is_highest = self.highest.as_ref().is_none_or(|highest| name > *highest);
+        self.is_unsorted |= !is_highest;
+        if is_highest {
+            self.highest = Some(name.clone());
+        }
+        if self.has_expired(entry) {
+            self.summary.expired += entry.keys();
+            self.cancelled
+                .extend((may_repeat && is_first && !is_highest).then_some((name, self.items)));
+            self.large
+                .extend((!is_first).then(|| stored_key(entry.database, &entry.key)));
+            return;
+        }
+        let is_last = entry.collection.as_ref().is_none_or(|piece| piece.next.is_none());
+        match (self.obstacle(entry), is_first, is_last) {
+            (Some(kind), _, true) => return self.leave_out(name, kind),
+            (_, true, false) => self.open = Some((self.items, self.summary)),
+            (_, false, true) => {
+                self.heads.extend(
+                    self.open
+                        .take()
+                        .map(|(first, _)| (first, Bytes::copy_from_slice(&entry.value))),
+                );
+                self.large.insert(stored_key(entry.database, &entry.key));
+            }
+            _ => {}
+        }
+        self.summary.entries += entry.keys();
+        self.summary.bytes += entry.bytes();
+        self.summary.has_collections |= entry.collection.is_some();
+        self.summary.has_pieces |= !is_first;
+    }
+
+    fn leave_out(&mut self, (database, name): Name, kind: &'static str) {
+        if let Some((_, before)) = self.open.take() {
+            self.summary = before;
+            self.cancelled.insert((database, name.clone()), self.items);
+        }
+        self.skipped.add(
+            kind,
+            UnsupportedKey { database, name },
+            self.settings.skips_unsupported,
+        );
+    }
+
+    /// Returns the kind of unsupported key that `entry` belongs to, if the cluster does not accept it.
+    fn obstacle(&self, entry: &Entry) -> Option<&'static str> {
+        let (needed, Settings { limits, replaces, .. }) = (needed_by(entry), self.settings);
+        let is_elsewhere = self
+            .settings
+            .target_database()
+            .is_some_and(|target| target != entry.database);
+        let obstacles = [
+            (
+                needed.databases > limits.databases,
+                "keys in databases beyond resp.databases",
+            ),
+            (
+                needed.key_bytes > limits.key_bytes,
+                "keys with a name above limits.key_bytes_max",
+            ),
+            (
+                needed.value_bytes > limits.value_bytes,
+                "strings above limits.value_bytes_max",
+            ),
+            (
+                entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX),
+                "keys with the reserved prefix",
+            ),
+            (
+                replaces && is_elsewhere,
+                "keys outside the database that is replaced",
+            ),
+        ];
+        obstacles
+            .into_iter()
+            .find_map(|(applies, kind)| applies.then_some(kind))
+    }
+
+    fn has_expired(&self, entry: &Entry) -> bool {
+        !self.settings.follows && entry.deadline.is_some_and(|deadline| deadline <= self.checked_ms)
+    }
+
+    /// Returns `true` if `entry`, which is the item `number`, is to be written.
+    pub(super) fn is_wanted(&self, number: u64, entry: &Entry) -> bool {
+        let is_cancelled = !self.cancelled.is_empty()
+            && self
+                .cancelled
+                .get(&(entry.database, entry.key.clone()))
+                .is_some_and(|by| *by > number);
+        !is_cancelled && !self.has_expired(entry) && self.obstacle(entry).is_none()
+    }
+}
+
+fn needed_by(entry: &Entry) -> Limits {
+    let string: &[u8] = if entry.collection.is_none() {
+        &entry.value
+    } else {
+        &[]
+    };
+    Limits::needed_by(entry.database, &entry.key, string)
+}

@@ -1,0 +1,128 @@
+//! Reads one file of an import, in whichever format it has.
+
+use crate::cut::Scope;
+use crate::lines::{self, Assembler, Ending, Item, Place, ReadError};
+use crate::target::Limits;
+use crate::{Error, ErrorKind, Result, mirror};
+use flotilla_rdb::{self as rdb, Event};
+use std::fs::File;
+use std::io::Seek;
+use std::os::unix::fs::FileExt;
+
+/// The choices that apply to all inputs of an import.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Settings {
+    /// The limits of the cluster.
+    pub limits: Limits,
+    /// The only database of Redis to import and the database that receives it, or `None` for all databases.
+    /// The second is also the database of the JSON lines that name none.
+    pub databases: Option<(u16, u16)>,
+    /// Whether keys and commands that cannot be imported are left out. Otherwise they are errors.
+    pub skips_unsupported: bool,
+    /// Whether all keys that the target has are deleted.
+    pub replaces: bool,
+    /// Whether the import follows a server. Expired keys are then kept, because a later command may extend
+    /// their life.
+    pub follows: bool,
+}
+
+impl Settings {
+    /// Returns the database of the cluster that receives the database `source` of Redis, unless that is left
+    /// out.
+    pub(crate) fn target_of(&self, source: u16) -> Option<u16> {
+        self.databases
+            .map_or(Some(source), |(only, target)| (source == only).then_some(target))
+    }
+
+    pub(crate) fn target_database(&self) -> Option<u16> {
+        self.databases.map(|(_, target)| target)
+    }
+
+    /// Returns the keys that the import replaces if it fences whole databases.
+    pub fn scope(&self) -> Scope {
+        mirror::scope_of(self.target_database())
+    }
+}
+
+/// The function that receives the items of an input. Only the items of JSON have a place.
+type TakeItem<'t> = &'t mut dyn FnMut(Option<Place>, Item) -> Result<()>;
+
+/// An RDB file, or a file with JSON lines.
+pub struct Input {
+    /// The file, which is read twice from its start.
+    pub file: File,
+    /// The name of the file in messages.
+    pub name: String,
+}
+
+impl Input {
+    /// Passes each item to `take`, from the start of the file.
+    pub(crate) fn read(&self, settings: &Settings, take: TakeItem<'_>) -> Result<Ending> {
+        let mut start = [0; 6];
+        (&self.file)
+            .rewind()
+            .and_then(|()| self.file.read_at(&mut start, 0))
+            .map_err(|error| self.unreadable(&error))?;
+        // The name counts too, because a snapshot that is cut to nothing would be valid as JSON lines.
+        if rdb::is_rdb(&start) || (self.name.ends_with(".rdb") && start[4..] == [0, 0]) {
+            return self.read_rdb(settings, take).map(|()| Ending::Complete);
+        }
+        let database = settings.target_database().unwrap_or(0);
+        let outcome = lines::read(
+            &self.file,
+            database,
+            settings.limits.value_bytes,
+            |place, item| take(Some(place), item),
+        );
+        outcome.map_err(|error| match error {
+            ReadError::Io(error) => self.unreadable(&error),
+            ReadError::Malformed(place, problem) => {
+                Error::new(ErrorKind::Usage, format!("{}, {place}: {problem}", self.name))
+                    .with_hint("nothing was changed; `flotilla import --help` describes the form of a line")
+            }
+            ReadError::Caller(error) => error,
+        })
+    }
+
+    fn read_rdb(&self, settings: &Settings, take: TakeItem<'_>) -> Result<()> {
+        let (mut assembler, mut items) = (Assembler::new(settings.limits.value_bytes), Vec::new());
+        let (mut is_wanted, mut outcome) = (true, Ok(()));
+        let read = rdb::read_file(&mut &self.file, &mut |mut event| {
+            if let Event::Begin(key) = &mut event {
+                let target = settings.target_of(key.database);
+                (is_wanted, key.database) = (target.is_some(), target.unwrap_or(0));
+            }
+            if is_wanted {
+                let assembled = assembler
+                    .take(event, &mut items)
+                    .map_err(|problem| self.damaged(&problem));
+                outcome = assembled.and_then(|()| items.drain(..).try_for_each(|item| take(None, item)));
+            }
+            outcome.is_ok()
+        });
+        match read {
+            Ok(()) | Err(rdb::Error::Stopped) => outcome,
+            Err(rdb::Error::Io(error)) => Err(self.unreadable(&error)),
+            Err(error @ rdb::Error::Damaged { .. }) => Err(self.damaged(&error.to_string())),
+            Err(error @ rdb::Error::Version(_)) => Err(Error::new(
+                ErrorKind::NewerFormat,
+                format!("cannot read {}: {error}", self.name),
+            )
+            .with_hint("nothing was changed; use a version of Flotilla that knows this version of Redis")),
+        }
+    }
+
+    fn unreadable(&self, error: &std::io::Error) -> Error {
+        Error::new(ErrorKind::Io, format!("cannot read {}: {error}", self.name))
+    }
+
+    fn damaged(&self, problem: &str) -> Error {
+        Error::new(
+            ErrorKind::Damaged,
+            format!("{} is not a valid RDB file: {problem}", self.name),
+        )
+        .with_hint(
+            "nothing was changed; copy the file again, or create a new one with `redis-cli --rdb FILE`",
+        )
+    }
+}

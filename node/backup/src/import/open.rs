@@ -1,0 +1,108 @@
+//! Writes the windows of an import while clients keep using the other keys.
+
+use super::check::Import;
+use super::fence::{self, Fencing, ImportFence};
+use super::window::{Window, Windows};
+use crate::cut::Cluster;
+use crate::rows::{IN_FLIGHT, RowClient, batches, check_support};
+use crate::target::now_ms;
+use crate::{Progress, Result, pieces};
+use flotilla_client::limits::TTL_MS_MAX;
+use flotilla_client::protocol::collections::{Piece, PieceTotals};
+use flotilla_client::protocol::spans::{Record, split_stored_key};
+use flotilla_client::{Client, SpanError, Transaction};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::time::{Duration, Instant};
+
+/// The time in which a new cluster learns that all its nodes accept rows.
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) async fn write(import: Import, cluster: &Cluster, progress: &Progress) -> Result<()> {
+    clear_fences(&import, cluster).await?;
+    let (rows, fencing) = (RowClient::new(cluster), Fencing::new(Instant::now()));
+    let takes_rows = match tokio::time::timeout(LEVEL_TIMEOUT, check_support(&rows.cluster)).await {
+        Ok(Err(SpanError::Request(error))) if error.is_denied() => false,
+        Ok(outcome) => outcome.map(|()| true)?,
+        Err(_) => false,
+    };
+    let write = async |window: Window| {
+        match &window.records[..] {
+            [record] if record.collection.as_ref().is_some_and(|piece| !piece.is_whole()) => {
+                let (_, leader) = rows.routes().await?.locate(&record.key);
+                fence::write_piece(cluster, leader, record, window.earlier, &fencing).await?;
+            }
+            _ if takes_rows => rows.write(None, &window.changes()).await?,
+            records => write_without_rows(&rows, records).await?,
+        }
+        window.count(progress);
+        Ok(())
+    };
+    let windows_at_once = if import.is_unsorted { 1 } else { 2 };
+    let windows = stream::try_unfold(Windows::read(import, false), async |mut windows| {
+        Ok(windows.next().await?.map(|window| (window, windows)))
+    });
+    windows.try_for_each_concurrent(windows_at_once, write).await
+}
+
+/// Clears the fences that an interrupted import has left on the large collections of this one.
+async fn clear_fences(import: &Import, cluster: &Cluster) -> Result<()> {
+    let Some((first, last)) = import.large.first().zip(import.large.last()) else {
+        return Ok(());
+    };
+    for mut fence in ImportFence::find(cluster, &pieces::span_of(first, last)).await? {
+        if fence.is_of_key() && import.large.contains(&fence.span.start) {
+            fence.clear(cluster).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes whole keys with the requests that nodes of 0.1.2 accept. Strings need no admin then.
+async fn write_without_rows(rows: &RowClient, records: &[Record]) -> Result<()> {
+    let (cluster, routes) = (&rows.cluster, rows.routes().await?);
+    let (strings, collections): (Vec<_>, Vec<_>) = records
+        .iter()
+        .cloned()
+        .partition(|record| record.collection.is_none());
+    let batches = [&strings, &collections].into_iter().flat_map(|records| {
+        batches(records, &routes, |record| {
+            let piece = record.collection.as_ref();
+            (
+                &record.key,
+                record.value.len() + piece.map_or(0, Piece::bytes),
+                pieces::member_count(piece),
+            )
+        })
+    });
+    let writes = stream::iter(batches).map(async |batch| {
+        let (span, leader) = (
+            pieces::span_of(&batch[0].key, &batch[batch.len() - 1].key),
+            routes.locate(&batch[0].key).1,
+        );
+        let load = |span| pieces::request(span, None, batch, PieceTotals::default());
+        match batch[0].collection {
+            None => cluster.retry(leader, |client| put_strings(client, batch)).await,
+            Some(_) => cluster.write_span(leader, span, load).await,
+        }
+    });
+    Ok(writes.buffer_unordered(IN_FLIGHT).try_collect().await?)
+}
+
+/// Makes one attempt to write strings of one database. This request takes a time to live instead of a
+/// deadline.
+async fn put_strings(client: Client, strings: &[Record]) -> Result<(), SpanError> {
+    let now_ms = now_ms();
+    let put = |transaction: Transaction, record: &Record| {
+        let (_, key) = split_stored_key(&record.key);
+        match record
+            .deadline
+            .map(|deadline| deadline.saturating_sub(now_ms).clamp(1, TTL_MS_MAX))
+        {
+            Some(ms) => transaction.put_with_ttl(key, &record.value, Duration::from_millis(ms)),
+            None => transaction.put(key, &record.value),
+        }
+    };
+    let transaction = strings.iter().fold(Transaction::new(), put);
+    let client = client.with_database(split_stored_key(&strings[0].key).0);
+    Ok(client.transact(&transaction).await.map(drop)?)
+}

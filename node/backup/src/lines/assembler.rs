@@ -1,0 +1,134 @@
+//! Turns the elements of keys into the entries that a cluster loads.
+
+use super::Entry;
+use crate::pieces;
+use bytes::Bytes;
+use flotilla_client::protocol::collections::{Member, Piece};
+use flotilla_kv::types::elements::{BuiltRows, build};
+use flotilla_rdb::{Element, Event, Key, Kind};
+
+/// The number and the size of the elements that are converted at once. They usually make one piece.
+const STEP_ITEMS: usize = pieces::LOAD_MEMBERS_MAX / 2;
+const STEP_BYTES: usize = pieces::PIECE_BYTES_MAX * 3 / 4;
+
+/// The size of the largest element that fits into a request.
+const ELEMENT_BYTES_MAX: usize = 14 << 20;
+
+/// The bound between two assembled pieces. Their parts are not ordered, and a range only asks whether there
+/// is a bound.
+const BOUND: Bytes = Bytes::from_static(&[0]);
+
+/// One result of reading an input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// A string, or a piece of a collection. Only the head of the last piece describes the whole collection.
+    Entry(Entry),
+    /// A key that cannot be imported, and the name of its kind. Some of its pieces may precede this item.
+    Unsupported(Key, &'static str),
+}
+
+/// The state of the key that is being read.
+#[derive(Default)]
+pub(crate) struct Assembler {
+    value_bytes_max: u64,
+    key: Key,
+    elements: Vec<Element>,
+    /// The number of items in `elements`, and their size.
+    weight: (usize, usize),
+    /// The head after the previous step.
+    head: Option<Bytes>,
+    has_piece: bool,
+    /// Whether a consumer group has arrived. All groups must be in the last step.
+    has_group: bool,
+    unsupported: Option<&'static str>,
+}
+
+impl Assembler {
+    /// Returns an assembler that rejects collections with a string of more than `value_bytes_max` bytes.
+    pub(crate) fn new(value_bytes_max: u64) -> Assembler {
+        Assembler {
+            value_bytes_max,
+            ..Assembler::default()
+        }
+    }
+
+    /// Takes the next event, and appends the items that it completes to `out`. The error says why the key is
+    /// invalid.
+    pub(crate) fn take(&mut self, event: Event, out: &mut Vec<Item>) -> Result<(), String> {
+        match (event, self.unsupported) {
+            (Event::Begin(key), _) => {
+                *self = Assembler {
+                    key,
+                    ..Assembler::new(self.value_bytes_max)
+                }
+            }
+            (Event::Unsupported(kind), _) | (Event::End, Some(kind)) => {
+                out.push(Item::Unsupported(self.key.clone(), kind))
+            }
+            (Event::Element(Element::Item(string)), _) if self.key.kind == Kind::String => {
+                self.head = Some(string)
+            }
+            (Event::End, _) if self.key.kind == Kind::String => out.push(self.entry(None)),
+            (Event::End, _) => self.step(true, out)?,
+            (Event::Element(_), Some(_)) => {}
+            (Event::Element(element), None) => self.add(element, out)?,
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, element: Element, out: &mut Vec<Item>) -> Result<(), String> {
+        let (bytes, longest) = element.sizes();
+        self.has_group |= matches!(element, Element::Group(_));
+        if longest as u64 > self.value_bytes_max {
+            self.unsupported = Some("collections with an element above limits.value_bytes_max");
+        } else if bytes > ELEMENT_BYTES_MAX && !self.has_group {
+            self.unsupported = Some("collections with an entry of more than 14 MiB");
+        } else if !self.has_group && (self.weight.0 >= STEP_ITEMS || self.weight.1 >= STEP_BYTES) {
+            self.step(false, out)?;
+        }
+        self.weight = (self.weight.0 + element.items(), self.weight.1 + bytes);
+        self.elements.push(element);
+        Ok(())
+    }
+
+    fn entry(&self, collection: Option<Piece>) -> Item {
+        Item::Entry(Entry {
+            database: self.key.database,
+            key: self.key.name.clone(),
+            value: self.head.clone().unwrap_or_default(),
+            deadline: self.key.deadline,
+            collection,
+        })
+    }
+
+    /// Converts the collected elements into pieces.
+    fn step(&mut self, is_last: bool, out: &mut Vec<Item>) -> Result<(), String> {
+        let built = build(&self.key.name, self.key.kind, self.head.as_ref(), &self.elements);
+        let built = built
+            .map_err(|problem| format!("the key `{}` is invalid: {problem}", self.key.name.escape_ascii()))?;
+        self.elements.clear();
+        self.weight = (0, 0);
+        let Some(BuiltRows { head, members }) = built else {
+            return Ok(());
+        };
+        self.head = Some(head);
+        if members.is_empty() && !is_last {
+            return Ok(());
+        }
+        let members = members.into_iter().map(|(part, value)| Member {
+            part,
+            value: Some(value),
+        });
+        let mut groups = pieces::divide(members, Member::bytes).into_iter();
+        while let Some(members) = groups.next() {
+            let from = if std::mem::replace(&mut self.has_piece, true) {
+                BOUND
+            } else {
+                Bytes::new()
+            };
+            let next = (!is_last || groups.len() > 0).then_some(BOUND);
+            out.push(self.entry(Some(Piece { from, next, members })));
+        }
+        Ok(())
+    }
+}

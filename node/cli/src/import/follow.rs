@@ -1,0 +1,222 @@
+//! `flotilla import --follow`, `flotilla import status` and `flotilla import finish`.
+
+use super::{ImportArguments, skipped_lines, survey, warn};
+use crate::backup::{backup_failure, with_progress};
+use crate::bulk::{connect_cluster, interruptible, interruption};
+use crate::output::{self, Format, json_list};
+use flotilla_backup::Progress;
+use flotilla_backup::follower::{
+    Checkpoint, Follower, FollowerOptions, FollowerStatus, LATE_WRITES_TIME, LateWrites, Phase, Server,
+    Spool, Translation,
+};
+use flotilla_backup::target::Limits;
+use flotilla_config::exit::{Code, Failure};
+use flotilla_placement::words::{counted, size};
+use flotilla_resp::{RespOptions, Translator};
+use serde_json::json;
+
+const DEFAULT_SPOOL: &str = "flotilla-spool";
+
+const HOW_TO_RESUME: &str = "repeat the command to resume, or add --abort to give up";
+
+/// Follows `server` until the import is finished, and returns the report.
+pub(super) async fn run(
+    arguments: &ImportArguments,
+    server: Server,
+    format: Format,
+) -> Result<String, Failure> {
+    let spool = Spool(arguments.spool.clone().unwrap_or_else(|| DEFAULT_SPOOL.into()));
+    if !spool.exists() {
+        survey(&server, format)?;
+    }
+    let mut follower = import(arguments, Some(server), spool.clone(), format).await?;
+    let (mut late, seconds) = (LateWrites::default(), LATE_WRITES_TIME.as_secs());
+    show_step(
+        format,
+        &format!("clients can use the keys now; watching the source for late writes for {seconds} s"),
+    );
+    tokio::select! {
+        outcome = follower.watch(&mut late) => outcome.map_err(backup_failure)?,
+        () = interruption() => {}
+    }
+    if late.deletions > 0 {
+        show_step(
+            format,
+            &format!(
+                "the source has since run {}, which it also does when keys expire",
+                counted(late.deletions as usize, "deletion")
+            ),
+        );
+    }
+    if late.others > 0 {
+        let message = format!(
+            "the cluster lacks {} that the source ran after the switch",
+            counted(late.others as usize, "write")
+        );
+        return Err(Failure::new(Code::Conflict, message)
+            .hint("find the application that still uses the source with CLIENT LIST"));
+    }
+    report(&spool, format)
+}
+
+/// Runs the stages of a follower until it has removed its fence.
+async fn import(
+    arguments: &ImportArguments,
+    server: Option<Server>,
+    spool: Spool,
+    format: Format,
+) -> Result<Follower, Failure> {
+    let (cluster, progress) = (connect_cluster(&arguments.connection).await?, Progress::default());
+    let (settings, has_source) = (
+        arguments.settings(&cluster, server.as_ref()).await?,
+        server.is_some(),
+    );
+    let options = FollowerOptions {
+        cluster,
+        server,
+        spool,
+        settings,
+        translate: translation(settings.limits),
+        warn,
+        progress: progress.clone(),
+    };
+    let stages = async {
+        let mut follower = stage("receiving", &progress, Follower::start(options)).await?;
+        if let Some(import) = stage("checking", &progress, follower.check()).await? {
+            skipped_lines(import).for_each(|line| warn(&line));
+            show_step(
+                format,
+                &format!(
+                    "copying {} ({})",
+                    counted(import.summary.entries as usize, "key"),
+                    size(import.summary.bytes)
+                ),
+            );
+        }
+        stage("copying", &progress, follower.copy()).await?;
+        if has_source {
+            show_step(
+                format,
+                "following the source; stop its applications, and then run `flotilla import finish`",
+            );
+        }
+        stage("following", &progress, follower.follow()).await?;
+        Ok(follower)
+    };
+    interruptible("the import", HOW_TO_RESUME, stages).await
+}
+
+async fn stage<T>(
+    label: &str,
+    progress: &Progress,
+    work: impl Future<Output = flotilla_backup::Result<T>>,
+) -> Result<T, Failure> {
+    progress.reset();
+    with_progress(label, progress, work).await.map_err(backup_failure)
+}
+
+fn show_step(format: Format, text: &str) {
+    if format != Format::Json {
+        output::remark(text);
+    }
+}
+
+fn translation(limits: Limits) -> Translation {
+    let mut translator = Translator::new(RespOptions {
+        databases: limits.databases.try_into().unwrap_or(u16::MAX),
+        key_bytes_max: limits.key_bytes as usize,
+        value_bytes_max: limits.value_bytes as usize,
+        ..RespOptions::default()
+    });
+    Box::new(move |database, words| translator.translate(database, words))
+}
+
+/// Returns the spool that the arguments name, or else the one that a fence names, or else the default one.
+async fn find_spool(arguments: &ImportArguments) -> Result<Spool, Failure> {
+    if let Some(path) = &arguments.spool {
+        return Ok(Spool(path.clone()));
+    }
+    let default = Spool(DEFAULT_SPOOL.into());
+    match Spool::find(&connect_cluster(&arguments.connection).await?)
+        .await
+        .map_err(backup_failure)
+    {
+        Err(failure) if failure.code == Code::NotFound && default.exists() => Ok(default),
+        outcome => outcome,
+    }
+}
+
+pub(super) async fn status(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
+    report(&find_spool(arguments).await?, format)
+}
+
+pub(super) async fn finish(arguments: &ImportArguments, format: Format) -> Result<String, Failure> {
+    let (spool, progress) = (find_spool(arguments).await?, Progress::default());
+    if arguments.force && spool.status().map_err(backup_failure)?.checkpoint.phase != Phase::Finished {
+        import(arguments, None, spool.clone(), format).await?;
+    } else {
+        stage("finishing", &progress, spool.finish(&progress)).await?;
+    }
+    report(&spool, format)
+}
+
+/// Returns the description of the follower that has this spool.
+fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
+    let status = spool.status().map_err(backup_failure)?;
+    let FollowerStatus {
+        checkpoint,
+        link,
+        is_running,
+    } = &status;
+    let Checkpoint {
+        copied_keys,
+        snapshot_keys,
+        applied_writes,
+        skipped_writes,
+        ..
+    } = *checkpoint;
+    let (phase, is_finished) = (
+        format!("{:?}", checkpoint.phase).to_lowercase(),
+        checkpoint.phase == Phase::Finished,
+    );
+    let problem = link.problem.as_ref().filter(|_| !is_finished);
+    if format == Format::Json {
+        let item = json!({
+            "phase": phase,
+            "running": is_running,
+            "problem": problem,
+            "copiedKeys": copied_keys,
+            "snapshotKeys": snapshot_keys,
+            "appliedWrites": applied_writes,
+            "skippedWrites": skipped_writes,
+            "offset": checkpoint.offset,
+            "lagBytes": status.lag_bytes(),
+            "spool": spool.0.display().to_string(),
+        });
+        return Ok(json_list("ImportStatus", vec![item]));
+    }
+    let (keys, writes) = (
+        counted(snapshot_keys as usize, "key"),
+        counted(applied_writes as usize, "write"),
+    );
+    let mut text = match checkpoint.phase {
+        Phase::Preparing => format!("{phase}: no key is copied yet"),
+        Phase::Finished => format!("{phase}: copied {keys} and applied {writes}"),
+        _ => format!(
+            "{phase}: copied {copied_keys} of {keys} and applied {writes}, {} behind",
+            size(status.lag_bytes())
+        ),
+    };
+    text.extend((skipped_writes > 0).then(|| {
+        format!(
+            "\nleft out {}",
+            counted(skipped_writes as usize, "unsupported write")
+        )
+    }));
+    text.extend(problem.map(|problem| format!("\n{problem}")));
+    text.extend(
+        (!is_running && !is_finished)
+            .then_some("\nthe follower is not running: repeat its command to resume"),
+    );
+    Ok(text)
+}

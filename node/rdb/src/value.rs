@@ -1,0 +1,182 @@
+//! Reads the value of one key, in any of its encodings.
+
+use crate::error::Error;
+use crate::input::Input;
+use crate::model::{Element, Event, Key, Kind, Visit};
+use crate::numbers::{self as n, VALKEY_VERSION};
+use crate::packed::{PackedList, Packing};
+use crate::stream;
+
+/// Reads the value of `key`, which has this `encoding` in a file of this `version`, and passes both to
+/// `visit`.
+pub(crate) fn read(
+    input: &mut Input<'_>,
+    (version, encoding): (u16, u8),
+    key: Key,
+    visit: Visit<'_>,
+) -> Result<(), Error> {
+    let kind = kind_of(version, encoding).ok_or_else(|| input.damaged("a key has an unknown type"))?;
+    let mut reader = ValueReader {
+        visit,
+        kind,
+        encoding,
+        unsupported: None,
+    };
+    reader.emit(Event::Begin(Key { kind, ..key }))?;
+    reader.read(input)?;
+    let too_long = input
+        .has_skipped
+        .then_some("keys with a string of more than 64 MiB");
+    reader.emit(
+        reader
+            .unsupported
+            .or(too_long)
+            .map_or(Event::End, Event::Unsupported),
+    )
+}
+
+fn kind_of(version: u16, encoding: u8) -> Option<Kind> {
+    Some(match encoding {
+        n::VALKEY_HASH_EXPIRING if version == VALKEY_VERSION => Kind::Hash,
+        n::VALKEY_HASH_EXPIRING.. if version == VALKEY_VERSION => return None,
+        n::STRING | n::MODULE | n::ARRAY => Kind::String,
+        n::LIST | n::LIST_ZIPLIST | n::LIST_ZIPLISTS | n::LIST_LISTPACKS => Kind::List,
+        n::SET | n::SET_INTEGERS | n::SET_LISTPACK => Kind::Set,
+        n::SORTED_SET | n::SORTED_SET_TEXT | n::SORTED_SET_ZIPLIST | n::SORTED_SET_LISTPACK => {
+            Kind::SortedSet
+        }
+        n::HASH | n::HASH_ZIPLIST | n::HASH_LISTPACK | n::HASH_EXPIRING | n::HASH_EXPIRING_LISTPACK => {
+            Kind::Hash
+        }
+        n::STREAM
+        | n::STREAM_WITH_COUNTERS
+        | n::STREAM_WITH_ACTIVITY
+        | n::STREAM_WITH_PRODUCERS
+        | n::STREAM_WITH_RELEASED => Kind::Stream,
+        _ => return None,
+    })
+}
+
+struct ValueReader<'v> {
+    visit: Visit<'v>,
+    kind: Kind,
+    encoding: u8,
+    /// The reason why the value cannot be represented, once one is found.
+    unsupported: Option<&'static str>,
+}
+
+impl ValueReader<'_> {
+    fn emit(&mut self, event: Event) -> Result<(), Error> {
+        (self.visit)(event).then_some(()).ok_or(Error::Stopped)
+    }
+
+    fn read(&mut self, input: &mut Input<'_>) -> Result<(), Error> {
+        if matches!(self.encoding, n::HASH_EXPIRING | n::HASH_EXPIRING_LISTPACK) {
+            // Such a hash begins with the earliest deadline of its fields.
+            input.time()?;
+        }
+        match self.encoding {
+            _ if self.kind == Kind::Stream => stream::read(input, self.encoding, &mut |element| {
+                self.emit(Event::Element(element))
+            }),
+            n::STRING => self.plain(input),
+            n::SET_INTEGERS => self.packed(input, Packing::Integers),
+            n::LIST_ZIPLIST | n::SORTED_SET_ZIPLIST | n::HASH_ZIPLIST => self.packed(input, Packing::Ziplist),
+            n::SET_LISTPACK | n::SORTED_SET_LISTPACK | n::HASH_LISTPACK | n::HASH_EXPIRING_LISTPACK => {
+                self.packed(input, Packing::Listpack)
+            }
+            n::LIST_ZIPLISTS => input.repeat(|input| self.packed(input, Packing::Ziplist)),
+            n::LIST_LISTPACKS => input.repeat(|input| match input.number()? {
+                1 => self.plain(input),
+                2 => self.packed(input, Packing::Listpack),
+                _ => Err(input.damaged("a part of a list has an unknown encoding")),
+            }),
+            n::MODULE => {
+                self.unsupported = Some("keys of modules");
+                input.skip_numbers(1).and_then(|()| input.skip_module_values())
+            }
+            n::ARRAY => {
+                self.unsupported = Some("arrays");
+                skip_array(input)
+            }
+            _ => input.repeat(|input| self.plain(input)),
+        }
+    }
+
+    fn note_deadline(&mut self, has_deadline: bool) {
+        if has_deadline {
+            self.unsupported = Some("hashes whose fields have deadlines");
+        }
+    }
+
+    /// Reads one element whose strings follow each other in the input.
+    fn plain(&mut self, input: &mut Input<'_>) -> Result<(), Error> {
+        self.note_deadline(self.encoding == n::HASH_EXPIRING && input.number()? > 0);
+        let name = input.string()?;
+        let element = match self.kind {
+            Kind::Hash => Element::Field(name, input.string()?),
+            Kind::SortedSet => Element::Scored(name, self.score(input)?),
+            _ => Element::Item(name),
+        };
+        self.note_deadline(self.encoding == n::VALKEY_HASH_EXPIRING && input.time()? > 0);
+        self.emit(Event::Element(element))
+    }
+
+    fn score(&self, input: &mut Input<'_>) -> Result<f64, Error> {
+        let score = match self.encoding {
+            n::SORTED_SET => Some(f64::from_le_bytes(input.array()?)).filter(|score| !score.is_nan()),
+            _ => match input.byte()? {
+                253 => None,
+                254 => Some(f64::INFINITY),
+                255 => Some(f64::NEG_INFINITY),
+                length => parse_score(&input.bytes(length.into())?),
+            },
+        };
+        score.ok_or_else(|| input.damaged("a score is not a number"))
+    }
+
+    /// Reads a string that holds a compact list of elements.
+    fn packed(&mut self, input: &mut Input<'_>, packing: Packing) -> Result<(), Error> {
+        let list = input.string()?;
+        if input.has_skipped {
+            return Ok(());
+        }
+        let malformed = || input.damaged("a compact list is malformed");
+        let mut list = PackedList::open(packing, list).ok_or_else(malformed)?;
+        while !list.is_empty() {
+            let element = self.packed_element(&mut list).ok_or_else(malformed)?;
+            self.emit(Event::Element(element))?;
+        }
+        Ok(())
+    }
+
+    fn packed_element(&mut self, list: &mut PackedList) -> Option<Element> {
+        let name = list.string()?;
+        let element = match self.kind {
+            Kind::Hash => Element::Field(name, list.string()?),
+            Kind::SortedSet => Element::Scored(name, parse_score(&list.string()?)?),
+            _ => Element::Item(name),
+        };
+        self.note_deadline(self.encoding == n::HASH_EXPIRING_LISTPACK && list.integer()? > 0);
+        Some(element)
+    }
+}
+
+fn parse_score(text: &[u8]) -> Option<f64> {
+    str::from_utf8(text)
+        .ok()?
+        .parse()
+        .ok()
+        .filter(|score: &f64| !score.is_nan())
+}
+
+/// Skips a sparse array of Redis 8.8, each of whose elements has an index, a type and a value.
+fn skip_array(input: &mut Input<'_>) -> Result<(), Error> {
+    let (count, has_cursor) = (input.number()?, input.number()?);
+    input.skip_numbers(has_cursor)?;
+    (0..count).try_for_each(|_| match (input.number()?, input.number()?) {
+        (_, 0 | 3) => input.string().map(drop),
+        (_, 1 | 2) => input.skip(8),
+        _ => Err(input.damaged("an element of an array has an unknown type")),
+    })
+}

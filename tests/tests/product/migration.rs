@@ -1,0 +1,284 @@
+//! Moves data between real Redis servers and clusters: through files, by following, and with DUMP and
+//! RESTORE.
+
+mod page;
+mod server;
+
+use crate::backups::site::{Process, Site, assert_fails};
+use crate::collections::random_commands;
+use flotilla_tests::cluster::{free_ports, wait_until};
+use rustix::process::Signal;
+use server::{RedisServer, ask, assert_same, connect};
+use std::sync::mpsc::{TryRecvError, channel};
+
+const DEBIAN: &str = "redis-server";
+
+/// Starts a cluster with several ranges, and waits until it uses its feature level.
+fn start(nodes: usize) -> Site {
+    let site = Site::start(nodes);
+    site.split("i,l9,s,x");
+    for node in &site.cluster.nodes {
+        wait_until("DUMP works", || {
+            redis::cmd("DUMP")
+                .arg("")
+                .exec(&mut connect(node.resp_port))
+                .is_ok()
+        });
+    }
+    site
+}
+
+fn port(site: &Site) -> u16 {
+    site.cluster.nodes[0].resp_port
+}
+
+#[track_caller]
+fn ok(site: &Site, line: &str) -> String {
+    let outcome = site.run(line);
+    assert_eq!(outcome.code, Some(0), "{line}: {outcome:?}");
+    outcome.stdout
+}
+
+fn follow(site: &Site, arguments: &str) -> Process {
+    let follower = site.spawn(&format!("import --follow {arguments}"));
+    follower.wait_for_remark("following the source");
+    follower
+}
+
+/// Waits until the follower has applied `count` further writes.
+fn wait_for_writes(site: &Site, count: u64) {
+    let applied = || {
+        let status: serde_json::Value =
+            serde_json::from_str(&ok(site, "import status -o json")).expect("JSON");
+        status["items"][0]["appliedWrites"].as_u64().expect("a count")
+    };
+    let before = applied();
+    wait_until("the follower applies writes", || applied() >= before + count);
+}
+
+#[test]
+fn files_and_payloads_keep_all_types_in_both_directions() {
+    move_files(DEBIAN);
+}
+
+#[test]
+fn a_follower_that_is_killed_neither_loses_nor_repeats_a_write() {
+    move_under_load(DEBIAN);
+}
+
+#[test]
+fn long_run_other_versions_of_redis_and_valkey_can_be_left_and_rejoined() {
+    let programs = std::env::var("FLOTILLA_TESTS_SERVERS").expect("tests/run --long lists the servers");
+    for program in programs.trim().split(' ') {
+        println!("{program}");
+        move_files(program);
+        move_under_load(program);
+    }
+}
+
+fn move_files(program: &str) {
+    let (source, site) = (RedisServer::filled(program, ""), start(1));
+    std::fs::write(site.path("in.rdb"), source.save()).expect("a file");
+    ok(&site, "import in.rdb");
+    assert_same(source.port, port(&site));
+
+    ok(&site, "export --file keys.jsonl");
+    let [theirs, ours] = &mut [source.port, port(&site)].map(connect);
+    ask::<()>(ours, "SET surplus 1", b"");
+    assert_fails(&site.run("import keys.jsonl --replace"), 4, "not confirmed");
+    ok(&site, "import keys.jsonl --replace --yes");
+    ok(&site, "export --file out.rdb");
+    assert_same(
+        source.port,
+        RedisServer::start(program, "", Some(&site.path("out.rdb"))).port,
+    );
+
+    let copy = |from: &mut _, to: &mut _, key: &str| {
+        let payload: Vec<u8> = ask(from, &format!("DUMP {key}"), b"");
+        ask::<()>(to, &format!("RESTORE {key}: 4102444800000 KEY ABSTTL"), &payload);
+        ask::<()>(from, &format!("COPY {key} {key}:"), b"");
+        ask::<()>(from, &format!("PEXPIREAT {key}: 4102444800000"), b"");
+    };
+    for key in ask::<Vec<String>>(theirs, "KEYS [^k]*", b"") {
+        copy(theirs, ours, &key);
+        copy(ours, theirs, &format!("{key}:"));
+    }
+    assert_same(source.port, port(&site));
+}
+
+fn move_under_load(program: &str) {
+    let (source, mut site) = (RedisServer::filled(program, ""), start(3));
+    // The reference is a real replica, because Redis itself does not replicate every change of a consumer
+    // group.
+    let replica = RedisServer::start(program, &format!("--replicaof 127.0.0.1 {}", source.port), None);
+    let ((running, stopped), mut link) = (channel::<()>(), connect(source.port));
+    let mut follower = follow(&site, &source.url());
+    assert_eq!(ask::<u64>(&mut link, "WAIT 2 30000", b""), 2);
+    let is_old = ask::<String>(&mut link, "INFO server", b"").contains("redis_version:6");
+    let load = std::thread::spawn(move || {
+        for command in random_commands().take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
+            // Redis 6.2 keeps deleted entries pending when they are claimed, and later versions do not.
+            if !(is_old && command.iter().any(|word| word.ends_with(b"CLAIM"))) {
+                let _ = redis::Cmd::new().arg(command).exec(&mut link);
+            }
+            for line in [
+                "INCR count",
+                "LMOVE l9000 l200 LEFT RIGHT",
+                "HINCRBYFLOAT h9000 sum 0.5",
+                "SET brief 1 PX 1",
+            ] {
+                ask::<()>(&mut link, line, b"");
+            }
+            // pace: The load must leave processor time for the cluster.
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+    });
+    for round in 0..6 {
+        wait_for_writes(&site, 500);
+        follower.end(Signal::KILL);
+        // The first deadline passes before the cluster sees either command.
+        source.run(&format!(
+            "MULTI; SET renewed{round} 1 PX 50; PERSIST renewed{round}; EXEC; MOVE k{round} 2"
+        ));
+        follower = follow(&site, &source.url());
+        match round {
+            0 => site.cluster.nodes[1].kill(),
+            1 => site.cluster.nodes[1].spawn(),
+            2 => site.split("d,m,z"),
+            3 => source.run("CLIENT KILL TYPE replica; SELECT 2; FLUSHDB"),
+            _ => source
+                .run("COPY z9000 a REPLACE; ZREMRANGEBYRANK a 5 6000; XTRIM x9000 MAXLEN ~ 10 LIMIT 300"),
+        }
+    }
+    let fenced = redis::cmd("GET").arg("count").exec(&mut connect(port(&site)));
+    assert_eq!(fenced.expect_err("the keys are fenced").code(), Some("LOADING"));
+    drop(running);
+    load.join().expect("the load succeeds");
+    source.run("SET brief 2; WAIT 2 30000");
+    assert!(ok(&site, "import finish").starts_with("finished"));
+    assert_same(replica.port, port(&site));
+
+    source.run("INCR count");
+    follower.wait_for_remark("`INCR count` after the switch");
+    assert_fails(&follower.end(Signal::INT), 4, "lacks 1 write");
+    assert_fails(
+        &site.run(&format!("import {} --follow --replace --yes", source.url())),
+        4,
+        "has finished",
+    );
+}
+
+#[test]
+fn bad_files_and_unsupported_keys_change_nothing() {
+    let (source, site) = (
+        RedisServer::filled(DEBIAN, "--databases 32 --repl-diskless-sync no"),
+        start(1),
+    );
+    let (whole, ours) = (source.save(), &mut connect(port(&site)));
+    let mut flipped = whole.clone();
+    *flipped.last_mut().unwrap() ^= 1;
+    std::fs::write(site.path("good.rdb"), &whole).unwrap();
+    for (bytes, code, text) in [
+        (&whole[..5000], 71, "ends too early at byte 5000"),
+        (&flipped, 71, "checksum"),
+        (b"", 71, "at byte 0"),
+        (b"REDIS0015", 73, "version 15"),
+    ] {
+        std::fs::write(site.path("bad.rdb"), bytes).unwrap();
+        assert_fails(&site.run("import good.rdb bad.rdb"), code, text);
+    }
+    source.run("SETRANGE long 9000000 a; LCS k1 k2; SELECT 20; SET far 1");
+    ask::<()>(
+        &mut connect(source.port),
+        "RPUSH l9000 KEY",
+        &vec![b'a'; 9_000_000],
+    );
+    let checked = site.run(&format!("import {} --dry-run", source.url()));
+    for text in [
+        "1, such as `long`",
+        "`l9000` in database 0",
+        "`far` in database 20",
+        "lacks the command LCS",
+    ] {
+        assert_fails(&checked, 4, text);
+    }
+    assert_eq!(ask::<u64>(ours, "DBSIZE", b""), 0);
+    let report = ok(&site, &format!("import {} --skip-unsupported", source.url()));
+    assert!(
+        report.contains("left out `l9000`") && report.contains("without 3 unsupported keys"),
+        "{report}"
+    );
+    source.run("DEL long l9000");
+    assert_same(source.port, port(&site));
+    assert_fails(
+        &site.run(&format!("import {} --follow", source.url())),
+        4,
+        "has keys",
+    );
+
+    let payload: Vec<u8> = ask(ours, "DUMP l1", b"");
+    for (arguments, payload, options) in [
+        ("l1 0", &payload[1..], ""),
+        ("new 0", &payload[1..], ""),
+        ("new -1", &payload, ""),
+        ("new 0", &payload, "FREQ 256"),
+        ("new 0", &payload, "FREQ 1 IDLETIME 1"),
+        ("l1 1", &payload, "ABSTTL REPLACE"),
+    ] {
+        let [arguments, options] =
+            [arguments, options].map(|words| words.split_whitespace().collect::<Vec<_>>());
+        let restore = |port| {
+            format!(
+                "{:?}",
+                redis::cmd("RESTORE")
+                    .arg(&arguments)
+                    .arg(payload)
+                    .arg(&options)
+                    .exec(&mut connect(port))
+            )
+        };
+        assert_eq!(restore(port(&site)), restore(source.port));
+    }
+    assert!(!ask::<bool>(ours, "EXISTS l1 new", b""));
+}
+
+#[test]
+fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
+    let (site, tls_port) = (start(1), free_ports(1)[0][0]);
+    let [certificate, key, ca] =
+        ["node-1.crt", "node-1.key", "ca.crt"].map(|name| site.path(name).display().to_string());
+    let flags = format!(
+        "--tls-port {tls_port} --tls-cert-file {certificate} --tls-key-file {key} --tls-ca-cert-file {ca}"
+    );
+    let (source, ours) = (
+        RedisServer::start(DEBIAN, &flags, None),
+        &mut connect(port(&site)),
+    );
+    source.run("ACL SETUSER mover on >secret +psync +replconf +info; SET a 1; SELECT 1; SET other 1");
+    let arguments = format!(
+        "rediss://mover:secret@127.0.0.1:{tls_port}/0 --database 4 --source-ca ca.crt --source-cert client.crt --source-key client.key"
+    );
+    let resume = || site.run(&format!("import --follow {arguments}"));
+    let follower = follow(&site, &arguments);
+    ask::<()>(ours, "SET neighbour 1", b"");
+    assert_fails(&resume(), 4, "has a running follower");
+    source.run("INCR a; SWAPDB 0 0");
+    assert_fails(&follower.wait(), 4, "`SWAPDB 0`");
+    assert_fails(&site.run("import finish"), 4, "not running");
+    assert!(ok(&site, "import --abort").contains("deleted the incomplete keys"));
+    assert_fails(&resume(), 4, "was aborted");
+
+    let arguments = format!("{arguments} --replace --yes --spool second");
+    let (follower, resume) = (follow(&site, &arguments), || {
+        site.run(&format!("import --follow {arguments}"))
+    });
+    source.run("FLUSHALL; SET a 7; WAIT 1 30000");
+    follower.end(Signal::KILL);
+    source.run("CONFIG SET repl-backlog-size 16kb");
+    (0..100).for_each(|_| ask(&mut connect(source.port), "SET lost KEY", &[b'a'; 20_000]));
+    assert_fails(&resume(), 4, "no longer has the writes");
+    ok(&site, "import finish --force");
+    assert_eq!(ask::<Vec<String>>(ours, "KEYS *", b""), ["neighbour"]);
+    ask::<()>(ours, "SELECT 4", b"");
+    assert_eq!(ask::<(u64, Option<u64>)>(ours, "MGET a lost", b""), (7, None));
+}
