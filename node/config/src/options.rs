@@ -580,6 +580,9 @@ pub const DEV_LOG_LEVEL: &str = "warn";
 /// The origin that is shown for values that `flotilla dev` sets itself.
 pub const DEV: &str = "flotilla dev";
 
+/// The size below which a log has no room for several values of the default maximum size.
+const SMALL_RING_BYTES: u64 = 128 << 20;
+
 type Origins = BTreeMap<&'static str, Origin>;
 
 fn layered(
@@ -602,6 +605,10 @@ fn layered(
         };
         options.note(said.spec.key, shown, &said.origin);
         origins.insert(said.spec.key, said.origin);
+    }
+    if origins["limits.value_bytes_max"] == Origin::Default && options.storage.ring_bytes < SMALL_RING_BYTES {
+        options.limits.value_bytes_max = 1 << 20;
+        options.note("limits.value_bytes_max", "1MiB", Origin::Default);
     }
     Ok((options, origins))
 }

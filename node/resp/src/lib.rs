@@ -39,6 +39,7 @@ mod fanout;
 pub mod fuzzing;
 mod limits;
 mod lobby;
+mod log_limit;
 mod login;
 mod long_work;
 mod node;

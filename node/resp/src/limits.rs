@@ -77,6 +77,10 @@ pub(crate) const LOOK_NAMES_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of times that MGET or EXISTS, when it reads a range in several batches, rereads the
 /// keys that were written in the meantime.
 pub(crate) const ROUNDS_MAX: u32 = 8;
+/// The memory that is reserved for a value in flight, in bytes, until a connection has read a longer one.
+/// Reserving for the longest possible value would leave room for only a few reads of a pipeline.
+pub(crate) const RESERVED_VALUE_BYTES_MAX: usize = 1 << 20;
+
 /// The memory that is reserved for the reply to an EXEC in flight, in bytes.
 pub(crate) const EXEC_BYTES: usize = 4 << 20;
 /// The maximum total size of the answers of a transaction, in bytes. A transaction that exceeds it has no
@@ -224,6 +228,9 @@ pub(crate) const LISTED_NAMES_MAX: usize = 256 << 10;
 pub(crate) const LISTED_ACTIONS_MAX: usize = 16 << 10;
 /// The maximum size of the descriptions of the commands or the clients that one command names, in bytes.
 pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
+/// The least time between two warnings about the same kind of refusal.
+pub(crate) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The maximum number of messages that the scripts of a node log in one second.
 pub(crate) const SCRIPT_LOG_RATE_MAX: u32 = 100;
 /// The maximum size of the rows that one batch changes, in bytes. They must fit into one log entry.

@@ -5,7 +5,9 @@ use crate::bus::Bus;
 use crate::bus::registry::PubSubCounters;
 use crate::denials::Denials;
 use crate::fanout::cursors::Cursors;
+use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::lobby::{Lobby, Task};
+use crate::log_limit::LogLimit;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
 use crate::room::Room;
@@ -173,6 +175,9 @@ pub(crate) struct Node {
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) sentinel: Arc<Sentinel>,
     pub(crate) denials: Denials,
+    /// The limits on the warnings about values that are too long, and about flushes that are disabled.
+    pub(crate) long_value_log: LogLimit,
+    pub(crate) flush_log: LogLimit,
     pub(crate) started: Instant,
     /// Whether the connections must stop executing commands, because the node shuts down.
     is_stopping: AtomicBool,
@@ -240,6 +245,8 @@ impl Node {
             clients: Mutex::default(),
             lobby: Arc::default(),
             denials: Denials::default(),
+            long_value_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
+            flush_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             started: Instant::now(),
             is_stopping: AtomicBool::new(false),
         }

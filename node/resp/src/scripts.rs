@@ -9,6 +9,7 @@ mod files;
 pub(crate) mod wire;
 
 use crate::limits::{PEER_TIMEOUT, SCRIPT_KILL_AGE_MIN, SCRIPT_LOG_RATE_MAX};
+use crate::log_limit::LogLimit;
 use crate::program::{Job, Runner};
 use crate::protocol::shape::OVERLOADED;
 use bytes::Bytes;
@@ -40,8 +41,7 @@ pub(crate) struct Scripts {
     files: Mutex<Files>,
     /// The start of the script that each thread is running, and the way to stop it.
     running: Mutex<HashMap<ThreadId, (Instant, KillSwitch)>>,
-    /// The start of the current second, and the number of messages that scripts have logged in it.
-    logged: Mutex<(Instant, u32)>,
+    log_limit: LogLimit,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -68,7 +68,7 @@ impl Scripts {
             cache: Mutex::new(cache),
             files: Mutex::new(files),
             running: Mutex::default(),
-            logged: Mutex::new((Instant::now(), 0)),
+            log_limit: LogLimit::new(SCRIPT_LOG_RATE_MAX, Duration::from_secs(1)),
         }
     }
 
@@ -197,12 +197,7 @@ impl Scripts {
 
     /// Counts a message of `redis.log`. Returns `false` if it must be dropped, so that a loop cannot fill the disk.
     pub(crate) fn may_log(&self) -> bool {
-        let mut logged = locked(&self.logged);
-        if logged.0.elapsed() >= Duration::from_secs(1) {
-            *logged = (Instant::now(), 0);
-        }
-        logged.1 = logged.1.saturating_add(1);
-        logged.1 <= SCRIPT_LOG_RATE_MAX
+        self.log_limit.admits()
     }
 
     /// Stops this node's scripts that have run for `SCRIPT_KILL_AGE_MIN`. Returns `false` if there are none.

@@ -602,8 +602,9 @@ pub const TABLE: &[OptionSpec] = &[
     OptionSpec {
         key: "limits.value_bytes_max",
         form: SIZE,
-        default: "1MiB",
-        doc: "The maximum value size for all protocols, up to 8MiB.",
+        default: "8MiB",
+        doc: "The maximum size of a string or an element for all protocols, up to 8MiB. The default is 1MiB if \
+             `storage.ring_bytes` is less than 128MiB.",
         scope: Scope::Any,
         set: |o, v| size(v, 16, 8 * MIB).map(|n| o.limits.value_bytes_max = n as usize),
     },

@@ -142,8 +142,26 @@ impl<'a> Call<'a> {
         let longest = self.arguments.iter().map(<[u8]>::len).max().unwrap_or(0);
         match longest <= self.node.options.value_bytes_max || self.spec.name == "restore" {
             true => Ok(()),
-            false => check_length("argument", longest, self.node.options.value_bytes_max),
+            false => Err(self.refuse_value("argument", longest)),
         }
+    }
+
+    /// Returns the error for a value of `length` bytes, which is too long. It also logs a warning, because
+    /// the libraries of caches hide such errors.
+    #[cold]
+    pub(crate) fn refuse_value(&self, what: &str, length: usize) -> Refused {
+        let (limit, command, client) = (
+            self.node.options.value_bytes_max,
+            self.spec.name,
+            self.session.client.address,
+        );
+        if self.node.long_value_log.admits() {
+            tracing::warn!(%client, command, length, limit, "refused a value that is too long for limits.value_bytes_max");
+        }
+        format!(
+            "ERR {what} too long: {length} bytes, but the limit is {limit} bytes (limits.value_bytes_max)"
+        )
+        .into()
     }
 
     pub(crate) fn reply(&mut self) -> Reply<'_> {

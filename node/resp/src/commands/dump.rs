@@ -1,6 +1,6 @@
 //! DUMP and RESTORE, which move a whole value in the format of Redis.
 
-use super::call::{Call, Handler, Outcome, SYNTAX, check_length, commands};
+use super::call::{Call, Handler, Outcome, SYNTAX, commands};
 use crate::limits::PROGRAM_CHANGED_BYTES_MAX;
 use crate::long_work;
 use crate::protocol::reply::Refused;
@@ -35,11 +35,7 @@ fn restore(call: &mut Call<'_>) -> Outcome {
         ms => Lifetime::After(ms),
     };
     long_work::run(call.argument(3).len() > SHORT_PAYLOAD_BYTES, || {
-        let value = parse(
-            call.argument(1),
-            call.argument(3),
-            call.node.options.value_bytes_max,
-        );
+        let value = parse(call, call.argument(1), call.argument(3));
         let content = value
             .as_ref()
             .map(ParsedValue::content)
@@ -99,7 +95,7 @@ impl ParsedValue {
     }
 }
 
-fn parse(key: &[u8], payload: &[u8], value_bytes_max: usize) -> Result<ParsedValue, Refused> {
+fn parse(call: &Call<'_>, key: &[u8], payload: &[u8]) -> Result<ParsedValue, Refused> {
     if !flotilla_rdb::has_valid_footer(payload) {
         return Err("ERR DUMP payload version or checksum are wrong".into());
     }
@@ -111,8 +107,10 @@ fn parse(key: &[u8], payload: &[u8], value_bytes_max: usize) -> Result<ParsedVal
             Event::Element(element) => {
                 let (total, longest) = element.sizes();
                 (items, bytes) = (items + element.items(), bytes + total);
-                checked =
-                    check_length("value", longest, value_bytes_max).and_then(|()| check_size(items, bytes));
+                checked = match longest <= call.node.options.value_bytes_max {
+                    true => check_size(items, bytes),
+                    false => Err(call.refuse_value("value", longest)),
+                };
                 elements.push(element);
             }
             Event::End => {}

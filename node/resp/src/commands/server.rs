@@ -61,6 +61,11 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
     if !call.node.options.allow_flush {
         record(EventKind::Denied, "resp.allow_flush is not set");
         let name = call.spec.name.to_uppercase();
+        // Rails hides the error, and keeps the old entries of its cache.
+        if call.node.flush_log.admits() {
+            let (client, database) = (call.session.client.address, call.database().0);
+            tracing::warn!(%client, database, "refused {name}, so its keys remain; set resp.allow_flush to allow it");
+        }
         return Err(
             format!("NOPERM {name} is disabled on this node: set resp.allow_flush to enable it").into(),
         );

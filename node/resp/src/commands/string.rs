@@ -3,6 +3,7 @@
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands, wrong_arity};
 use crate::fanout::gather::{Gather, Join};
 use crate::fanout::reading::MultiKeyRead;
+use crate::limits::RESERVED_VALUE_BYTES_MAX;
 use crate::protocol::reply::Refused;
 use crate::protocol::shape::{Shape, Unit, invalid_expire};
 use flotilla_kv::{Condition, Lifetime, Query, Slice, StringCommand};
@@ -120,7 +121,7 @@ fn mget(call: &mut Call<'_>) -> Outcome {
 /// Reads all keys in the arguments. The reply holds their values if `values` is set, and otherwise the number
 /// of keys that exist.
 pub(crate) fn read_many(call: &Call<'_>, values: bool) -> Outcome {
-    let value_bytes_max = call.node.options.value_bytes_max;
+    let value_bytes_max = call.node.options.value_bytes_max.min(RESERVED_VALUE_BYTES_MAX);
     let (is_atomic, layout) = (call.is_atomic(), call.node.service.layout());
     let groups = match is_atomic {
         true => [(

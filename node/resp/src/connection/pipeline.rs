@@ -56,7 +56,7 @@ use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
 use crate::limits::{
     CONNECTION_BYTES_MIN, JOINED_STRING_WRITES_MAX, OUTPUT_BYTES_SOFT, PARTS_BITS, PIPELINE_BYTES_MAX,
-    PIPELINE_COMMANDS_MAX, REPLY_ALLOWANCE_BYTES,
+    PIPELINE_COMMANDS_MAX, REPLY_ALLOWANCE_BYTES, RESERVED_VALUE_BYTES_MAX,
 };
 use crate::long_work::{self, SHORT_BYTES_MAX};
 use crate::node::{Client, Node};
@@ -301,7 +301,11 @@ impl Pipeline {
 
     /// Returns the memory used for replies in bytes, including the space reserved for requests in flight.
     pub(crate) fn replies(&self) -> usize {
-        self.kept + self.expected + self.unsent
+        let unreserved = self
+            .usual
+            .min(self.node.options.value_bytes_max)
+            .saturating_sub(RESERVED_VALUE_BYTES_MAX);
+        self.kept + self.expected + self.under_way * unreserved + self.unsent
     }
 
     fn has_room(&self, bytes: usize) -> bool {

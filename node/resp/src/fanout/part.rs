@@ -2,6 +2,7 @@
 
 use crate::database::Database;
 use crate::limits::EXEC_BYTES;
+use crate::limits::RESERVED_VALUE_BYTES_MAX;
 use bytes::Bytes;
 use flotilla_kv::info::AnswerSize;
 use flotilla_kv::limits::{
@@ -193,7 +194,7 @@ pub(crate) fn read_part(group: GroupId, key: &[u8], query: &Query<'_>) -> Part {
 pub(crate) fn answer_bytes(size: AnswerSize, value_bytes_max: usize) -> usize {
     match size {
         AnswerSize::Short => 0,
-        AnswerSize::Value => value_bytes_max,
+        AnswerSize::Value => value_bytes_max.min(RESERVED_VALUE_BYTES_MAX),
         AnswerSize::Values => GET_AT_ONCE_BYTES_MAX,
         AnswerSize::Keys(keys) => SCAN_BYTES_MAX.min(keys as usize * KEY_BYTES),
         AnswerSize::Rows => SCAN_BYTES_MAX + value_bytes_max,
