@@ -17,6 +17,7 @@ mod context;
 mod map;
 pub(crate) mod named;
 mod operate;
+mod rewrite;
 mod sample;
 mod stored;
 

@@ -65,7 +65,7 @@ pub const JOINED_ANSWER_BYTES_MAX: usize = 4 << 20;
 /// command changes nothing. The limit exists because every replica applies the command without interruption.
 pub const EXEC_ROWS_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of distinct keys of a transaction across ranges.
-pub const TRANSACTION_KEYS_MAX: usize = 64 << 10;
+pub const TRANSACTION_KEYS_MAX: usize = 128 << 10;
 
 /// The maximum number of keys in one entry of a transaction. A worker applies an entry without interruption, and
 /// reads from the disk if its rows do not fit into the cache. Larger entries could then cause elections.
@@ -145,6 +145,12 @@ pub const BUDGET_BYTES: usize = 1 << 20;
 pub const PROGRAM_BUDGET_PARTS: usize = 4 << 20;
 /// The number of rows that one batch of programs may change. Every replica installs them without interruption.
 pub const PROGRAM_CHANGED_ROWS_MAX: usize = 256 << 10;
+/// The number of removed elements from which a program considers copying the others instead.
+pub const REWRITE_REMOVED_MIN: u64 = 16 << 10;
+
+/// The maximum size of the member rows that a program copies instead of removing the others, in bytes.
+pub const REWRITTEN_BYTES_MAX: u64 = 14 << 20;
+
 /// The number of bytes that one command of a program may process.
 pub const PROGRAM_BUDGET_BYTES: usize = 128 << 20;
 /// The number of entries whose multiples the approximate trimming of a stream deletes. It is the default size of a

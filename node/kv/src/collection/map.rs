@@ -69,7 +69,7 @@ pub(crate) struct Collection<'c> {
     meta: Bytes,
     /// The start of the keys of the member rows, or `None` if there are none.
     prefix: Option<RowKey>,
-    member_bytes: u64,
+    pub(super) member_bytes: u64,
     extents: RefCell<Extents>,
     /// The changes of the member rows, by part. For a packed collection, these are all parts.
     changes: PartChanges,
@@ -92,6 +92,26 @@ impl<'c> Collection<'c> {
             extents: RefCell::new(Extents::new()),
             changes: PartChanges::new(),
         }
+    }
+
+    /// Returns a handle without parts, which has the key and the deadline of this one, and replaces it when
+    /// it is saved.
+    pub(super) fn successor(&self) -> Self {
+        Collection {
+            deadline: self.deadline,
+            is_changed: true,
+            exists: self.exists,
+            ..Collection::empty(self.state, self.budget, &self.key, self.kind)
+        }
+    }
+
+    /// Returns the size of the rows that saving the collection changes, in bytes.
+    pub(super) fn changed_bytes(&self) -> u64 {
+        let prefix = members::prefix_key(&self.key, 0).len();
+        self.changes
+            .iter()
+            .map(|(part, value)| (prefix + part.len() + value.as_ref().map_or(0, Bytes::len)) as u64)
+            .sum()
     }
 
     /// Fills an empty handle from the key's stored `head`.

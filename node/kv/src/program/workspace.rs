@@ -16,6 +16,7 @@ use crate::keyspace::head::{Summary, weight};
 use crate::keyspace::members;
 use crate::keyspace::overlay::{self, Changes, Direction};
 use crate::keyspace::state::{Counters, State, Visit, user_key, user_rows};
+use crate::limits::REWRITE_REMOVED_MIN;
 use crate::operands::{Step, Watched};
 use crate::query::Query;
 use crate::record::Record;
@@ -155,7 +156,7 @@ impl<'s> Workspace<'s> {
         let changes: Vec<Change<'_>> = changes.collect();
         // A replaced value keeps its space for some time, so rewriting is growth too. Removing members may update others.
         let rewrites = |change: &Change<'_>| {
-            let is_update = matches!(&change.content, Content::Collection(change) if !change.is_new);
+            let is_update = matches!(&change.content, Content::Collection(new) if !new.is_new || is_clean_up(&cache.keys[change.key.0], new));
             !is_update && change.content.writes_values()
         };
         let position = |key: &Bytes| cache.keys.range::<Bytes, _>(..key).count() as u32;
@@ -224,6 +225,14 @@ impl<'s> Workspace<'s> {
             deadline,
         }
     }
+}
+
+/// Returns `true` if `new` replaces a collection with one that has many fewer elements
+/// (`collection/rewrite.rs`).
+fn is_clean_up(old: &FetchedKey, new: &CollectionChange<'_>) -> bool {
+    old.summary()
+        .zip(Summary::decode(new.head.0))
+        .is_some_and(|(old, new)| new.length + REWRITE_REMOVED_MIN <= old.length)
 }
 
 fn checks<'c>(cache: &'c Cache<'_>) -> Vec<Watched<'c>> {

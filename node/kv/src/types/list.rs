@@ -13,6 +13,7 @@ use crate::keyspace::overlay::Direction;
 use crate::tree::Tree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The family of the elements' parts.
 pub(super) const FAMILY: u8 = 0;
@@ -158,12 +159,9 @@ impl Operate for ListOperation<'_> {
                 Direction::Forward,
             )?),
             Self::Trim(start, stop) => {
-                let (kept, length) = (ranks_between(*start, *stop, list.length), list.length);
-                if kept.is_empty() && list.exists() {
-                    list = context.create(key, Kind::List);
-                } else {
-                    pop(&mut list, End::Left, kept.start)?;
-                    pop(&mut list, End::Right, length - kept.end)?;
+                match ranks_between(*start, *stop, list.length) {
+                    kept if kept.is_empty() && list.exists() => list = context.create(key, Kind::List),
+                    kept => trim(&mut list, kept)?,
                 }
                 Tree::Done
             }
@@ -255,6 +253,22 @@ fn pop(list: &mut Collection<'_>, end: End, count: u64) -> Result<Vec<Row>, Fail
     let rows = list.page(all(), end.inwards(), 0, count)?;
     discard(list, &rows);
     Ok(rows)
+}
+
+/// Removes the elements whose indexes are not among `kept`.
+fn trim(list: &mut Collection<'_>, kept: Range<u64>) -> Result<(), Failure> {
+    let length = list.length;
+    let is_rewritten = list.rewrite(kept.end - kept.start, |old, new| {
+        let mut rows = old
+            .at_ranks(FAMILY, kept.clone(), Direction::Forward)?
+            .into_iter();
+        rows.try_for_each(|(part, element)| add(new, position_of(&part), element))
+    })?;
+    if !is_rewritten {
+        pop(list, End::Left, kept.start)?;
+        pop(list, End::Right, length - kept.end)?;
+    }
+    Ok(())
 }
 
 fn pop_answer(list: &mut Collection<'_>, end: End, count: Option<u64>) -> Result<Tree, Failure> {

@@ -26,6 +26,26 @@ pub(super) fn ranks_between(start: i64, stop: i64, length: u64) -> Range<u64> {
 }
 
 impl Collection<'_> {
+    /// Returns the number of parts in `interval`, whose family must have `length` parts. It counts the parts
+    /// inside and outside in turn, so its cost depends only on the smaller of the two numbers.
+    pub(super) fn count(&self, interval: Interval) -> Result<u64, Failure> {
+        let all = || Interval::prefixed(&interval.start[..1]);
+        let (start, end) = (interval.end.clone(), interval.start.clone());
+        let (below, above) = (Interval { end, ..all() }, Interval { start, ..all() });
+        let mut outside = self
+            .iter(below, Direction::Forward)
+            .chain(self.iter(above, Direction::Backward));
+        let mut counted = 0;
+        for row in self.iter(interval, Direction::Forward) {
+            row?;
+            if outside.next().transpose()?.is_none() {
+                return Ok(self.length.saturating_sub(counted));
+            }
+            counted += 1;
+        }
+        Ok(counted)
+    }
+
     /// Returns up to `count` parts of `interval` in `direction`, after skipping `offset` parts.
     pub(super) fn page(
         &self,

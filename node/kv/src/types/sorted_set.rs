@@ -236,7 +236,7 @@ fn remove_range<'c>(context: &Context<'c>, mut set: Collection<'c>, window: &Win
     let before = set.length;
     if set.exists() && window.covers(&set)? {
         set = context.create(context.key(0)?, Kind::SortedSet);
-    } else {
+    } else if !window.remove_by_rewriting(&mut set)? {
         for row in Selection::of(window.clone()).rows(&set)? {
             order::remove_row(&mut set, row)?;
         }

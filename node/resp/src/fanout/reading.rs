@@ -30,7 +30,7 @@ use crate::protocol::codec::Arguments;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::limits::{
-    GET_AT_ONCE_BYTES_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_KEYS_MAX, TRANSACTION_RANGES_MAX,
+    GET_AT_ONCE_BYTES_MAX, KEYS_AT_ONCE_MAX, LOOK_BYTES_MAX, LOOKED_KEYS_MAX, TRANSACTION_RANGES_MAX,
 };
 use flotilla_kv::query::multi_get::{may_be_partial, take_age};
 use flotilla_kv::record::Record;
@@ -253,7 +253,7 @@ impl MultiKeyRead {
             return None;
         }
         let keys: Vec<Slice<'_>> = self.courses.iter().flat_map(RangeRead::names).collect();
-        let fits = keys.len() <= TRANSACTION_KEYS_MAX
+        let fits = keys.len() <= KEYS_AT_ONCE_MAX
             && self.courses.len() <= TRANSACTION_RANGES_MAX
             && self.kept_bytes <= GET_AT_ONCE_BYTES_MAX;
         // Only a read that needs one request for each range can be repeated in passes.

@@ -15,6 +15,7 @@ use crate::limits::{
     LATER_PROGRAM_TIME_MAX,
 };
 use bytes::Bytes;
+use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
 use flotilla_service::once::Marker;
@@ -238,7 +239,10 @@ impl Batch<'_> {
             let group = |version: Option<&(Bytes, _)>| version.map(|(key, _)| self.service.group_of(key));
             versions.len() > FETCHED_KEYS_MAX || group(versions.first()) != group(versions.last())
         };
-        if must_settle || (!is_one_moment && has_reserved && needs_locks()) {
+        if must_settle
+            || versions.len() > KEYS_AT_ONCE_MAX
+            || (!is_one_moment && has_reserved && needs_locks())
+        {
             return self
                 .install(workspace.check(), None)
                 .map_err(|fault| match fault {

@@ -159,23 +159,9 @@ pub(super) fn rank(set: &Collection<'_>, name: &[u8], direction: Direction) -> R
     }))
 }
 
-/// Returns the number of ordered parts in `interval`. It counts the parts inside and outside in turn, so its cost depends
-/// only on the smaller of the two numbers.
+/// Returns the number of ordered parts in `interval`.
 pub(super) fn count(set: &Collection<'_>, interval: Interval) -> Result<u64, Failure> {
-    let (start, end) = (interval.end.clone(), interval.start.clone());
-    let (below, above) = (Interval { end, ..all() }, Interval { start, ..all() });
-    let mut outside = set
-        .iter(below, Direction::Forward)
-        .chain(set.iter(above, Direction::Backward));
-    let mut counted = 0;
-    for row in set.iter(interval, Direction::Forward) {
-        row?;
-        if outside.next().transpose()?.is_none() {
-            return Ok(set.length.saturating_sub(counted));
-        }
-        counted += 1;
-    }
-    Ok(counted)
+    set.count(interval)
 }
 
 /// Returns the names of the members that have the given `ranks` when they are counted in `direction`.

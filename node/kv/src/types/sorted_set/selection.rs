@@ -92,6 +92,37 @@ impl Window<'_> {
         }
     }
 
+    /// Removes the members in the window with [`Collection::rewrite`], and returns its result.
+    pub(super) fn remove_by_rewriting(&self, set: &mut Collection<'_>) -> Result<bool, Failure> {
+        if !set.may_rewrite() {
+            return Ok(false);
+        }
+        let removed = self.count(set)?;
+        set.rewrite(set.length.saturating_sub(removed), |old, new| {
+            let before = |window: Interval| {
+                order::count(
+                    old,
+                    Interval {
+                        end: window.start,
+                        ..order::all()
+                    },
+                )
+            };
+            let first = match *self {
+                Window::Ranks(start, stop) => ranks_between(start, stop, old.length).start,
+                Window::Scores(min, max) => before(between_scores(min, max))?,
+                Window::Names(min, max) => before(between_names(old, min, max)?)?,
+            };
+            for ranks in [0..first, first + removed..old.length] {
+                let rows = old.at_ranks(FAMILY, ranks, Direction::Forward)?;
+                rows.into_iter()
+                    .map(order::scored)
+                    .try_for_each(|(name, score)| order::put(new, &name, score))?;
+            }
+            Ok(())
+        })
+    }
+
     /// Returns `true` if the extent of the set shows that all its members lie in the window.
     pub(super) fn covers(&self, set: &Collection<'_>) -> Result<bool, Failure> {
         let interval = match *self {
