@@ -7,6 +7,7 @@
 //!   *batch* with one workspace and one log entry. A busy key therefore serves many programs in each round of its log.
 //! * `batch.rs` runs a batch until it has taken effect, `remote.rs` fetches and reserves its keys with the requests
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
+//! * `scouting.rs` finds the undeclared keys of a script.
 //! * `job.rs` defines the interface of a program, and `memory.rs` limits what all programs hold.
 
 mod batch;
@@ -16,6 +17,7 @@ mod pending;
 mod queue;
 mod remote;
 mod reservations;
+mod scouting;
 
 pub(crate) use job::{Environment, Job, Limit, Program};
 pub(crate) use memory::Charge;

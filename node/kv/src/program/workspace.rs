@@ -123,6 +123,14 @@ impl<'s> Workspace<'s> {
         (self.rows.changes.len(), self.rows.changed_bytes)
     }
 
+    /// Returns the changed keys in ascending order, each with whether it now exists.
+    pub fn changed_keys(&self) -> impl Iterator<Item = (Bytes, bool)> {
+        self.rows
+            .changes
+            .range::<[u8], _>(user_rows())
+            .filter_map(|(row, value)| Some((row.slice_ref(user_key(row)?), value.is_some())))
+    }
+
     /// Returns each fetched key with the version that it had, in ascending order.
     pub fn versions(&self) -> Vec<(Bytes, Option<u64>)> {
         let cache = self.rows.cache.borrow();

@@ -10,6 +10,7 @@ use super::pending::Pending;
 use super::queue::Entry;
 use super::remote::{Fault, RemoteRows, Timing};
 use super::reservations::{Holders, Reservations};
+use super::scouting::FIRST_ROUND_TRIPS;
 use crate::limits::{
     BATCH_BYTES_SOFT, BATCH_TIME_SOFT, BATCH_WAIT_SOFT, FETCH_PATIENCE, FETCHED_KEYS_MAX,
     LATER_PROGRAM_TIME_MAX,
@@ -60,43 +61,12 @@ pub(super) fn run(
         deferred: Vec::new(),
         found_keys: BTreeSet::new(),
         install_delay_max: INSTALL_DELAY_MAX,
+        round_trips_max: Some(FIRST_ROUND_TRIPS),
+        retries: 0,
+        stalled_at: None,
     };
-    // Reads reserve their keys only after a conflict, so that they do not wait for each other.
-    let mut reservations = batch
-        .jobs
-        .iter()
-        .any(|entry| !entry.job.is_read)
-        .then(|| Reservations::new(service, holders));
-    let (mut retries, mut stalled_at) = (0, None);
-    let result = loop {
-        let attempt = batch.attempt(reservations.as_ref());
-        retries += u64::from(matches!(attempt, Err(Fault::Changed | Fault::Reserved)));
-        match attempt {
-            Ok(result) => break result,
-            Err(Fault::Changed) => {
-                reservations.get_or_insert_with(|| Reservations::new(service, holders));
-            }
-            Err(Fault::Reserved) => reservations = Some(Reservations::new(service, holders)),
-            Err(Fault::Stalled(key)) => {
-                batch.defer_from(0);
-                batch.deferred.iter_mut().for_each(|entry| entry.stalls += 1);
-                stalled_at = Some(key);
-                break Ok(());
-            }
-            Err(Fault::Failed(Outcome::Unknown)) => break Err(Outcome::Unknown),
-            Err(Fault::TimedOut) => {
-                batch.defer_from(1);
-                break Err(Limit::Time.outcome());
-            }
-            Err(Fault::Failed(_) | Fault::TooMuch) if batch.jobs.len() > 1 => {
-                batch.defer_from(batch.jobs.len() / 2);
-                batch.found_keys.clear();
-            }
-            Err(Fault::Failed(outcome)) => break Err(outcome),
-            Err(Fault::TooMuch) => break Err(Limit::Fetched.outcome()),
-        }
-    };
-    drop(reservations);
+    let result = batch.repeat(holders);
+
     let finished = batch.jobs.len() as u64;
     batch
         .jobs
@@ -105,9 +75,9 @@ pub(super) fn run(
     BatchResult {
         finished,
         has_succeeded: result.is_ok(),
-        retries,
+        retries: batch.retries,
         deferred: batch.deferred,
-        stalled_at,
+        stalled_at: batch.stalled_at,
     }
 }
 
@@ -120,9 +90,66 @@ struct Batch<'b> {
     /// The keys that the last attempt has accessed. The next one takes them at its start.
     found_keys: BTreeSet<Bytes>,
     install_delay_max: Duration,
+    /// The number of round trips after which the first program scouts, or `None` if it must not.
+    round_trips_max: Option<usize>,
+    retries: u64,
+    stalled_at: Option<Bytes>,
 }
 
 impl Batch<'_> {
+    /// Makes attempts until one has a result for the programs that remain in `jobs`.
+    fn repeat(&mut self, holders: &Holders) -> Result<(), Outcome> {
+        let service = self.service;
+        let reserve = || Reservations::new(service, holders);
+        // Reads reserve their keys only after a conflict, so that they do not wait for each other.
+        let mut reservations = self.jobs.iter().any(|entry| !entry.job.is_read).then(reserve);
+        loop {
+            let fault = match self.attempt(reservations.as_ref()) {
+                Ok(result) => return result,
+                Err(fault) => fault,
+            };
+            self.retries += u64::from(matches!(fault, Fault::Changed | Fault::Reserved));
+            match fault {
+                Fault::Changed => {
+                    reservations.get_or_insert_with(reserve);
+                }
+                Fault::Reserved => reservations = Some(reserve()),
+                Fault::Scouted => {
+                    self.defer_from(1);
+                    self.round_trips_max = self.round_trips_max.map(|most| 2 * most);
+                    reservations = reservations.map(|_| reserve());
+                }
+                Fault::Failed(Outcome::Unknown) => return Err(Outcome::Unknown),
+                // The script may not need all the keys that it has named while it was scouting.
+                Fault::Stalled(_) | Fault::Failed(_) | Fault::TooMuch
+                    if self.has_scouted() && Instant::now() < self.jobs[0].job.deadline =>
+                {
+                    self.round_trips_max = None
+                }
+                Fault::Stalled(key) => {
+                    self.defer_from(0);
+                    self.deferred.iter_mut().for_each(|entry| entry.stalls += 1);
+                    self.stalled_at = Some(key);
+                    return Ok(());
+                }
+                Fault::TimedOut => {
+                    self.defer_from(1);
+                    return Err(Limit::Time.outcome());
+                }
+                Fault::Failed(_) | Fault::TooMuch if self.jobs.len() > 1 => {
+                    self.defer_from(self.jobs.len() / 2);
+                    self.found_keys.clear();
+                }
+                Fault::Failed(outcome) => return Err(outcome),
+                Fault::TooMuch => return Err(Limit::Fetched.outcome()),
+            }
+        }
+    }
+
+    fn has_scouted(&self) -> bool {
+        self.round_trips_max > Some(FIRST_ROUND_TRIPS)
+    }
+
     fn defer_from(&mut self, first: usize) {
         self.deferred.splice(0..0, self.jobs.split_off(first));
     }
@@ -163,7 +190,9 @@ impl Batch<'_> {
                 None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
-        if let Err(Fault::Reserved) = ended {
+        if matches!(ended, Err(Fault::Reserved | Fault::Scouted))
+            || (self.has_scouted() && matches!(ended, Err(Fault::Changed)))
+        {
             self.found_keys = remote.keys.take();
         }
         ended
@@ -193,12 +222,19 @@ impl Batch<'_> {
                 now + LATER_PROGRAM_TIME_MAX
             };
             workspace.checkpoint();
+            remote
+                .scout
+                .round_trips_left
+                .set(self.round_trips_max.filter(|_| at == 0));
             let result = job.program.run(&mut Environment {
                 workspace,
                 remote,
                 deadline,
                 repetitions: Default::default(),
             });
+            if remote.scout.has_begun() && !matches!(result, Err(Limit::Killed | Limit::Time)) {
+                return remote.fail(Fault::Scouted);
+            }
             if let Some(Fault::Stalled(key)) = &*remote.fault.borrow() {
                 self.jobs[at].stalled_at = Some(key.clone());
             }

@@ -154,8 +154,22 @@ impl Environment<'_, '_> {
             .ok_or(Limit::Interrupted)
     }
 
+    /// Returns `true` if this run only collects the names of keys, and sees a state that never existed.
+    pub(crate) fn is_scouting(&self) -> bool {
+        self.remote.scout.has_begun()
+    }
+
+    /// Returns the keys that the batch has changed, each with whether it now exists.
+    pub(crate) fn changed_keys(&self) -> impl Iterator<Item = (Bytes, bool)> {
+        self.workspace.changed_keys()
+    }
+
     /// Sends a read to a range. The read does not see the program's changes, and its keys are not checked.
     pub(crate) fn read_range(&self, target: Target, payload: Bytes) -> Result<Outcome, Limit> {
+        // The listing would show keys that the script cannot delete, so a loop over it would never end.
+        if self.is_scouting() {
+            return Err(Limit::Interrupted);
+        }
         let outcome = self
             .remote
             .request(target, payload, RANGE_READ_YIELDS_AFTER)

@@ -9,6 +9,7 @@
 use super::memory::{Charge, Memory};
 use super::pending::{Pending, probe};
 use super::reservations::Reservations;
+use super::scouting::Scout;
 use crate::limits::{FETCHED_KEYS_MAX, PROGRAM_FETCHED_BYTES_MAX};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
@@ -39,6 +40,8 @@ pub(super) enum Fault {
     Changed,
     /// The attempt must start again without its reservations, usually because another batch has reserved a key.
     Reserved,
+    /// The attempt has only collected the names of keys (`scouting.rs`).
+    Scouted,
     /// The attempt has fetched too much.
     TooMuch,
     /// The attempt has used up its time while its ranges were answering.
@@ -83,6 +86,7 @@ pub(super) struct RemoteRows<'s> {
     /// The value of `head_reads` at the last check of the versions, and the running time before the next one.
     checked: Cell<(usize, Duration)>,
     pub(super) fault: RefCell<Option<Fault>>,
+    pub(super) scout: Scout,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
     /// Whether a key was fetched while its range had an unsettled write (`Service::has_unsettled_write`).
@@ -114,6 +118,7 @@ impl<'s> RemoteRows<'s> {
             running_since: OnceCell::new(),
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
+            scout: Scout::default(),
             keys: RefCell::default(),
             has_unsettled_write: Cell::new(false),
             head_reads: Cell::new(0),
@@ -128,7 +133,7 @@ impl<'s> RemoteRows<'s> {
         self.fault.borrow().is_some()
     }
 
-    fn fail<T>(&self, fault: Fault) -> Option<T> {
+    pub(super) fn fail<T>(&self, fault: Fault) -> Option<T> {
         self.fault.borrow_mut().get_or_insert(fault);
         None
     }
@@ -233,7 +238,9 @@ impl<'s> RemoteRows<'s> {
     pub(super) fn check_if_due(&self, workspace: &Workspace<'_>) {
         let (reads, due) = self.checked.get();
         let running = self.running_since.get().map_or(Duration::ZERO, Instant::elapsed);
-        if running >= due && reads < self.head_reads.get() {
+        if self.scout.is_idle() {
+            self.fail::<()>(Fault::Scouted);
+        } else if !self.scout.has_begun() && running >= due && reads < self.head_reads.get() {
             self.checked.set((reads, 2 * running));
             self.check_versions(workspace);
         }
@@ -349,6 +356,12 @@ impl Source for RemoteRows<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
         let waits = self.reservations.is_some_and(Reservations::is_empty);
         self.keys.borrow_mut().extend(keys.iter().cloned());
+        if self.scout.skips_fetch() {
+            return match self.keys.borrow().len() <= TRANSACTION_KEYS_MAX {
+                true => Some(vec![FetchedHead::default(); keys.len()]),
+                false => self.fail(Fault::Scouted),
+            };
+        }
         let mut heads = Vec::with_capacity(keys.len());
         while heads.len() < keys.len() {
             heads.extend(self.first_heads(&keys[heads.len()..], waits)?);

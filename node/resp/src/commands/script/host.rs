@@ -110,7 +110,7 @@ impl ScriptHost<'_, '_, '_> {
     }
 }
 
-/// Sends the requests of a command such as KEYS to the ranges. It does not see the script's own changes.
+/// Sends the requests of a command such as KEYS to the ranges. Only KEYS sees the script's own changes.
 fn read_ranges(
     node: &Node,
     parts: Vec<Part>,
@@ -124,6 +124,7 @@ fn read_ranges(
             next = gather.take(at, outcome, &*node.service);
         }
     }
+    gather.apply_changes(environment.changed_keys());
     Ok(())
 }
 
@@ -180,7 +181,7 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn log(&mut self, level: u8, message: &[u8]) {
         let text = message[..message.len().min(LOGGED_BYTES_MAX)].escape_ascii();
         match level {
-            _ if !self.node.scripts.may_log() => {}
+            _ if self.environment.is_scouting() || !self.node.scripts.may_log() => {}
             0 | 1 => tracing::debug!(%text, "a script has logged a message"),
             2 => tracing::info!(%text, "a script has logged a message"),
             _ => tracing::warn!(%text, "a script has logged a message"),
