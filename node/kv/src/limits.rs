@@ -125,6 +125,19 @@ pub const PACKED_PARTS_MAX: usize = 128;
 pub const PACKED_BYTES_MAX: usize = 2000;
 /// The number of fields up to which a hash keeps the order of their insertion.
 pub const ORDERED_FIELDS_MAX: usize = 128;
+/// The number of members in a new leaf of a sorted set's index. A leaf is divided when it has more than twice
+/// as many.
+pub const LEAF_MEMBERS: u64 = 128;
+
+/// The approximate size in bytes above which a node of a sorted set's index is divided.
+pub const INDEX_NODE_BYTES: usize = 512;
+
+/// The number of leaves that one entry adds to an index that is being built.
+pub const BUILT_LEAVES_MAX: u64 = 64;
+
+/// The number of parts that are passed without their values for the price of accessing one.
+pub const PASSED_PER_PART: usize = 8;
+
 /// The number of members up to which a set of integers is listed in ascending order.
 pub const ORDERED_INTEGERS_MAX: usize = 512;
 /// The number of additional members that a random choice from a large collection reads, to make it more uniform.

@@ -7,10 +7,11 @@
 //!   *batch* with one workspace and one log entry. A busy key therefore serves many programs in each round of its log.
 //! * `batch.rs` runs a batch until it has taken effect, `remote.rs` fetches and reserves its keys with the requests
 //!   of `pending.rs`, and `reservations.rs` renews and releases them.
-//! * `scouting.rs` finds the undeclared keys of a script.
+//! * `scouting.rs` finds the undeclared keys of a script, and `indexing.rs` builds the index of a sorted set.
 //! * `job.rs` defines the interface of a program, and `memory.rs` limits what all programs hold.
 
 mod batch;
+mod indexing;
 mod job;
 mod memory;
 mod pending;

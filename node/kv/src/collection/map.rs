@@ -9,7 +9,7 @@ use crate::keyspace::members;
 use crate::keyspace::overlay::{self, Direction};
 use crate::keyspace::row_key::{RowKey, join};
 use crate::keyspace::state::{State, Visit};
-use crate::limits::{PACKED_BYTES_MAX, PACKED_PARTS_MAX, PART_BYTES_MAX};
+use crate::limits::{PACKED_BYTES_MAX, PACKED_PARTS_MAX, PART_BYTES_MAX, PASSED_PER_PART};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::ops::{Bound, ControlFlow};
@@ -58,6 +58,9 @@ pub(crate) struct Collection<'c> {
     /// The number of fields, members, elements or entries. The data type maintains it. Saving a collection of length
     /// 0 deletes the key, unless it is a stream.
     pub(crate) length: u64,
+    /// The ordered parts that a sorted set has gained (1) or lost (-1), and that its index does not count
+    /// yet.
+    pub(crate) uncounted: Vec<(RowKey, i64)>,
     pub(super) key: RowKey,
     pub(super) deadline: Option<u64>,
     /// Whether saving the collection changes its key.
@@ -79,6 +82,7 @@ impl<'c> Collection<'c> {
     pub(super) fn empty(state: &'c dyn State, budget: &'c Budget, key: &[u8], kind: Kind) -> Self {
         Collection {
             length: 0,
+            uncounted: Vec::new(),
             key: RowKey::from_slice(key),
             deadline: None,
             is_changed: false,
@@ -144,6 +148,11 @@ impl<'c> Collection<'c> {
         self.prefix.is_none()
     }
 
+    /// Returns the start of the keys of the member rows, which is empty if there are none.
+    pub(crate) fn row_prefix(&self) -> &[u8] {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
     /// Returns the data type's own fields of the head. They are empty in a new collection.
     pub(crate) fn meta(&self) -> &Bytes {
         &self.meta
@@ -156,13 +165,18 @@ impl<'c> Collection<'c> {
 
     /// Returns the value of `part`.
     pub(crate) fn get(&self, part: &[u8]) -> Result<Option<Bytes>, Failure> {
-        let value = match (self.changes.get(part), &self.prefix) {
+        let value = self.peek(part);
+        self.budget.spend(1, value.as_ref().map_or(0, Bytes::len))?;
+        Ok(value)
+    }
+
+    /// Returns the value of `part` without charging for it. The caller must bound such reads.
+    pub(crate) fn peek(&self, part: &[u8]) -> Option<Bytes> {
+        match (self.changes.get(part), &self.prefix) {
             (Some(value), _) => value.clone(),
             (None, Some(prefix)) if self.may_hold(part) => self.state.get(&join(prefix, part)),
             (None, _) => None,
-        };
-        self.budget.spend(1, value.as_ref().map_or(0, Bytes::len))?;
-        Ok(value)
+        }
     }
 
     fn may_hold(&self, part: &[u8]) -> bool {
@@ -197,7 +211,8 @@ impl<'c> Collection<'c> {
         self.set(part, Some(value), None);
     }
 
-    fn set(&mut self, part: &[u8], old: Option<&Bytes>, new: Option<Bytes>) {
+    /// Replaces the value of `part`, which must be `old`, without charging for it.
+    pub(crate) fn set(&mut self, part: &[u8], old: Option<&Bytes>, new: Option<Bytes>) {
         self.is_changed = true;
         if self.is_packed() && new.is_none() {
             self.changes.remove(part);
@@ -300,6 +315,49 @@ impl<'c> Collection<'c> {
         };
         let bounds = (Bound::Included(start), Bound::Excluded(end));
         overlay::scan(&self.changes, bounds, direction, below, visit);
+    }
+
+    /// Visits the first `count` parts from `start` (inclusive) to `end` (exclusive), each with its position,
+    /// and returns their number. It is cheaper than [`Self::take`], because it needs no values.
+    pub(crate) fn pass(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        count: u64,
+        mut visit: impl FnMut(u64, &[u8]),
+    ) -> Result<u64, Failure> {
+        let Some((low, _)) = start
+            .first()
+            .and_then(|family| self.extent(*family))
+            .filter(|_| count > 0)
+        else {
+            return Ok(0);
+        };
+        let (start, mut passed) = (start.max(&low), 0);
+        let below = |visit: Visit<'_>| {
+            let Some(prefix) = &self.prefix else { return };
+            let [start, end] = [start, end].map(|part| join(prefix, part));
+            self.state.scan_heads(
+                Bound::Included(&start),
+                Bound::Excluded(&end),
+                &mut |row, head, _| visit(&row[prefix.len()..], head),
+            );
+        };
+        overlay::scan(
+            &self.changes,
+            (Bound::Included(start), Bound::Excluded(end)),
+            Direction::Forward,
+            below,
+            &mut |part, _| {
+                visit(passed, part);
+                passed += 1;
+                match passed < count {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            },
+        );
+        self.budget.spend(1 + passed as usize / PASSED_PER_PART, 0)?;
+        Ok(passed)
     }
 
     /// Iterates over the parts of `interval` in `direction`. It reads ahead, so use [`Self::take`] if the number of

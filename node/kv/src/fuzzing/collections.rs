@@ -31,7 +31,7 @@ const NAMES: [Slice<'_>; 3] = [Slice(&[1]), Slice(b"2"), Slice(b"three")];
 const OPERATIONS: [(Kind, u8); 8] = [
     (Kind::Hash, 17),
     (Kind::List, 13),
-    (Kind::SortedSet, 17),
+    (Kind::SortedSet, 18),
     (Kind::List, 1),
     (Kind::Set, 15),
     (Kind::Set, 3),

@@ -13,8 +13,9 @@ use crate::limits::FETCHED_PARTS;
 use crate::query::fetch::Members;
 use crate::record::Record;
 use crate::txn::run::shift;
+use crate::types::sorted_set::index::is_indexed;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// The way in which a workspace reaches the ranges. Its methods block, and return `None` if they fail. The source
@@ -31,6 +32,12 @@ pub trait Source {
     fn member(&self, key: &[u8], part: &[u8]) -> Option<Option<Bytes>> {
         let _ = (key, part);
         None
+    }
+
+    /// Reports that a command is walking far into the sorted set at `key`, which has no index. The source may
+    /// fail in order to build one first.
+    fn suggest_index(&self, key: &[u8]) {
+        let _ = key;
     }
 
     /// Returns the program's time in milliseconds since 1970. It must not change once this was called.
@@ -68,6 +75,8 @@ impl FetchedKey {
 pub(super) struct Cache<'s> {
     source: &'s dyn Source,
     pub(super) keys: BTreeMap<Bytes, FetchedKey>,
+    /// The sorted sets in which a command has needed a rank.
+    pub(super) ranked: BTreeSet<Bytes>,
     members: BTreeMap<Bytes, Bytes>,
     /// The disjoint intervals of member rows that `members` holds completely. Each maps its start to its end.
     known: BTreeMap<Bytes, Bytes>,
@@ -78,6 +87,7 @@ impl<'s> Cache<'s> {
         Cache {
             source,
             keys: BTreeMap::new(),
+            ranked: BTreeSet::new(),
             members: BTreeMap::new(),
             known: BTreeMap::new(),
         }
@@ -185,6 +195,12 @@ impl<'s> Cache<'s> {
         fetched
             .summary()
             .filter(|summary| summary.generation == generation)?;
+        if 2 * fetched.page_parts >= FETCHED_PARTS.1
+            && self.ranked.remove(&key[..])
+            && !is_indexed(&key, &fetched.head.record.as_ref()?.value)
+        {
+            self.source.suggest_index(&key);
+        }
         // Stop at the nearest known interval, so that the intervals stay disjoint.
         let (mut start, mut end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         match direction {

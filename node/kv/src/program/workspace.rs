@@ -22,6 +22,7 @@ use crate::query::Query;
 use crate::record::Record;
 use crate::txn::footprint::Footprint;
 use crate::txn::run::shift;
+use crate::types::typed::{Typed, TypedOperation};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -92,6 +93,7 @@ impl<'s> Workspace<'s> {
             keys if !Footprint::of(keys).has_spans() => {}
             _ => return answer::failed(Failure::Undecodable),
         }
+        note_ranked(&decoded, self.rows.cache.get_mut());
         let mut applier = Applier::begin(&mut self.rows);
         applier.budget = replayed_at.map_or_else(Budget::of_program, |_| Budget::unlimited());
         applier.replayed_at = replayed_at;
@@ -232,6 +234,26 @@ impl<'s> Workspace<'s> {
             content,
             deadline,
         }
+    }
+}
+
+/// Notes the sorted sets in which `step` needs a rank.
+fn note_ranked(step: &DecodedStep<'_>, cache: &mut Cache<'_>) {
+    match step {
+        DecodedStep::Read(Query::Typed(Typed { keys, operation, .. }))
+        | DecodedStep::Write(Command::Typed(Typed { keys, operation, .. })) => {
+            if matches!(operation, TypedOperation::SortedSet(operation) if operation.uses_index()) {
+                cache
+                    .ranked
+                    .extend(keys.last().map(|key| Bytes::copy_from_slice(key.0)));
+            }
+        }
+        // Building an index changes the key's version, which would abort a transaction that watches it.
+        DecodedStep::Write(Command::Exec { steps, watched, .. }) if watched.is_empty() => steps
+            .iter()
+            .flat_map(Step::decode)
+            .for_each(|step| note_ranked(&step, cache)),
+        _ => {}
     }
 }
 

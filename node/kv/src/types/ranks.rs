@@ -1,6 +1,6 @@
 //! Access by rank to the parts of one family, which lists and sorted sets share.
 //!
-//! A collection stores no counts of its parts, so a rank is found by walking from the nearer end.
+//! A rank is found by walking from the nearer end, unless a sorted set has an index (`sorted_set/index.rs`).
 
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval};

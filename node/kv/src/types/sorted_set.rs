@@ -1,9 +1,11 @@
 //! Sorted sets, whose members are ordered by their scores, and by their names if the scores are equal.
 //!
 //! Each member has two parts. The one in family 0 maps its name to its score (`collection/named.rs`), and the one in
-//! family 1 places it in the order (`sorted_set/order.rs`).
+//! family 1 places it in the order (`sorted_set/order.rs`). Family 2 holds the index of ranks
+//! (`sorted_set/index.rs`).
 
 mod combine;
+pub(crate) mod index;
 pub(super) mod order;
 mod selection;
 
@@ -16,6 +18,7 @@ use crate::answer::Failure;
 use crate::collection::named::Member;
 use crate::collection::{Collection, Context, Effect, Operate, Outcome, Stop};
 use crate::encoding::Slice;
+use crate::feature_level::{BASE_LEVEL, WINDOW_LEVEL};
 use crate::keyspace::head::Kind;
 use crate::keyspace::overlay::Direction;
 use crate::limits::PACKED_PARTS_MAX;
@@ -94,12 +97,26 @@ pub enum SortedSetOperation<'a> {
         /// The error for the invalid option.
         error: Slice<'a>,
     },
+    /// Takes one step of building the index of ranks, and answers whether that was the last one.
+    Index,
+}
+
+impl SortedSetOperation<'_> {
+    /// Returns `true` if an index of its last key would spare the operation a walk through many members.
+    pub(crate) fn uses_index(&self) -> bool {
+        match self {
+            Self::Rank(..) | Self::Count(_) => true,
+            Self::Range(selection, _) | Self::StoreRange(selection) => selection.skips_many(),
+            Self::RemoveRange(window) => Selection::of(window.clone()).skips_many(),
+            _ => false,
+        }
+    }
 }
 
 impl Operate for SortedSetOperation<'_> {
     fn effect(&self) -> Effect {
         match self {
-            Self::Add(..) | Self::StoreRange(_) => Effect::Grows,
+            Self::Add(..) | Self::StoreRange(_) | Self::Index => Effect::Grows,
             Self::Combine(combination) if combination.output == CombinedOutput::Stored => Effect::Grows,
             Self::Remove(_) | Self::RemoveRange(_) | Self::Pop(..) | Self::PopFirst(..) => Effect::Shrinks,
             Self::Length
@@ -116,11 +133,20 @@ impl Operate for SortedSetOperation<'_> {
         }
     }
 
+    fn level(&self) -> u16 {
+        if matches!(self, Self::Index) {
+            WINDOW_LEVEL
+        } else {
+            BASE_LEVEL
+        }
+    }
+
     fn run(&self, context: &Context<'_>) -> Outcome {
         let open = || context.open(context.key(0)?, Kind::SortedSet);
         let update = |change: &dyn Fn(&mut Collection<'_>) -> Outcome| {
             let mut set = open()?;
             let answer = change(&mut set)?;
+            index::update(&mut set)?;
             context.save(set);
             Ok(answer)
         };
@@ -142,15 +168,7 @@ impl Operate for SortedSetOperation<'_> {
             Self::PopFirst(direction, count) => pop_first(context, *direction, *count),
             Self::Length => Ok(Tree::count(open()?.length)),
             Self::Score(name) => Ok(score_answer(&open()?, name)?),
-            Self::Scores(names) => {
-                let set = open()?;
-                Ok(Tree::Array(
-                    names
-                        .iter()
-                        .map(|name| score_answer(&set, name))
-                        .collect::<Result<_, _>>()?,
-                ))
-            }
+            Self::Scores(names) => scores_answer(&open()?, names),
             Self::Rank(direction, name) => {
                 Ok(order::rank(&open()?, name.0, *direction)?.map_or(Tree::Nil, Tree::count))
             }
@@ -179,6 +197,7 @@ impl Operate for SortedSetOperation<'_> {
                 pattern,
                 count,
             } => scan(&open()?, *cursor, *pattern, *count),
+            Self::Index => update(&|set| Ok(index::build(set)?.into())),
             Self::Combine(combination) => combined_answer(context, combination),
             Self::RejectCombine { first, error } => {
                 combine::open_inputs(context, *first, &[])?;
@@ -201,6 +220,15 @@ fn members_answer(members: impl IntoIterator<Item = ScoredMember>, with_scores: 
 
 fn score_answer(set: &Collection<'_>, name: &Slice<'_>) -> Result<Tree, Failure> {
     Ok(order::score(set, name.0)?.map_or(Tree::Nil, Tree::Double))
+}
+
+fn scores_answer(set: &Collection<'_>, names: &[Slice<'_>]) -> Outcome {
+    Ok(Tree::Array(
+        names
+            .iter()
+            .map(|name| score_answer(set, name))
+            .collect::<Result<_, _>>()?,
+    ))
 }
 
 fn add(set: &mut Collection<'_>, options: AddOptions, members: &[(Score, Slice<'_>)]) -> Outcome {
@@ -242,6 +270,7 @@ fn remove_range<'c>(context: &Context<'c>, mut set: Collection<'c>, window: &Win
         }
     }
     let removed = before - set.length;
+    index::update(&mut set)?;
     context.save(set);
     Ok(Tree::count(removed))
 }
@@ -253,6 +282,7 @@ fn pop_first(context: &Context<'_>, direction: Direction, count: Option<u64>) ->
             let popped = order::pop(&mut set, direction, count.unwrap_or(1))?
                 .into_iter()
                 .map(pair);
+            index::update(&mut set)?;
             context.save(set);
             let mut answer = vec![Tree::Key(Bytes::copy_from_slice(key.0))];
             match count {

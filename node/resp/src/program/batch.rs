@@ -4,6 +4,7 @@
 //! together with those behind it, and becomes the first of the next batch. If a range does not answer, all programs return
 //! to the queue, which parks those that need it. So no program fails because of another.
 
+use super::indexing;
 use super::job::{Environment, Limit};
 use super::memory::Memory;
 use super::pending::Pending;
@@ -62,6 +63,7 @@ pub(super) fn run(
         found_keys: BTreeSet::new(),
         install_delay_max: INSTALL_DELAY_MAX,
         round_trips_max: Some(FIRST_ROUND_TRIPS),
+        may_index: true,
         retries: 0,
         stalled_at: None,
     };
@@ -92,6 +94,7 @@ struct Batch<'b> {
     install_delay_max: Duration,
     /// The number of round trips after which the first program scouts, or `None` if it must not.
     round_trips_max: Option<usize>,
+    may_index: bool,
     retries: u64,
     stalled_at: Option<Bytes>,
 }
@@ -118,6 +121,13 @@ impl Batch<'_> {
                     self.defer_from(1);
                     self.round_trips_max = self.round_trips_max.map(|most| 2 * most);
                     reservations = reservations.map(|_| reserve());
+                }
+                Fault::Unindexed(key) => {
+                    reservations = reservations.map(|_| reserve());
+                    // The other half of the time remains for a walk, in case the index is not complete by
+                    // then.
+                    let deadline = self.jobs[0].job.deadline - self.jobs[0].timeout / 2;
+                    self.may_index = indexing::build(service, &key, deadline);
                 }
                 Fault::Failed(Outcome::Unknown) => return Err(Outcome::Unknown),
                 // The script may not need all the keys that it has named while it was scouting.
@@ -167,7 +177,8 @@ impl Batch<'_> {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let remote = RemoteRows::new(self.service, reservations, self.memory, timing);
+        let mut remote = RemoteRows::new(self.service, reservations, self.memory, timing);
+        remote.may_index = self.may_index;
         let mut keys: Vec<Bytes> = self
             .jobs
             .iter()

@@ -42,6 +42,8 @@ pub(super) enum Fault {
     Reserved,
     /// The attempt has only collected the names of keys (`scouting.rs`).
     Scouted,
+    /// The sorted set at this key should get an index first (`indexing.rs`).
+    Unindexed(Bytes),
     /// The attempt has fetched too much.
     TooMuch,
     /// The attempt has used up its time while its ranges were answering.
@@ -87,6 +89,8 @@ pub(super) struct RemoteRows<'s> {
     checked: Cell<(usize, Duration)>,
     pub(super) fault: RefCell<Option<Fault>>,
     pub(super) scout: Scout,
+    /// Whether the attempt may end with `Fault::Unindexed`.
+    pub(super) may_index: bool,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
     /// Whether a key was fetched while its range had an unsettled write (`Service::has_unsettled_write`).
@@ -119,6 +123,7 @@ impl<'s> RemoteRows<'s> {
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
             scout: Scout::default(),
+            may_index: false,
             keys: RefCell::default(),
             has_unsettled_write: Cell::new(false),
             head_reads: Cell::new(0),
@@ -376,6 +381,12 @@ impl Source for RemoteRows<'_> {
         };
         self.count(page.rows.len() * (ROW_BYTES + read.key.0.len()))?;
         Some(page)
+    }
+
+    fn suggest_index(&self, key: &[u8]) {
+        if self.may_index {
+            self.fail::<()>(Fault::Unindexed(Bytes::copy_from_slice(key)));
+        }
     }
 
     fn time(&self) -> u64 {

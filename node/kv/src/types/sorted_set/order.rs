@@ -4,10 +4,12 @@
 //! `named::part_with`. Members with equal scores are therefore ordered by the first 256 bytes of their names, and then by
 //! a hash of the names. A score of -0 is stored as 0, as Redis stores it in a small sorted set.
 
+use super::index::{self, Index};
 use crate::answer::Failure;
 use crate::collection::{Collection, Interval, named};
 use crate::keyspace::overlay::Direction;
 use crate::keyspace::row_key::{RowKey, join};
+use crate::limits::LEAF_MEMBERS;
 use crate::types::ranks::Row;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -112,23 +114,29 @@ pub(super) fn score(set: &Collection<'_>, name: &[u8]) -> Result<Option<f64>, Fa
 /// Adds the member `name`, or changes its score.
 pub(in crate::types) fn put(set: &mut Collection<'_>, name: &[u8], score: f64) -> Result<(), Failure> {
     if let Some(old) = set.put_named(name, &sortable(score).to_be_bytes())? {
-        set.remove_seen(&part_of(score_in(&old), name), &named::value_with(name, &[]));
+        remove_part(set, &part_of(score_in(&old), name), &named::value_with(name, &[]));
     }
-    set.put(&part_of(score, name), named::value_with(name, &[]))
-        .map(drop)
+    let part = part_of(score, name);
+    index::note(set, &part, 1);
+    set.put(&part, named::value_with(name, &[])).map(drop)
+}
+
+fn remove_part(set: &mut Collection<'_>, part: &[u8], value: &Bytes) {
+    index::note(set, part, -1);
+    set.remove_seen(part, value);
 }
 
 /// Removes the member `name`, if it exists.
 pub(super) fn remove(set: &mut Collection<'_>, name: &[u8]) -> Result<(), Failure> {
     if let Some(old) = set.remove_named(name)? {
-        set.remove_seen(&part_of(score_in(&old), name), &named::value_with(name, &[]));
+        remove_part(set, &part_of(score_in(&old), name), &named::value_with(name, &[]));
     }
     Ok(())
 }
 
 /// Removes the member whose ordered part a scan has returned, and returns that member.
 pub(super) fn remove_row(set: &mut Collection<'_>, row: Row) -> Result<ScoredMember, Failure> {
-    set.remove_seen(&row.0, &row.1);
+    remove_part(set, &row.0, &row.1);
     let member = scored(row);
     set.remove_named(&member.0)?;
     Ok(member)
@@ -161,7 +169,60 @@ pub(super) fn rank(set: &Collection<'_>, name: &[u8], direction: Direction) -> R
 
 /// Returns the number of ordered parts in `interval`.
 pub(super) fn count(set: &Collection<'_>, interval: Interval) -> Result<u64, Failure> {
-    set.count(interval)
+    match Index::of(set) {
+        Some(index) => Ok(index
+            .rank(set, &interval.end)?
+            .saturating_sub(index.rank(set, &interval.start)?)),
+        None => set.count(interval),
+    }
+}
+
+/// Returns the ordered parts that have the given `ranks` when they are counted in `direction`, in that order.
+pub(super) fn at_ranks(
+    set: &Collection<'_>,
+    ranks: Range<u64>,
+    direction: Direction,
+) -> Result<Vec<Row>, Failure> {
+    let behind = set.length.saturating_sub(ranks.end);
+    let Some(index) = Index::of(set).filter(|_| ranks.start.min(behind) > LEAF_MEMBERS && !ranks.is_empty())
+    else {
+        return set.at_ranks(FAMILY, ranks, direction);
+    };
+    let lowest = if direction == Direction::Forward {
+        ranks.start
+    } else {
+        behind
+    };
+    let mut rows = set.page(
+        index.seek(set, lowest)?,
+        Direction::Forward,
+        0,
+        ranks.end - ranks.start,
+    )?;
+    if direction == Direction::Backward {
+        rows.reverse();
+    }
+    Ok(rows)
+}
+
+/// Returns up to `count` ordered parts of `interval` in `direction`, after skipping `offset` parts.
+pub(super) fn page(
+    set: &Collection<'_>,
+    interval: Interval,
+    direction: Direction,
+    offset: u64,
+    count: u64,
+) -> Result<Vec<Row>, Failure> {
+    let Some(index) = Index::of(set).filter(|_| offset > LEAF_MEMBERS) else {
+        return set.page(interval, direction, offset, count);
+    };
+    let (low, high) = (index.rank(set, &interval.start)?, index.rank(set, &interval.end)?);
+    let (start, end) = match direction {
+        Direction::Forward => (low, high),
+        Direction::Backward => (set.length.saturating_sub(high), set.length.saturating_sub(low)),
+    };
+    let start = start.saturating_add(offset).min(end);
+    at_ranks(set, start..start.saturating_add(count).min(end), direction)
 }
 
 /// Returns the names of the members that have the given `ranks` when they are counted in `direction`.
@@ -170,8 +231,7 @@ pub(in crate::types) fn names_at_ranks(
     ranks: Range<u64>,
     direction: Direction,
 ) -> Result<Vec<Bytes>, Failure> {
-    Ok(set
-        .at_ranks(FAMILY, ranks, direction)?
+    Ok(at_ranks(set, ranks, direction)?
         .into_iter()
         .map(|row| scored(row).0)
         .collect())

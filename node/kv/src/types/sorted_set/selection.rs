@@ -5,6 +5,7 @@ use crate::answer::Failure;
 use crate::collection::{Collection, Interval};
 use crate::encoding::Slice;
 use crate::keyspace::overlay::Direction;
+use crate::limits::LEAF_MEMBERS;
 use crate::types::ranks::{Row, ranks_between};
 use serde::{Deserialize, Serialize};
 
@@ -66,16 +67,25 @@ impl<'a> Selection<'a> {
         }
     }
 
+    /// Returns `true` if many members may have to be skipped to reach the selected ones.
+    pub(super) fn skips_many(&self) -> bool {
+        LEAF_MEMBERS
+            < match self.window {
+                Window::Ranks(start, stop) => start.unsigned_abs().min(stop.unsigned_abs()),
+                _ => self.offset,
+            }
+    }
+
     /// Returns the ordered parts of the selected members.
     pub(super) fn rows(&self, set: &Collection<'_>) -> Result<Vec<Row>, Failure> {
         let interval = match self.window {
             Window::Ranks(start, stop) => {
-                return set.at_ranks(FAMILY, ranks_between(start, stop, set.length), self.direction);
+                return order::at_ranks(set, ranks_between(start, stop, set.length), self.direction);
             }
             Window::Scores(min, max) => between_scores(min, max),
             Window::Names(min, max) => between_names(set, min, max)?,
         };
-        set.page(interval, self.direction, self.offset, self.count)
+        order::page(set, interval, self.direction, self.offset, self.count)
     }
 }
 
