@@ -40,7 +40,7 @@ use dialect::Meaning;
 use flotilla_kv::Command;
 use futures_util::future::LocalBoxFuture;
 use receiver::Reception;
-use spool::{CHECKPOINT, FINISH_LOCK, FOLLOWER_LOCK, HISTORY, LINK, Redo, SNAPSHOT};
+use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH_LOCK, FOLLOWER_LOCK, HISTORY, LINK, Redo, SNAPSHOT};
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
@@ -134,7 +134,8 @@ impl Follower {
                 (Phase::Preparing, None) => {
                     return Err(conflict("has no complete snapshot", "start the follower again"));
                 }
-                (Phase::Finishing, _) | (_, None) => {}
+                (Phase::Finishing, _) => {}
+                (_, None) => check_stored_commands(&options.spool, checkpoint.offset)?,
                 (Phase::Preparing, Some(server)) => {
                     connection = Some(begin(&options, server, &mut checkpoint).await?)
                 }
@@ -195,7 +196,11 @@ impl Follower {
                 })?;
                 let (settings, progress) = (self.options.settings, self.options.progress.clone());
                 let check = spawn_blocking(move || Import::check(vec![input], settings, &progress));
-                self.checked = Some(check.await.expect("the check runs to its end")?);
+                let checked = check.await.expect("the check runs to its end");
+                self.checked = Some(checked.map_err(|error| match error.kind() {
+                    ErrorKind::Damaged => error.with_hint(BEGIN_AGAIN),
+                    _ => error,
+                })?);
             }
             Ok(self.checked.as_ref())
         })
@@ -440,6 +445,16 @@ impl Follower {
             }
         })
     }
+}
+
+/// Fails if the spool lacks commands that the follower has received. Only the source could send them again.
+fn check_stored_commands(spool: &Spool, applied: u64) -> Result<()> {
+    let received = spool.load::<LinkReport>(LINK).unwrap_or_default().offset;
+    match received.saturating_sub(segments::SegmentWriter::open(spool, applied)?.end) {
+0 => Ok(()),
+lost => Err(Error::new(ErrorKind::Damaged, format!("the spool has lost the last {lost} bytes of the source's writes")).with_hint(format!(
+"resume the follower, which receives them again; to finish without them, delete {} and repeat this command", spool.0.join(LINK).display()))),
+}
 }
 
 /// Empties the spool and stores a new snapshot in it. Returns the connection on which the commands follow.

@@ -277,8 +277,39 @@ fn a_follower_of_one_database_stops_at_problems_and_keeps_its_fence() {
     source.run("CONFIG SET repl-backlog-size 16kb");
     (0..100).for_each(|_| ask(&mut connect(source.port), "SET lost KEY", &[b'a'; 20_000]));
     assert_fails(&resume(), 4, "no longer has the writes");
+    assert!(ok(&site, "import status").starts_with("interrupted"));
     ok(&site, "import finish --force");
     assert_eq!(ask::<Vec<String>>(ours, "KEYS *", b""), ["neighbour"]);
     ask::<()>(ours, "SELECT 4", b"");
     assert_eq!(ask::<(u64, Option<u64>)>(ours, "MGET a lost", b""), (7, None));
+}
+
+#[test]
+fn a_forced_finish_reports_writes_that_the_spool_has_lost() {
+    let (source, site) = (RedisServer::start(DEBIAN, "", None), start(1));
+    let follower = follow(&site, &source.url());
+    site.cluster.nodes[0].freeze();
+    source.run("SET a 1");
+    wait_until("the follower has received the write", || {
+        ok(&site, "import status --spool flotilla-spool -o json")
+            .parse::<serde_json::Value>()
+            .unwrap()["items"][0]["lagBytes"]
+            .as_u64()
+            > Some(40)
+    });
+    follower.end(Signal::KILL);
+    site.cluster.nodes[0].thaw();
+    for file in site
+        .path("flotilla-spool")
+        .read_dir()
+        .unwrap()
+        .flatten()
+        .filter(|file| file.file_name().to_string_lossy().starts_with("stream"))
+    {
+        std::fs::write(file.path(), "damaged").unwrap();
+    }
+    assert_fails(&site.run("import finish --force"), 71, "has lost the last");
+    let _follower = follow(&site, &source.url());
+    ok(&site, "import finish");
+    assert_same(source.port, port(&site));
 }

@@ -20,10 +20,16 @@ pub type Translation = Box<dyn FnMut(u16, &[Bytes]) -> Result<Option<Bytes>, Str
 
 /// Returns the name and the first argument of a command, which is usually its key.
 pub(super) fn describe(command: &SourceCommand) -> String {
+    // The first argument of MSETEX is the number of its keys, each of which precedes a value.
+    let last = if command.words[0].eq_ignore_ascii_case(b"msetex") {
+        3
+    } else {
+        2
+    };
     let words = command
         .words
         .iter()
-        .take(2)
+        .take(last)
         .map(|word| word[..word.len().min(100)].escape_ascii().to_string());
     words.collect::<Vec<_>>().join(" ")
 }

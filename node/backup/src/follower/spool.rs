@@ -26,6 +26,9 @@ pub(super) const LINK: &str = "link";
 pub(super) const FOLLOWER_LOCK: &str = "follower.lock";
 pub(super) const FINISH_LOCK: &str = "finish.lock";
 
+/// The hint for a spool that cannot be used any more.
+pub(super) const BEGIN_AGAIN: &str = "begin again with --replace and a new --spool";
+
 /// The first byte of the small files.
 const FORMAT: u8 = 1;
 
@@ -215,7 +218,7 @@ impl Spool {
             "{} is damaged, or another version has written it",
             self.0.join(name).display()
         );
-        Error::new(ErrorKind::Damaged, message).with_hint("begin again with --replace and a new --spool")
+        Error::new(ErrorKind::Damaged, message).with_hint(BEGIN_AGAIN)
     }
 }
 

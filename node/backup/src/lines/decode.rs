@@ -1,5 +1,6 @@
 //! Decodes the JSON object of one key, and words what is wrong with a malformed one.
 
+use super::elements::integer_of;
 use super::plain::CollectionLine;
 use super::{Entry, data, elements};
 use base64::Engine;
@@ -14,8 +15,6 @@ use serde_json::Value;
 /// The earliest deadline that is accepted, which is in 1973. A smaller number is a time in seconds or a time to
 /// live, and its key would otherwise be dropped as expired.
 const DEADLINE_MIN: u64 = 100_000_000_000;
-/// The largest integer up to which a floating-point number is exact.
-const EXACT_FLOAT_MAX: f64 = (1u64 << 53) as f64;
 /// The number of characters of a wrong value that a message quotes.
 const QUOTED_CHARS_MAX: usize = 40;
 
@@ -178,14 +177,6 @@ fn deadline_of(value: &Value) -> Result<u64, String> {
     let expected = "a time in milliseconds since 1970, such as 1798761600000";
     let deadline = integer_of(value).filter(|deadline| *deadline >= DEADLINE_MIN);
     deadline.ok_or_else(|| wrong("deadline", expected, value))
-}
-
-/// Returns a non-negative integer, which may be written as `7.0`.
-fn integer_of(value: &Value) -> Option<u64> {
-    let is_exact = |float: &f64| float.fract() == 0.0 && (0.0..=EXACT_FLOAT_MAX).contains(float);
-    value
-        .as_u64()
-        .or_else(|| value.as_f64().filter(is_exact).map(|float| float as u64))
 }
 
 /// Returns the bytes of the field `name` or of its base64 form, of which exactly one must be present.

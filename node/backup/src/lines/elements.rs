@@ -26,7 +26,7 @@ pub(super) fn write(kind: Kind, elements: Vec<Element>, out: &mut Vec<u8>) {
             Element::Counters(counters) => {
                 (stream.last_id, stream.max_deleted_id) =
                     (Some(IdText(counters.last)), Some(IdText(counters.max_deleted)));
-                stream.entries_added = Some(counters.added);
+                stream.entries_added = Some(Count(counters.added));
             }
             Element::Group(group) => stream.groups.push(group.into()),
         }
@@ -92,6 +92,32 @@ impl<'de> Deserialize<'de> for Text {
         bytes
             .map(Text)
             .ok_or_else(|| D::Error::custom(r#"expected a string in quotes or {"base64":TEXT}"#))
+    }
+}
+
+/// The largest integer up to which a floating-point number is exact.
+const EXACT_FLOAT_MAX: f64 = (1u64 << 53) as f64;
+
+/// Returns a non-negative integer, which may be written as `7.0`.
+pub(super) fn integer_of(value: &Value) -> Option<u64> {
+    let is_exact = |float: &f64| float.fract() == 0.0 && (0.0..=EXACT_FLOAT_MAX).contains(float);
+    value
+        .as_u64()
+        .or_else(|| value.as_f64().filter(is_exact).map(|float| float as u64))
+}
+
+/// A non-negative integer, which may be written as `7.0`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(try_from = "Value")]
+struct Count(u64);
+
+impl TryFrom<Value> for Count {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Count, String> {
+        integer_of(&value)
+            .map(Count)
+            .ok_or_else(|| format!("expected a whole number, but found {value}"))
     }
 }
 
@@ -193,7 +219,7 @@ struct StreamJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_deleted_id: Option<IdText>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    entries_added: Option<u64>,
+    entries_added: Option<Count>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     groups: Vec<GroupJson>,
 }
@@ -214,7 +240,7 @@ struct EntryJson {
 struct GroupJson {
     name: Text,
     last_delivered_id: IdText,
-    entries_read: Option<u64>,
+    entries_read: Option<Count>,
     #[serde(default)]
     consumers: Vec<ConsumerJson>,
 }
@@ -227,7 +253,7 @@ struct GroupJson {
 )]
 struct ConsumerJson {
     name: Text,
-    seen_at: u64,
+    seen_at: Count,
     pending: Vec<DeliveryJson>,
 }
 
@@ -239,8 +265,8 @@ struct ConsumerJson {
 )]
 struct DeliveryJson {
     id: IdText,
-    delivered_at: u64,
-    deliveries: u64,
+    delivered_at: Count,
+    deliveries: Count,
 }
 
 impl StreamJson {
@@ -251,7 +277,7 @@ impl StreamJson {
         let counters = StreamCounters {
             last: self.last_id.unwrap_or_default().0,
             max_deleted: self.max_deleted_id.unwrap_or_default().0,
-            added: self.entries_added.unwrap_or_default(),
+            added: self.entries_added.unwrap_or_default().0,
         };
         let counters = (counters != StreamCounters::default()).then_some(Element::Counters(counters));
         let groups = self.groups.into_iter().map(|group| Element::Group(group.into()));
@@ -268,18 +294,18 @@ impl From<Group> for GroupJson {
     fn from(group: Group) -> GroupJson {
         let delivery = |Delivery { id, time, count }| DeliveryJson {
             id: IdText(id),
-            delivered_at: time,
-            deliveries: count,
+            delivered_at: Count(time),
+            deliveries: Count(count),
         };
         let consumer = |Consumer { name, seen, pending }| ConsumerJson {
             name: Text(name),
-            seen_at: seen,
+            seen_at: Count(seen),
             pending: pending.into_iter().map(delivery).collect(),
         };
         GroupJson {
             name: Text(group.name),
             last_delivered_id: IdText(group.last_delivered),
-            entries_read: group.entries_read,
+            entries_read: group.entries_read.map(Count),
             consumers: group.consumers.into_iter().map(consumer).collect(),
         }
     }
@@ -289,18 +315,18 @@ impl From<GroupJson> for Group {
     fn from(group: GroupJson) -> Group {
         let delivery = |json: DeliveryJson| Delivery {
             id: json.id.0,
-            time: json.delivered_at,
-            count: json.deliveries,
+            time: json.delivered_at.0,
+            count: json.deliveries.0,
         };
         let consumer = |json: ConsumerJson| Consumer {
             name: json.name.0,
-            seen: json.seen_at,
+            seen: json.seen_at.0,
             pending: json.pending.into_iter().map(delivery).collect(),
         };
         Group {
             name: group.name.0,
             last_delivered: group.last_delivered_id.0,
-            entries_read: group.entries_read,
+            entries_read: group.entries_read.map(|count| count.0),
             consumers: group.consumers.into_iter().map(consumer).collect(),
         }
     }

@@ -199,6 +199,12 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
         counted(snapshot_keys as usize, "key"),
         counted(applied_writes as usize, "write"),
     );
+    // The lag says nothing about writes that the follower has not received.
+    let phase = if is_finished || (*is_running && problem.is_none()) {
+        phase
+    } else {
+        format!("interrupted while {phase}")
+    };
     let mut text = match checkpoint.phase {
         Phase::Preparing => format!("{phase}: no key is copied yet"),
         Phase::Finished => format!("{phase}: copied {keys} and applied {writes}"),
@@ -216,7 +222,7 @@ fn report(spool: &Spool, format: Format) -> Result<String, Failure> {
     text.extend(problem.map(|problem| format!("\n{problem}")));
     text.extend(
         (!is_running && !is_finished)
-            .then_some("\nthe follower is not running: repeat its command to resume"),
+            .then_some("\nthe follower is not running: repeat its command, which resumes or says what to do"),
     );
     Ok(text)
 }
