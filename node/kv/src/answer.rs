@@ -179,7 +179,7 @@ pub(crate) fn done() -> Bytes {
 }
 
 /// Encodes [`Answer::Nil`].
-pub(crate) fn nil() -> Bytes {
+pub fn nil() -> Bytes {
     Bytes::from_static(&[NIL])
 }
 

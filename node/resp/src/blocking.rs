@@ -13,9 +13,10 @@
 
 mod operation;
 
+use crate::client::Client;
 use crate::dispatch::{self, Origin};
 use crate::limits::WAITED_KEYS_POLL_INTERVAL;
-use crate::node::{Client, Node};
+use crate::node::Node;
 use crate::protocol::reply::Protocol;
 use crate::protocol::shape::{Shape, write_outcome};
 use crate::protocol::spec::Spec;

@@ -7,6 +7,7 @@
 pub(crate) mod bitfield;
 pub(crate) mod bitmap;
 pub(crate) mod call;
+mod clients;
 pub(crate) mod collection;
 pub(crate) mod connection;
 pub(crate) mod dump;
@@ -14,6 +15,7 @@ pub(crate) mod exec_program;
 pub(crate) mod hash;
 pub(crate) mod help;
 pub(crate) mod hyperloglog;
+mod info;
 pub(crate) mod keys;
 pub(crate) mod list;
 pub(crate) mod listed;

@@ -13,10 +13,11 @@ mod slot;
 pub(crate) mod stream;
 mod window;
 
+use crate::client::Client;
 use crate::connection::session::Session;
 use crate::connection::stream::Stream;
 use crate::limits::STALL_TIMEOUT;
-use crate::node::{Client, Node};
+use crate::node::Node;
 use multiraft::{AnswerSink, Outcome, Term};
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;

@@ -16,7 +16,7 @@
 //!    `dispatch` sends a request to its range, marks it for retries (`once`), or runs it as a `program`.
 //!    `costly` also runs it as a program if it would hold its range for too long.
 //!    `scripts` is the cache of Lua scripts.
-//! 4. `login` determines the user of a connection.
+//! 4. `login` determines the user of a connection, and `directory` finds the `client`s of all nodes.
 //! 5. `bus` carries published messages between nodes, and `pubsub` holds the subscriptions of a connection.
 //!    `routine` runs a script as a program, and then sends what it has published.
 //!    `waiters` queues the blocking commands by key, and `blocking` runs them.
@@ -28,15 +28,18 @@
 mod backlog;
 mod blocking;
 mod bus;
+mod client;
 mod commands;
 mod connection;
 mod costly;
 mod database;
 mod denials;
+mod directory;
 mod dispatch;
 mod fanout;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod key_counts;
 mod limits;
 mod lobby;
 mod log_limit;
@@ -76,8 +79,9 @@ pub use sentinel::SentinelOptions;
 pub use standing::Standing;
 pub use translator::Translator;
 
+use client::Client;
 use flotilla_service::Service;
-use node::{Client, Node};
+use node::Node;
 use port::AcceptedSocket;
 use std::io;
 use std::sync::Arc;
@@ -155,7 +159,8 @@ fn take(
     shutdown: &watch::Receiver<bool>,
     connections: &mut tokio::task::JoinSet<()>,
 ) {
-    let id = node.options.counters.connections.fetch_add(1, Ordering::Relaxed) + 1;
+    let number = node.options.counters.connections.fetch_add(1, Ordering::Relaxed) + 1;
+    let id = client::id_of(node.service.node(), number);
     if connections.len() >= node.options.clients_max && !node.lobby.evict() {
         node.options
             .counters

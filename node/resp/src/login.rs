@@ -3,9 +3,10 @@
 //! A new connection has the user that names its certificate. Otherwise it has the user `default` if that needs
 //! no password, or no user at all. AUTH and HELLO switch to another user, and RESET returns to the start.
 
+use crate::client::Client;
 use crate::limits::RESET_TIMEOUT_FACTOR;
 use crate::lobby::LobbyEntry;
-use crate::node::{Client, Node};
+use crate::node::Node;
 use flotilla_access::{
     Actor, Certificate, DEFAULT_USER, EventKind, Holder, Judgement, PasswordHash, Policy, Port, Refusal,
     Rights, User,

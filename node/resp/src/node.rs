@@ -3,10 +3,13 @@
 use crate::backlog::Backlog;
 use crate::bus::Bus;
 use crate::bus::registry::PubSubCounters;
+use crate::client::Client;
 use crate::denials::Denials;
+use crate::directory::{Directory, Order};
 use crate::fanout::cursors::Cursors;
-use crate::limits::REFUSAL_LOG_INTERVAL;
-use crate::lobby::{Lobby, Task};
+use crate::key_counts::KeyCounts;
+use crate::limits::{REFUSAL_LOG_INTERVAL, TIMED_EVERY};
+use crate::lobby::Lobby;
 use crate::log_limit::LogLimit;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
@@ -14,21 +17,20 @@ use crate::room::Room;
 use crate::scripts::{self, Scripts};
 use crate::sentinel::{self, Sentinel, SentinelOptions};
 use crate::standing::Standing;
-use crate::waiters::{Waiter, Waiters};
+use crate::waiters::Waiters;
 use crate::workload::Workload;
 use bytes::Bytes;
 use flotilla_access::{DefaultUser, Guard};
+use flotilla_service::Service;
 use flotilla_service::interests::changed_key;
 use flotilla_service::slow::SlowLog;
 use flotilla_service::top::Top;
-use flotilla_service::{Caller, Service};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 /// The version of Redis that this gateway emulates. Clients use it to decide which features are available.
 pub(crate) const COMPATIBLE_VERSION: &str = "7.0.15";
@@ -126,7 +128,16 @@ pub struct RespCounters {
     /// The statistics of scripts and other programs.
     pub programs: Arc<ProgramCounters>,
     /// The name and the number of calls of each command, in the order of the command table.
-    commands: Vec<(&'static str, AtomicU64)>,
+    commands: Vec<(&'static str, CommandCounters)>,
+    /// The number of keys that GET and MGET have not found, and the number that they have found.
+    pub(crate) lookups: [AtomicU64; 2],
+}
+
+#[derive(Debug, Default)]
+struct CommandCounters {
+    calls: AtomicU64,
+    /// The estimated duration of all calls up to the last timed one.
+    nanos: AtomicU64,
 }
 
 impl RespCounters {
@@ -142,20 +153,57 @@ impl RespCounters {
             bytes_out: AtomicU64::new(0),
             pubsub: Arc::default(),
             programs: Arc::default(),
-            commands: commands.map(|name| (name, AtomicU64::new(0))).collect(),
+            commands: commands.map(|name| (name, CommandCounters::default())).collect(),
+            lookups: Default::default(),
         }
     }
 
-    /// Counts one call of the command at index `at` of the command table.
-    pub(crate) fn called(&self, at: usize) {
-        self.commands[at].1.fetch_add(1, Ordering::Relaxed);
+    /// Counts one call of the command at index `at` of the command table. Returns `true` if the caller should
+    /// time it.
+    pub(crate) fn called(&self, at: usize) -> bool {
+        self.commands[at]
+            .1
+            .calls
+            .fetch_add(1, Ordering::Relaxed)
+            .is_multiple_of(TIMED_EVERY)
+    }
+
+    /// Records the end of a timed call of the command at index `at`.
+    pub(crate) fn timed(&self, (at, started): (usize, Instant)) {
+        let counters = &self.commands[at].1;
+        // A timed call also stands for those since the previous one.
+        let calls = if counters.nanos.load(Ordering::Relaxed) == 0 {
+            1
+        } else {
+            TIMED_EVERY
+        };
+        counters
+            .nanos
+            .fetch_add(calls * started.elapsed().as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the name of each command, the number of its calls, and their estimated duration in
+    /// microseconds.
+    pub(crate) fn durations(&self) -> impl Iterator<Item = (&'static str, u64, u64)> {
+        self.commands.iter().map(|(name, counters)| {
+            (
+                *name,
+                counters.calls.load(Ordering::Relaxed),
+                counters.nanos.load(Ordering::Relaxed) / 1000,
+            )
+        })
+    }
+
+    /// Counts the encoded `answer` to a GET as a hit or a miss.
+    pub(crate) fn looked_up(&self, answer: &[u8]) {
+        self.lookups[usize::from(*answer != flotilla_kv::answer::nil())].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the name and the number of calls of each command in the command table. Unknown commands are
     /// not counted, so clients cannot make the list grow.
     pub fn commands(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         let commands = self.commands.iter();
-        commands.map(|(name, count)| (*name, count.load(Ordering::Relaxed)))
+        commands.map(|(name, count)| (*name, count.calls.load(Ordering::Relaxed)))
     }
 }
 
@@ -169,7 +217,8 @@ pub(crate) struct Node {
     pub(crate) workload: Arc<Workload>,
     pub(crate) runner: Arc<Runner>,
     pub(crate) scripts: Arc<Scripts>,
-    clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) key_counts: Arc<KeyCounts>,
     pub(crate) lobby: Arc<Lobby>,
     pub(crate) bus: Arc<Bus>,
     pub(crate) waiters: Arc<Waiters>,
@@ -181,37 +230,6 @@ pub(crate) struct Node {
     pub(crate) started: Instant,
     /// Whether the connections must stop executing commands, because the node shuts down.
     is_stopping: AtomicBool,
-}
-
-/// The information about a connection that other connections can read, for example with CLIENT LIST.
-pub(crate) struct Client {
-    pub(crate) id: u64,
-    pub(crate) address: SocketAddr,
-    pub(crate) local: SocketAddr,
-    pub(crate) since: Instant,
-    facts: Mutex<ClientFacts>,
-    /// Wakes the connection's task, for example if an answer has arrived or the users have changed.
-    pub(crate) wake: Arc<Notify>,
-    pub(crate) task: Task,
-    pub(crate) is_tls: bool,
-    /// Whether the client has sent a command about keys or channels.
-    uses_cluster: AtomicBool,
-    is_dismissed: AtomicBool,
-}
-
-/// The settings that a client has made with AUTH, SELECT, CLIENT SETNAME and CLIENT SETINFO.
-#[derive(Default)]
-pub(crate) struct ClientFacts {
-    /// The name of the connection's user, or an empty string if it has none.
-    pub(crate) user: String,
-    pub(crate) database: u16,
-    pub(crate) name: String,
-    pub(crate) library: String,
-    pub(crate) library_version: String,
-    /// The number of subscriptions to channels, to patterns and to shard channels.
-    pub(crate) subscriptions: [usize; 3],
-    /// The connection's blocking command, if it has one.
-    pub(crate) waiter: Option<Arc<Waiter>>,
 }
 
 impl Node {
@@ -229,8 +247,7 @@ impl Node {
             &options.sentinel,
             options.standing.clone(),
         ));
-        listen(&*service, &bus, &scripts, &sentinel, waiters.clone());
-        Node {
+        let node = Node {
             sentinel,
             runner,
             scripts,
@@ -242,14 +259,17 @@ impl Node {
             room: Arc::default(),
             backlog: Arc::default(),
             workload: Arc::default(),
-            clients: Mutex::default(),
+            directory: Arc::default(),
+            key_counts: Arc::default(),
             lobby: Arc::default(),
             denials: Denials::default(),
             long_value_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             flush_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             started: Instant::now(),
             is_stopping: AtomicBool::new(false),
-        }
+        };
+        listen(&node);
+        node
     }
 
     /// Adds `client` to the open connections, until the result is dropped.
@@ -267,7 +287,7 @@ impl Node {
 
     /// Returns the open connections by ID.
     pub(crate) fn clients(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        self.directory.clients()
     }
 
     /// Wakes the task of every connection.
@@ -316,23 +336,24 @@ impl Node {
     }
 }
 
-/// Passes the messages of other nodes to `scripts`, `sentinel` or `bus`, and notifications about keys to
-/// `waiters`.
-fn listen(
-    service: &dyn Service,
-    bus: &Arc<Bus>,
-    scripts: &Arc<Scripts>,
-    sentinel: &Arc<Sentinel>,
-    waiters: Arc<Waiters>,
-) {
-    let sentinel = Arc::downgrade(sentinel);
-    let (bus, scripts) = (Arc::downgrade(bus), Arc::downgrade(scripts));
-    service.listen(Box::new(move |message, respond| {
+/// Passes each message of another node to the part of `node` that it is meant for.
+fn listen(node: &Node) {
+    let (waiters, directory, sentinel) = (
+        node.waiters.clone(),
+        node.directory.clone(),
+        Arc::downgrade(&node.sentinel),
+    );
+    let (bus, scripts) = (Arc::downgrade(&node.bus), Arc::downgrade(&node.scripts));
+    let runtime = tokio::runtime::Handle::try_current().ok();
+    node.service.listen(Box::new(move |message, respond| {
         if let Some(key) = changed_key(&message) {
             waiters.wake(key, None);
             return respond(Some(Bytes::new()));
         } else if message == sentinel::wire::POLL {
             return respond(sentinel.upgrade().map(|sentinel| sentinel.respond()));
+        } else if let Some((order, runtime)) = Order::decode(&message).zip(runtime.as_ref()) {
+            let directory = directory.clone();
+            return drop(runtime.spawn(async move { respond(Some(directory.execute(&order).encode())) }));
         }
         let Some((bus, scripts)) = bus.upgrade().zip(scripts.upgrade()) else {
             return respond(None);
@@ -358,87 +379,5 @@ impl Drop for Registration<'_> {
             .connections_open
             .fetch_sub(1, Ordering::Relaxed);
         self.node.clients().remove(&self.id);
-    }
-}
-
-impl Caller for Client {
-    fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    fn name(&self) -> String {
-        self.facts().name.clone()
-    }
-}
-
-impl Client {
-    /// Returns the description of a connection from `address` that the node has just accepted at `local`.
-    pub(crate) fn new(id: u64, address: SocketAddr, local: SocketAddr) -> Client {
-        Client {
-            id,
-            address,
-            local,
-            since: Instant::now(),
-            facts: Mutex::default(),
-            wake: Arc::default(),
-            task: Task::default(),
-            is_tls: false,
-            uses_cluster: AtomicBool::new(false),
-            is_dismissed: AtomicBool::new(false),
-        }
-    }
-
-    /// Closes the connection without sending its pending replies.
-    pub(crate) fn dismiss(&self) {
-        self.is_dismissed.store(true, Ordering::Relaxed);
-        self.wake.notify_one();
-    }
-
-    /// Returns `true` if [`Self::dismiss`] was called.
-    pub(crate) fn is_dismissed(&self) -> bool {
-        self.is_dismissed.load(Ordering::Relaxed)
-    }
-
-    /// Returns the client's settings.
-    pub(crate) fn facts(&self) -> MutexGuard<'_, ClientFacts> {
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the client's type, as the option TYPE of CLIENT LIST names it.
-    pub(crate) fn kind(&self) -> &'static str {
-        match self.facts().subscriptions {
-            [0, 0, 0] => "normal",
-            _ => "pubsub",
-        }
-    }
-
-    /// Returns the client's blocking command if it is waiting.
-    pub(crate) fn blocked(&self) -> Option<Arc<Waiter>> {
-        self.facts().waiter.clone().filter(|waiter| waiter.is_blocked())
-    }
-
-    /// Returns this client's line in the reply to CLIENT LIST.
-    pub(crate) fn describe(&self) -> String {
-        let flags = match (self.kind() == "pubsub", self.blocked().is_some()) {
-            (true, true) => "Pb",
-            (true, false) => "P",
-            (false, true) => "b",
-            (false, false) => "N",
-        };
-        let facts = self.facts();
-        let [sub, psub, ssub] = facts.subscriptions;
-        format!(
-            "id={} addr={} laddr={} name={} age={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} \
-             user={} lib-name={} lib-ver={}",
-            self.id,
-            self.address,
-            self.local,
-            facts.name,
-            self.since.elapsed().as_secs(),
-            facts.database,
-            facts.user,
-            facts.library,
-            facts.library_version
-        )
     }
 }

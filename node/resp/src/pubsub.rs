@@ -6,8 +6,9 @@ pub(crate) use crate::bus::wire::Message;
 
 use crate::bus::subscriber::Subscriber;
 use crate::bus::wire::Kind;
+use crate::client::Client;
 use crate::long_work::{self, SHORT_ITEMS_MAX};
-use crate::node::{Client, Node};
+use crate::node::Node;
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_access::{Rights, User};

@@ -15,7 +15,7 @@ pub(crate) use roster::Roster;
 use crate::bus::Bus;
 use crate::standing::Standing;
 use bytes::Bytes;
-use flotilla_service::Service;
+use flotilla_service::{Service, ask_peer};
 use multiraft::NodeId;
 use roster::SILENT_ROUNDS;
 use std::collections::BTreeSet;
@@ -168,11 +168,7 @@ impl Sentinel {
     }
 
     async fn poll(&self, peer: NodeId) -> Option<Report> {
-        let (sender, response) = tokio::sync::oneshot::channel();
-        let done = move |response: Option<Bytes>| drop(sender.send(response));
-        self.service
-            .call_peer(peer, Bytes::from_static(wire::POLL), Box::new(done));
-        Report::decode(&response.await.ok()??)
+        Report::decode(&ask_peer(&*self.service, peer, Bytes::from_static(wire::POLL)).await?)
     }
 
     fn report(&self) -> Report {

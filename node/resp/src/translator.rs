@@ -3,11 +3,12 @@
 //! `flotilla import --follow` uses it for the writes of another server, so they pass the same handlers and
 //! limits as those of a client.
 
+use crate::client::Client;
 use crate::commands::call::{Call, QueuedCommand, SessionState, Work, wrong_arity};
 use crate::commands::table::{self, COMMANDS};
 use crate::database::Database;
 use crate::login::Login;
-use crate::node::{Client, Node, RespOptions};
+use crate::node::{Node, RespOptions};
 use crate::protocol::reply::Refused;
 use bytes::{Bytes, BytesMut};
 use flotilla_service::{RangeRoute, Request, Service};

@@ -244,3 +244,10 @@ pub fn discarding_ticket() -> Ticket {
     let sink = Arc::new(OneshotSink(Mutex::new(None)));
     Ticket { sink, number: 0 }
 }
+
+/// Sends `message` to the gateway of the node `to`, and waits for its response without a timeout.
+pub async fn ask_peer(service: &dyn Service, to: NodeId, message: Bytes) -> Option<Bytes> {
+    let (sender, response) = oneshot::channel();
+    service.call_peer(to, message, Box::new(|response| drop(sender.send(response))));
+    response.await.ok()?
+}

@@ -4,6 +4,7 @@
 //! reply or to build requests to ranges. After MULTI, calls are stored as `QueuedCommand` until EXEC.
 
 use super::help::HELP;
+use crate::client::Client;
 use crate::database::Database;
 use crate::fanout::exec::Exec;
 use crate::fanout::gather::Gather;
@@ -11,7 +12,7 @@ use crate::fanout::part::{Estimate, Keys, Part, answer_bytes};
 use crate::fanout::watch::Watch;
 use crate::limits::{BYTES_PER_READ, PAYLOAD_BYTES_MAX};
 use crate::login::Login;
-use crate::node::{Client, Node};
+use crate::node::Node;
 use crate::protocol::codec::Arguments;
 use crate::protocol::reply::{Protocol, Refused, Reply};
 use crate::protocol::shape::{Shape, write_outcome};
@@ -192,6 +193,9 @@ impl<'a> Call<'a> {
         if let Some(reads_left) = self.reads_left.as_deref_mut()
             && let Some(answer) = self.node.service.try_get(&source, key.0)
         {
+            if spec.name == "get" {
+                self.node.options.counters.looked_up(&answer);
+            }
             *reads_left = reads_left.saturating_sub(answer.len() / BYTES_PER_READ);
             write_outcome(
                 &mut self.reply(),

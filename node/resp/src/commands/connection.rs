@@ -1,23 +1,24 @@
 //! The commands that manage the connection, such as HELLO, AUTH, CLIENT and QUIT.
 
 use super::call::{Call, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
-use super::listed::{check_count, descriptions};
+use super::clients;
+use super::listed::check_count;
 use super::permission::{self, UNSYNCHRONIZED};
 use crate::database::Database;
 use crate::limits::{CLIENT_NAME_BYTES_MAX, LISTED_ACTIONS_MAX};
-use crate::node::{COMPATIBLE_VERSION, Client};
+use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::{Protocol, Refused};
-use crate::waiters::Interruption;
+
 use flotilla_access::{DEFAULT_USER, EventKind};
 use flotilla_kv::number;
-use std::sync::Arc;
+
 use tokio::time::Instant;
 
 /// The connection commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "auth" -2 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Authenticate." => auth;
     "client" -2 [] (0 0 0) connection "Inspect and configure connections." => client, {
-        "getname" 2 "help" 2 "id" 2 "info" 2 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
+        "getname" 2 "help" 2 "id" 2 "info" 2 "kill" -3 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
         "unblock" -3
     };
     "echo" 2 [loading stale fast] (0 0 0) connection "Return the argument." => echo;
@@ -215,10 +216,11 @@ fn client(call: &mut Call<'_>) -> Outcome {
             call.reply().verbatim(&line);
         }
         "help" => call.help(),
-        "list" => client_list(call)?,
+        "kill" => return clients::kill(call),
+        "list" => return clients::list(call),
         "no-evict" => on_or_off(call, 2).map(|_| call.reply().ok())?,
         "reply" => client_reply(call)?,
-        "unblock" => client_unblock(call)?,
+        "unblock" => return clients::unblock(call),
         other => unreachable!("{other} is in the table"),
     }
     Ok(None)
@@ -265,59 +267,6 @@ fn client_setinfo(call: &mut Call<'_>) -> Result<(), Refused> {
     }
     drop(facts);
     call.reply().ok();
-    Ok(())
-}
-
-fn client_list(call: &mut Call<'_>) -> Result<(), Refused> {
-    let clients = call.node.clients();
-    let chosen: Vec<&Arc<Client>> = match call.arguments.len() {
-        2 => clients.values().collect(),
-        4 if call.is(2, "type") => {
-            let kind = client_type(call, 3)?;
-            clients.values().filter(|client| client.kind() == kind).collect()
-        }
-        4.. if call.is(2, "id") => {
-            let ids = call.arguments.iter().skip(3).map(number::parse);
-            let ids: Option<Vec<i64>> = ids.collect();
-            let mut ids = ids.ok_or(Refused::from("ERR Invalid client ID"))?;
-            ids.retain(|id| clients.contains_key(&id.cast_unsigned()));
-            let lines = descriptions(&ids, |id| (clients[&id.cast_unsigned()].describe() + "\n").into())?;
-            drop(clients);
-            call.reply().verbatim_in(b"txt", &lines);
-            return Ok(());
-        }
-        _ => return Err(SYNTAX.into()),
-    };
-    let lines: String = chosen.iter().map(|client| client.describe() + "\n").collect();
-    drop(clients);
-    call.reply().verbatim(&lines);
-    Ok(())
-}
-
-/// Returns the client type that the argument at index `at` names. No client here is a master or a replica.
-fn client_type(call: &Call<'_>, at: usize) -> Result<&'static str, Refused> {
-    let mut types = ["normal", "pubsub", "master", "replica", "slave"].into_iter();
-    let unknown = || Refused::quoting("ERR Unknown client type '", call.argument(at), "'");
-    types.find(|word| call.is(at, word)).ok_or_else(unknown)
-}
-
-fn client_unblock(call: &mut Call<'_>) -> Result<(), Refused> {
-    let interruption = match call.arguments.len() {
-        3 => Interruption::Timeout,
-        4 if call.is(3, "timeout") => Interruption::Timeout,
-        4 if call.is(3, "error") => {
-            Interruption::Error("UNBLOCKED client unblocked via CLIENT UNBLOCK".into())
-        }
-        4 => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
-        _ => {
-            let before = "ERR unknown subcommand or wrong number of arguments for '";
-            return Err(Refused::quoting(before, call.argument(1), "'. Try CLIENT HELP."));
-        }
-    };
-    let id = call.integer(2)?.cast_unsigned();
-    let waiter = call.node.clients().get(&id).and_then(|client| client.blocked());
-    let waiter = waiter.inspect(|waiter| waiter.interrupt(interruption));
-    call.reply().integer(waiter.is_some().into());
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! The command SENTINEL, with which clients find a node and fail over. `crate::sentinel` makes the choice.
 
 use super::call::{Call, Handler, Outcome, Work, commands};
-use crate::node::{Client, Node};
+use crate::client::Client;
+use crate::node::Node;
 use crate::protocol::reply::{Refused, Reply};
 use crate::sentinel::NAME_BYTES_MAX;
 use crate::sentinel::wire::Address;

@@ -1,20 +1,15 @@
 //! The commands that concern the node or the whole database, such as INFO, CONFIG, DBSIZE and FLUSHALL.
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
-use crate::bus::wire;
+use super::info::info;
 use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
-use crate::fanout::keyspace::Info;
 use crate::limits::{CONFIG_PATTERN_STEPS, PATTERN_STEPS_MAX};
-use crate::node::COMPATIBLE_VERSION;
 use crate::protocol::reply::Refused;
-use crate::standing::Standing;
 use flotilla_access::EventKind;
 use flotilla_kv::glob;
 use flotilla_service::RangeRoute;
-use std::fmt::Write;
-use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The server commands and their handlers. The macro `commands!` explains the columns.
@@ -73,158 +68,6 @@ fn flush(call: &Call<'_>, ranges: Vec<RangeRoute>) -> Outcome {
     record(EventKind::Flush, "accepted");
     let (flush, parts) = Flush::new(ranges, call.node.options.request_timeout);
     Ok(Some(Work::Many(parts, Gather::new(Join::Flush(flush)))))
-}
-
-fn info(call: &mut Call<'_>) -> Outcome {
-    let sections: [(&str, Section); 7] = [
-        ("Server", server),
-        ("Clients", clients),
-        ("Memory", |call| {
-            format!(
-                "{}number_of_cached_scripts:{}\r\n",
-                memory(),
-                call.node.scripts.len()
-            )
-        }),
-        ("Persistence", |_| "loading:0\r\nasync_loading:0\r\n".into()),
-        ("Stats", stats),
-        ("Replication", |_| "role:master\r\nconnected_slaves:0\r\n".into()),
-        ("Cluster", |_| "cluster_enabled:0\r\n".into()),
-    ];
-    let asked = asked_sections(call, &sections);
-    let is_asked = |names: &[&str]| names.iter().any(|name| asked.contains(name));
-    let wanted_ones = sections
-        .iter()
-        .filter(|(name, _)| call.arguments.len() == 1 || is_asked(&["all", "everything", "default", name]));
-    let texts = wanted_ones.map(|(name, text)| format!("# {name}\r\n{}", text(call)));
-    let text = texts.collect::<Vec<_>>().join("\r\n");
-    // The keyspace section needs an answer from every range. A plain INFO omits it, so that clients that send
-    // INFO when they connect do not have to wait.
-    if !is_asked(&["all", "everything", "keyspace"]) {
-        call.reply().verbatim(&text);
-        return Ok(None);
-    }
-    let (info, parts) = Info::new(text, call.node.service.ranges());
-    Ok(Some(Work::Many(parts, Gather::new(Join::Info(Box::new(info))))))
-}
-
-/// Returns the names of sections and of groups of sections that are among the arguments of INFO, each once.
-fn asked_sections(call: &Call<'_>, sections: &[(&'static str, Section)]) -> Vec<&'static str> {
-    let mut others = vec!["all", "everything", "default", "keyspace"];
-    others.extend(sections.iter().map(|(name, _)| *name));
-    let mut asked = Vec::new();
-    for argument in call.arguments.iter().skip(1) {
-        let found = others
-            .iter()
-            .position(|name| argument.eq_ignore_ascii_case(name.as_bytes()));
-        asked.extend(found.map(|at| others.swap_remove(at)));
-    }
-    asked
-}
-
-/// A function that returns the text of one section of INFO.
-type Section = fn(&Call<'_>) -> String;
-
-fn server(call: &Call<'_>) -> String {
-    let uptime = call.node.started.elapsed().as_secs();
-    [
-        format!("redis_version:{COMPATIBLE_VERSION}"),
-        format!("flotilla_version:{}", env!("CARGO_PKG_VERSION")),
-        match &*call.node.options.standing.borrow() {
-            Standing::CutOff(reason) => format!("flotilla_serving:0\r\nflotilla_problem:{reason}"),
-            Standing::Ready | Standing::Reserve => "flotilla_serving:1".into(),
-        },
-        "redis_mode:standalone".into(),
-        format!("os:{}", std::env::consts::OS),
-        "arch_bits:64".into(),
-        format!("process_id:{}", std::process::id()),
-        format!("tcp_port:{}", call.session.client.local.port()),
-        format!("uptime_in_seconds:{uptime}"),
-        format!("uptime_in_days:{}\r\n", uptime / 86_400),
-    ]
-    .join("\r\n")
-}
-
-fn clients(call: &Call<'_>) -> String {
-    let options = &call.node.options;
-    let open = options.counters.connections_open.load(Ordering::Relaxed);
-    let most = options.clients_max;
-    let blocked = call
-        .node
-        .clients()
-        .values()
-        .filter_map(|client| client.blocked())
-        .count();
-    let subscribers = options.counters.pubsub.subscribers.load(Ordering::Relaxed);
-    format!(
-        "connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:{blocked}\r\npubsub_clients:{subscribers}\r\n"
-    )
-}
-
-/// Returns the memory section of INFO. `used_memory` is the resident size of the whole process as the
-/// operating system reports it, because no finer measure is available.
-fn memory() -> String {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let machine = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let bytes = |text: &str, field: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(field))?;
-        let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
-        Some(kibibytes << 10)
-    };
-    let resident = bytes(&status, "VmRSS:");
-    let fields = [
-        ("used_memory", resident),
-        ("used_memory_rss", resident),
-        ("used_memory_peak", bytes(&status, "VmHWM:")),
-        ("total_system_memory", bytes(&machine, "MemTotal:")),
-        ("maxmemory", Some(0)),
-    ];
-    let mut text = String::new();
-    for (name, bytes) in fields {
-        if let Some(bytes) = bytes {
-            let _ = write!(text, "{name}:{bytes}\r\n{name}_human:{}\r\n", readable(bytes));
-        }
-    }
-    text + "maxmemory_policy:noeviction\r\n"
-}
-
-/// Formats a size in the way that Redis does for the `_human` fields of INFO.
-fn readable(bytes: u64) -> String {
-    const UNITS: [(u32, char); 4] = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
-    let Some((shift, unit)) = UNITS.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
-        return format!("{bytes}B");
-    };
-    let hundredths = (u128::from(bytes) * 100 + (1 << (shift - 1))) >> shift;
-    format!("{}.{:02}{unit}", hundredths / 100, hundredths % 100)
-}
-
-fn stats(call: &Call<'_>) -> String {
-    let counters = &call.node.options.counters;
-    let commands: u64 = counters.commands().map(|(_, count)| count).sum();
-    let now = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let subscribed = |kind| call.node.bus.registry().count(kind) as u64;
-    let fields = [
-        ("total_connections_received", now(&counters.connections)),
-        ("total_commands_processed", commands),
-        ("total_net_input_bytes", now(&counters.bytes_in)),
-        ("total_net_output_bytes", now(&counters.bytes_out)),
-        ("rejected_connections", now(&counters.connections_refused)),
-        ("total_error_replies", now(&counters.errors)),
-        ("pubsub_channels", subscribed(wire::Kind::Channel)),
-        ("pubsub_patterns", subscribed(wire::Kind::Pattern)),
-        ("pubsubshard_channels", subscribed(wire::Kind::Shard)),
-        ("pubsub_published_messages", now(&counters.pubsub.published)),
-        ("pubsub_delivered_messages", now(&counters.pubsub.delivered)),
-        (
-            "pubsub_slow_disconnections",
-            now(&counters.pubsub.slow_disconnects),
-        ),
-        ("pubsub_gap_disconnections", now(&counters.pubsub.gap_disconnects)),
-    ];
-    fields
-        .iter()
-        .map(|(name, value)| format!("{name}:{value}\r\n"))
-        .collect()
 }
 
 fn time(call: &mut Call<'_>) -> Outcome {

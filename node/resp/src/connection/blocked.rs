@@ -1,8 +1,9 @@
 //! Ties a blocking command to its connection, which executes no later command until it has ended.
 
+use crate::client::Client;
 use crate::commands::call::{Call, QueuedCommand, SessionState};
 use crate::commands::permission;
-use crate::node::{Client, Node};
+use crate::node::Node;
 use crate::waiters::{Interruption, Waiter};
 use bytes::BytesMut;
 use flotilla_access::{CommandId, User};

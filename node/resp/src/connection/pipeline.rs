@@ -51,6 +51,7 @@ use super::lane::Lane;
 use super::slot::{FollowUp, ReplyFormat, Slot, Start, payload_bytes};
 use super::window::{Cost, REQUEST_WEIGHT, Windows};
 use crate::backlog::{ReplyMemory, is_discarded};
+use crate::client::Client;
 use crate::commands::call::Work;
 use crate::dispatch::{self, Origin};
 use crate::fanout::part::Part;
@@ -59,7 +60,7 @@ use crate::limits::{
     PIPELINE_COMMANDS_MAX, REPLY_ALLOWANCE_BYTES, RESERVED_VALUE_BYTES_MAX,
 };
 use crate::long_work::{self, SHORT_BYTES_MAX};
-use crate::node::{Client, Node};
+use crate::node::Node;
 use crate::room::{Share, Turn};
 use crate::task::{Class, Task};
 use crate::workload::WorkloadShare;
@@ -140,6 +141,8 @@ pub(crate) struct Pipeline {
     turn_command: u64,
     windows: Windows,
     join_limit: JoinLimit,
+    /// The sequence number of each command that is being timed, with its index in the table and its start.
+    timed: VecDeque<(u64, (usize, Instant))>,
 }
 
 /// A command whose requests wait until all earlier commands are answered.
@@ -195,6 +198,7 @@ impl Pipeline {
                 WorkloadShare::new(node.workload.clone()),
             ),
             join_limit: JoinLimit::default(),
+            timed: VecDeque::new(),
         }
     }
 
@@ -310,6 +314,11 @@ impl Pipeline {
 
     fn has_room(&self, bytes: usize) -> bool {
         self.replies() + bytes <= self.share.replies_max()
+    }
+
+    /// Times the command that is queued next, until its reply is written.
+    pub(crate) fn time_next(&mut self, call: (usize, Instant)) {
+        self.timed.push_back((self.first + self.slots.len() as u64, call));
     }
 
     /// Queues a reply that is already encoded.
@@ -596,6 +605,10 @@ impl Pipeline {
         }
         while out.len() < OUTPUT_BYTES_SOFT && self.slots.front().is_some_and(Slot::is_complete) {
             let slot = self.slots.pop_front().expect("there is a front");
+            slot.count_lookups(&self.node.options.counters);
+            if let Some((_, call)) = self.timed.pop_front_if(|(sequence, _)| *sequence == self.first) {
+                self.node.options.counters.timed(call);
+            }
             self.first += 1;
             let kept = slot.kept();
             self.kept -= kept;

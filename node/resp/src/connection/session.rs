@@ -7,6 +7,7 @@
 use super::blocked::BlockedCommand;
 use super::pipeline::Pipeline;
 use super::slot::ReplyFormat;
+use crate::client::Client;
 use crate::commands::call::{
     self, Call, Handler, PendingEdit, QueuedCommand, Replies, SessionState, as_c_string, check_length,
     discarded, wrong_arity,
@@ -20,7 +21,7 @@ use crate::limits::{
 };
 use crate::login::Login;
 use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
-use crate::node::{Client, Node};
+use crate::node::Node;
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
@@ -482,9 +483,9 @@ impl Session {
                 return;
             }
         }
-        if let Some(at) = found {
-            self.node.options.counters.called(at);
-        }
+        let timed = found
+            .filter(|at| self.node.options.counters.called(*at))
+            .map(|at| (at, std::time::Instant::now()));
         self.reads_left -= usize::from(spec.flags.contains(&"readonly"));
         self.state.replies = self.state.replies.of_next();
         let layout = self.node.service.layout();
@@ -506,6 +507,24 @@ impl Session {
                 QueuedCommand::new(handler, arguments.iter())
             });
         }
+        match timed {
+            // The wait of a blocking command says nothing about the node.
+            Some(call) if work.is_some() && self.blocked.is_none() => self.pipeline.time_next(call),
+            Some(call) => self.node.options.counters.timed(call),
+            None => {}
+        }
+        self.queue_result(spec, work, direct.then_some(start), layout);
+    }
+
+    /// Queues the `work` or the reply of the command `spec`. `start` is the position of the reply if it was
+    /// written to `out`.
+    fn queue_result(
+        &mut self,
+        spec: &'static Spec,
+        work: Option<call::Work>,
+        start: Option<usize>,
+        layout: u64,
+    ) {
         // As in Redis, CLIENT REPLY does not suppress the confirmations of subscriptions.
         let silent = matches!(self.state.replies, Replies::Off | Replies::Skip)
             && !pubsub::changes_subscriptions(spec);
@@ -518,14 +537,14 @@ impl Session {
             self.edit = Some(EditProgress::Started(format, edit));
             return self.settle_edit();
         }
-        match work {
-            Some(work) => self.pipeline.push(format, work, layout),
-            None if direct && silent => self.out.truncate(start),
-            None if direct && self.state.delayed_until.is_some() => {
-                self.pipeline.reply(format, self.out.split_off(start).freeze());
+        match (work, start) {
+            (Some(work), _) => self.pipeline.push(format, work, layout),
+            (None, Some(start)) if silent => self.out.truncate(start),
+            (None, Some(start)) if self.state.delayed_until.is_some() => {
+                self.pipeline.reply(format, self.out.split_off(start).freeze())
             }
-            None if direct => {}
-            None => self.pipeline.reply(format, take_reply(&mut self.scratch)),
+            (None, Some(_)) => {}
+            (None, None) => self.pipeline.reply(format, take_reply(&mut self.scratch)),
         }
     }
 }

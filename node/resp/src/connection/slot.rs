@@ -8,6 +8,7 @@ use crate::fanout::gather::Gather;
 use crate::fanout::part::{NextAction, Part};
 use crate::fanout::reading::MultiKeyRead;
 use crate::limits::{PARTS_MAX, PIPELINE_BYTES_MAX};
+use crate::node::RespCounters;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::shape::{Shape, refusal_text, write_outcome};
 use crate::protocol::spec::Spec;
@@ -16,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use flotilla_kv::growth::growth;
 use flotilla_service::{Kind, Service};
 use multiraft::Outcome;
+use std::sync::atomic::Ordering;
 
 /// The settings that determine how the reply to a command is written.
 #[derive(Clone, Copy)]
@@ -283,6 +285,24 @@ impl Slot {
             State::Ready(_) | State::Answered(..) => true,
             State::One(..) | State::Task(_) | State::Program(..) => false,
             State::Many(many) => many.outstanding == 0,
+        }
+    }
+
+    /// Counts the hits and the misses of a complete GET or MGET.
+    pub(crate) fn count_lookups(&self, counters: &RespCounters) {
+        match (self.format.spec.name, &self.state) {
+            ("get", State::Answered(_, Outcome::Answered(answer))) => counters.looked_up(answer),
+            ("mget", State::Many(many)) => {
+                if let Collector::Gather(gather) = &many.collector
+                    && let Some(reading) = gather.reading()
+                    && gather.error(self.format.spec).is_none()
+                {
+                    for (counter, keys) in counters.lookups.iter().zip(reading.misses_and_hits()) {
+                        counter.fetch_add(keys as u64, Ordering::Relaxed);
+                    }
+                }
+            }
+            _ => {}
         }
     }
 

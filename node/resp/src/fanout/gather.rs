@@ -151,6 +151,14 @@ impl Gather {
         }
     }
 
+    /// Returns the state of the command if it is an INFO whose requests have all succeeded so far.
+    pub(crate) fn info(&self) -> Option<&Info> {
+        match &self.join {
+            Join::Info(info) if self.error.is_none() => Some(info),
+            _ => None,
+        }
+    }
+
     /// Returns the size of the answers that are held for the reply, in bytes.
     pub(crate) fn kept(&self) -> usize {
         match (&self.error, &self.join) {

@@ -113,21 +113,25 @@ impl Info {
     }
 
     pub(crate) fn write(self, reply: &mut Reply<'_>) {
-        let mut text = self.text;
-        if self.is_incomplete {
-            return reply.verbatim(&text);
+        match &self.text[..] {
+            text if self.is_incomplete => reply.verbatim(text),
+            "" => reply.verbatim(&self.section()),
+            text => reply.verbatim(&format!("{text}\r\n{}", self.section())),
         }
-        let between = if text.is_empty() { "" } else { "\r\n" };
-        let _ = write!(text, "{between}# Keyspace\r\n");
-        for (Database(number), line) in self.lines {
-            let Line { keys, expiring, left } = line;
+    }
+
+    /// Returns the keyspace section.
+    pub(crate) fn section(&self) -> String {
+        let mut text = "# Keyspace\r\n".to_owned();
+        for (Database(number), line) in &self.lines {
+            let Line { keys, expiring, left } = *line;
             let average = left.checked_div(expiring).unwrap_or(0);
             let _ = write!(
                 text,
                 "db{number}:keys={keys},expires={expiring},avg_ttl={average}\r\n"
             );
         }
-        reply.verbatim(&text);
+        text
     }
 }
 

@@ -380,13 +380,19 @@ impl MultiKeyRead {
         (self.kept_bytes, self.reply_bytes) = (0, 0);
     }
 
+    /// Returns the number of the command's keys that were not found, and the number that were.
+    pub(crate) fn misses_and_hits(&self) -> [usize; 2] {
+        let hits = self
+            .places
+            .iter()
+            .filter(|place| self.sought(**place).found.is_some())
+            .count();
+        [self.places.len() - hits, hits]
+    }
+
     pub(crate) fn write(mut self, reply: &mut Reply<'_>) {
         if !self.values {
-            let keys = self
-                .places
-                .iter()
-                .map(|place| self.sought(*place).found.is_some());
-            return reply.integer(keys.map(i64::from).sum());
+            return reply.integer(self.misses_and_hits()[1] as i64);
         }
         reply
             .out

@@ -166,10 +166,6 @@ impl Environment<'_, '_> {
 
     /// Sends a read to a range. The read does not see the program's changes, and its keys are not checked.
     pub(crate) fn read_range(&self, target: Target, payload: Bytes) -> Result<Outcome, Limit> {
-        // The listing would show keys that the script cannot delete, so a loop over it would never end.
-        if self.is_scouting() {
-            return Err(Limit::Interrupted);
-        }
         let outcome = self
             .remote
             .request(target, payload, RANGE_READ_YIELDS_AFTER)

@@ -1,7 +1,8 @@
 //! Tests the blocking commands on one node.
 
 use super::{Rig, words};
-use crate::node::{Client, Node};
+use crate::client::Client;
+use crate::node::Node;
 use crate::testing::{Gateway, MemoryService};
 use crate::{RespOptions, blocking};
 use flotilla_service::{Kind, Service};

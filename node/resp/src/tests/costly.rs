@@ -2,8 +2,8 @@
 
 use super::Rig;
 use crate::RespOptions;
+use crate::client::Client;
 use crate::limits::{LISTED_ACTIONS_MAX, LISTED_NAMES_MAX, SUBSCRIPTIONS_MAX};
-use crate::node::Client;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 

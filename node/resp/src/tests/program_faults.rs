@@ -2,7 +2,7 @@
 
 use super::{LEFT, RIGHT, Rig, words};
 use crate::RespOptions;
-use crate::node::Client;
+use crate::client::Client;
 use flotilla_kv::program::{ReservationEffect, reserving};
 use flotilla_service::Kind;
 use multiraft::{GroupId, Outcome, Refusal};

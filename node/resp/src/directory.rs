@@ -1,0 +1,157 @@
+//! The open connections of a node, and the orders with which CLIENT reaches those of all nodes.
+
+use crate::client::Client;
+use crate::limits::{MESSAGE_BYTES_MAX, PEER_TIMEOUT};
+use crate::waiters::Interruption;
+use bytes::Bytes;
+use flotilla_service::{Service, ask_peer};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::task::JoinSet;
+
+/// The first byte of an order. It differs from those of the other calls between gateways.
+const ORDER: u8 = 0x51;
+
+/// A condition that a client must meet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Filter {
+    /// The client has one of these IDs, which are sorted.
+    Ids(Vec<u64>),
+    NotId(u64),
+    Address(String),
+    LocalAddress(String),
+    User(String),
+    Kind(String),
+    /// The connection is at least this many seconds old.
+    Age(u64),
+}
+
+impl Filter {
+    fn matches(&self, client: &Client) -> bool {
+        match self {
+            Filter::Ids(ids) => ids.binary_search(&client.id).is_ok(),
+            Filter::NotId(id) => client.id != *id,
+            Filter::Address(address) => client.address.to_string() == *address,
+            Filter::LocalAddress(address) => client.local.to_string() == *address,
+            Filter::User(name) => client.facts().user == *name,
+            Filter::Kind(kind) => client.kind() == kind,
+            Filter::Age(seconds) => client.since.elapsed().as_secs() >= *seconds,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Action {
+    List,
+    /// Closes the connections, except that of the `caller`, which closes after its reply.
+    Kill {
+        caller: u64,
+    },
+    Unblock {
+        is_error: bool,
+    },
+}
+
+/// An action on the clients that meet all filters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    pub(crate) action: Action,
+    pub(crate) filters: Vec<Filter>,
+}
+
+impl Order {
+    pub(crate) fn selects(&self, client: &Client) -> bool {
+        self.filters.iter().all(|filter| filter.matches(client))
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_extend(self, vec![ORDER])
+            .expect("plain data always encodes")
+            .into()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Order> {
+        postcard::from_bytes(bytes.strip_prefix(&[ORDER])?).ok()
+    }
+}
+
+/// The result of an order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The number of clients on which the action had an effect.
+    pub(crate) clients: u32,
+    /// The lines of CLIENT LIST. A node adds no more once they have `MESSAGE_BYTES_MAX`.
+    pub(crate) lines: String,
+}
+
+impl Findings {
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_allocvec(self)
+            .expect("plain data always encodes")
+            .into()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Findings> {
+        postcard::from_bytes(bytes).ok()
+    }
+}
+
+/// The open connections of one node.
+#[derive(Default)]
+pub(crate) struct Directory(Mutex<BTreeMap<u64, Arc<Client>>>);
+
+impl Directory {
+    /// Returns the open connections by ID.
+    pub(crate) fn clients(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Client>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Executes `order` on this node.
+    pub(crate) fn execute(&self, order: &Order) -> Findings {
+        let mut findings = Findings::default();
+        for client in self
+            .clients()
+            .values()
+            .filter(|client| !client.is_dismissed() && order.selects(client))
+        {
+            match (order.action, client.blocked()) {
+                (Action::List, _) if findings.lines.len() > MESSAGE_BYTES_MAX => break,
+                (Action::List, _) => findings.lines += &(client.describe() + "\n"),
+                (Action::Kill { caller }, _) if caller == client.id => {}
+                (Action::Kill { .. }, _) => client.dismiss(),
+                (Action::Unblock { .. }, None) => continue,
+                (Action::Unblock { is_error: false }, Some(waiter)) => {
+                    waiter.interrupt(Interruption::Timeout)
+                }
+                (Action::Unblock { is_error: true }, Some(waiter)) => waiter.interrupt(Interruption::Error(
+                    "UNBLOCKED client unblocked via CLIENT UNBLOCK".into(),
+                )),
+            }
+            findings.clients += 1;
+        }
+        findings
+    }
+
+    /// Executes `order` on this node, and on all others that respond within `PEER_TIMEOUT`.
+    pub(crate) async fn execute_everywhere(&self, service: &Arc<dyn Service>, order: &Order) -> Findings {
+        let (mut all, message) = (self.execute(order), order.encode());
+        let ask = |peer| {
+            let (service, message) = (service.clone(), message.clone());
+            tokio::time::timeout(PEER_TIMEOUT, async move {
+                Findings::decode(&ask_peer(&*service, peer, message).await?)
+            })
+        };
+        for findings in JoinSet::from_iter(service.peers().into_iter().map(ask))
+            .join_all()
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            all.clients = all.clients.saturating_add(findings.clients);
+            all.lines += &findings.lines;
+        }
+        all
+    }
+}

@@ -1,0 +1,83 @@
+//! Keeps the keyspace section of a plain INFO.
+//!
+//! Many clients send INFO when they connect, and must not wait for every range. Monitoring agents send the
+//! same command, and expect the numbers of keys. So INFO shows the latest count, and starts a new one in the
+//! background.
+
+use crate::fanout::gather::{Gather, Join};
+use crate::fanout::keyspace::Info;
+use crate::fanout::part::{NextAction, Part};
+use flotilla_service::{Request, Service, ask};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The least pause between two counts, and the age at which a count is no longer shown.
+const PAUSE: Duration = Duration::from_secs(10);
+const AGE_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Default)]
+pub(crate) struct KeyCounts(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    is_counting: bool,
+    /// The end of the latest count, and its text unless a range has not answered.
+    latest: Option<(Instant, Option<String>)>,
+}
+
+impl KeyCounts {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the section if there is a recent count.
+    pub(crate) fn section(self: &Arc<Self>, service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
+        let (runtime, mut state) = (tokio::runtime::Handle::try_current().ok()?, self.state());
+        if state.latest.as_ref().is_none_or(|(at, _)| at.elapsed() > PAUSE)
+            && !std::mem::replace(&mut state.is_counting, true)
+        {
+            let (counts, service) = (self.clone(), service.clone());
+            runtime.spawn(async move {
+                let text = count(&service, timeout).await;
+                *counts.state() = State {
+                    is_counting: false,
+                    latest: Some((Instant::now(), text)),
+                };
+            });
+        }
+        state.latest.clone().filter(|(at, _)| at.elapsed() < AGE_MAX)?.1
+    }
+}
+
+/// Asks one range after the other, so that clients hardly notice the count.
+async fn count(service: &Arc<dyn Service>, timeout: Duration) -> Option<String> {
+    let (info, parts) = Info::new(String::new(), service.ranges());
+    let mut gather = Gather::new(Join::Info(Box::new(info)));
+    for (at, part) in parts.into_iter().enumerate() {
+        let mut next = NextAction::More(part);
+        while let NextAction::More(Part {
+            target,
+            kind,
+            payload,
+            ..
+        }) = next
+        {
+            next = gather.take(
+                at,
+                ask(
+                    service,
+                    Request {
+                        target,
+                        kind,
+                        payload,
+                        timeout,
+                    },
+                )
+                .await?,
+                &**service,
+            );
+            gather.info()?;
+        }
+    }
+    gather.info().map(Info::section)
+}
