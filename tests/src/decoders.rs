@@ -251,6 +251,11 @@ pub const TARGETS: &[Target] = &[
     ),
     target("json_lines", lines::lines, lines::lines_seeds),
     target(
+        "gateway_call",
+        flotilla_resp::fuzzing::gateway_call,
+        flotilla_resp::fuzzing::gateway_call_seeds,
+    ),
+    target(
         "sentinel_report",
         flotilla_resp::fuzzing::sentinel_report,
         flotilla_resp::fuzzing::sentinel_report_seeds,

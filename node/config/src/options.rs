@@ -270,6 +270,8 @@ pub struct RespOptions {
     pub advertise: [Option<String>; 2],
     /// The service names that SENTINEL MASTERS lists.
     pub services: Vec<String>,
+    /// The letters that select the keyspace notifications.
+    pub notify_keyspace_events: String,
 }
 
 /// The limits on requests, for all protocols.
@@ -346,6 +348,7 @@ impl fmt::Debug for RespOptions {
         write!(f, "connections_max: {}, ", self.connections_max)?;
         write!(f, "tls_clients: {:?}, ", self.tls_clients)?;
         write!(f, "exactly_once: {}, ", self.exactly_once)?;
+        write!(f, "notify_keyspace_events: {:?}, ", self.notify_keyspace_events)?;
         write!(
             f,
             "advertise: {:?}, services: {:?}, ",

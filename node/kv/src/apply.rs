@@ -100,7 +100,8 @@ impl<S: State + ?Sized> Applier<'_, S> {
         self.steps += steps
             .len()
             .saturating_sub(usize::from(command.pipelined().is_some())) as u64;
-        match command {
+        let noticed = self.notices.list.len();
+        let outcome = match command {
             Command::String(command) => command.apply(self),
             Command::Key(command) => command.apply(self),
             Command::Typed(typed) => typed.apply(self),
@@ -117,6 +118,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 watched, bytes_max, ..
             } => self.exec(watched, steps, *bytes_max),
             Command::Atomic { bytes_max, .. } => self.atomic(steps, *bytes_max),
+        };
+        if self.notices.is_on {
+            crate::events::add(&mut self.notices, noticed, command);
         }
+        outcome
     }
 }

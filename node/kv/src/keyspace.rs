@@ -12,6 +12,7 @@ pub mod head;
 pub(crate) mod history;
 pub mod inheritance;
 pub mod members;
+pub mod notices;
 pub(crate) mod overlay;
 pub(crate) mod row_key;
 pub(crate) mod rows;

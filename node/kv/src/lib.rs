@@ -68,6 +68,7 @@ pub mod cost;
 pub mod counts;
 mod decoded;
 mod encoding;
+mod events;
 pub mod feature_level;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -105,7 +106,7 @@ pub use keyspace::span::Span;
 pub use keyspace::split::InheritedState;
 pub use keyspace::state::{FeedUsage, RangeStats, State, clock, next_expiry};
 pub use keyspace::tag::tag;
-pub use keyspace::{database, glob, head, members, span, split, state, tag, window_rows};
+pub use keyspace::{database, glob, head, members, notices, span, split, state, tag, window_rows};
 pub use operands::{Expect, Lifetime, Mark, Operation, Step, Watched, WindowMark};
 pub use query::expiring::Expiring;
 pub use query::multi_get::MultiGet;

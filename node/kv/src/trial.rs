@@ -214,7 +214,7 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
         run: impl FnOnce(&mut Self) -> Result<Bytes, Failure>,
     ) -> Option<Result<Bytes, Failure>> {
         let before = (self.counters.clone(), self.spans.clone(), self.steps);
-        let changed = self.changed_collections.len();
+        let (changed, noticed) = (self.changed_collections.len(), self.notices.mark());
         self.state.begin_trial();
         let outcome = run(self);
         if self.state.end_trial().is_some() {
@@ -222,6 +222,7 @@ impl<'s, 'r, S: CachedState> Applier<'s, TrialRows<'r, S>> {
         }
         (self.counters, self.spans, self.steps) = before;
         self.changed_collections.truncate(changed);
+        self.notices.roll_back(noticed);
         self.recorded.clear();
         None
     }

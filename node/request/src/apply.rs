@@ -22,6 +22,7 @@ use bytes::Bytes;
 use cached::CachedRows;
 use cleanup::CleanupFigures;
 use flotilla_kv::clock_repair::Repairs;
+use flotilla_kv::notices::Notices;
 use flotilla_kv::pending::PendingWrites;
 use flotilla_kv::spans::protocol::{Write, is_for_span};
 use flotilla_kv::trial::TrialRows;
@@ -276,8 +277,7 @@ impl Machine {
         while !left.is_empty() {
             let usual = left.iter().position(is_of_the_range);
             let (usual, rest) = left.split_at(usual.unwrap_or(left.len()));
-            let changed = local.apply(&mut self.state, usual, reads, answers);
-            self.watch.view.interests().on_change(&changed);
+            local.apply_and_report(&mut self.state, usual, reads, answers, &self.watch.view);
             left = rest;
             if let Some((entry, rest)) = rest.split_first() {
                 if let Some(stamp) = local.must_drain(entry) {
@@ -684,26 +684,56 @@ impl LocalGroup {
         (!self.locks.is_empty() && needs_drain(payload, self.range.generation)).then_some(*stamp)
     }
 
-    /// Applies a run of ordinary entries, which contains no split, merge or audit. Returns the keys whose collections
-    /// have changed.
+    /// Applies entries as `apply` does, and reports their changes to the gateways.
+    fn apply_and_report(
+        &mut self,
+        state: &mut WorkerState,
+        entries: &[Entry],
+        reads: Reads,
+        answers: &mut Vec<Bytes>,
+        view: &View,
+    ) {
+        let (interests, group) = (view.interests(), self.range.group);
+        let is_on = interests.journal.is_on() && group != GroupId::META;
+        let (changed, notices) = self.apply(
+            state,
+            entries,
+            reads,
+            answers,
+            is_on && view.leads(group).is_some(),
+        );
+        interests.on_change(&changed, notices);
+        if is_on
+            && entries
+                .last()
+                .is_some_and(|last| last.id.term != self.applied_term)
+        {
+            interests.journal.add_gap();
+        }
+    }
+
+    /// Applies a run of ordinary entries, which contains no split, merge or audit. Returns the keys whose
+    /// collections have changed, and the notices.
     fn apply(
         &mut self,
         state: &mut WorkerState,
         entries: &[Entry],
         reads: Reads,
         answers: &mut Vec<Bytes>,
-    ) -> Vec<Bytes> {
+        keeps_notices: bool,
+    ) -> (Vec<Bytes>, Notices) {
         if self.frozen.is_some() {
             self.apply_frozen(state, entries, answers);
-            return Vec::new();
+            return Default::default();
         }
         let group = self.range.group;
         let mut rows = Rows { state, group };
         let span: Span<'_> = self.range.span();
         let mut trial_rows = TrialRows::new(&mut rows);
         let Some(mut applier) = Batch::begin(group, &mut trial_rows, span, reads) else {
-            return Vec::new();
+            return Default::default();
         };
+        applier.keep_notices(keeps_notices);
         let (mut members, mut changes) = (None, 0);
         let (mut commands, mut bytes, answered) = (0, 0, answers.len());
         for entry in entries {
@@ -733,7 +763,7 @@ impl LocalGroup {
                 }
             });
         }
-        let changed = applier.take_changed_collections();
+        let changed = applier.take_changes();
         let range_stats = applier.finish();
         self.cleanup.add_rows(trial_rows.cleanable_rows());
         let applied = &entries[..answers.len() - answered];

@@ -65,6 +65,7 @@ use flotilla_kv::answer::{failed, failure_in, is_locked, is_wrong_range};
 use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_kv::txn::protocol::{is_lock, is_message};
 use flotilla_kv::{Command, Failure};
+use flotilla_service::journal::Journal;
 use flotilla_service::slow::SlowLog;
 use flotilla_service::{Kind, Listener, RangeRoute, Request, Respond, Service, Source, Target, is_wanted};
 use flotilla_telemetry::metrics::{Api, Code, Metrics, Op};
@@ -377,6 +378,10 @@ impl Service for ServiceHandle {
 
     fn allows(&self, level: u16) -> bool {
         self.shared.allows(level)
+    }
+
+    fn journal(&self) -> Option<&Journal> {
+        Some(&self.shared.view.interests().journal)
     }
 
     fn has_older_leaders(&self) -> bool {

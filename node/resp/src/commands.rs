@@ -34,5 +34,6 @@ pub(crate) mod stream;
 pub(crate) mod string;
 pub(crate) mod table;
 pub(crate) mod tools;
+mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod users;

@@ -1,12 +1,15 @@
 //! The fuzz targets for the Redis protocol, for ACL rules and for the calls of pub/sub.
 
 use crate::bus::wire::{Batch, Kind, Message, Request, Response};
+use crate::directory::{Action, Filter, Findings, Order};
+use crate::notifier::wire::{Page, Poll};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::scripts;
 use crate::sentinel::wire::{Address, Report};
 use crate::standing::Standing;
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User, hide_password};
+use flotilla_service::journal::Notice;
 use multiraft::NodeId;
 use std::time::Duration;
 
@@ -161,5 +164,50 @@ pub fn sentinel_report_seeds() -> Vec<Vec<u8>> {
         Standing::CutOff("no leader".to_owned()),
     ]
     .map(|standing| report(standing).encode().into())
+    .into()
+}
+
+/// Decodes `data` as the calls for CLIENT and for journals, and as their responses. Returns `true` if it is
+/// one of them.
+pub fn gateway_call(data: &[u8]) -> bool {
+    fn round_trip<T: PartialEq + std::fmt::Debug>(
+        data: &[u8],
+        decode: fn(&[u8]) -> Option<T>,
+        encode: fn(&T) -> Bytes,
+    ) -> bool {
+        decode(data)
+            .inspect(|value| assert_eq!(decode(&encode(value)).as_ref(), Some(value)))
+            .is_some()
+    }
+    [
+        round_trip(data, Order::decode, Order::encode),
+        round_trip(data, Findings::decode, Findings::encode),
+        round_trip(data, Poll::decode, Poll::encode),
+        round_trip(data, Page::decode, Page::encode),
+    ]
+    .contains(&true)
+}
+
+/// Returns the initial inputs for fuzzing the target `gateway_call`.
+pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
+    let order = Order {
+        action: Action::Kill { caller: 7 },
+        filters: vec![Filter::Ids(vec![1, 2]), Filter::User("u".to_owned())],
+    };
+    let page = Page {
+        notices: vec![
+            Notice::Gap,
+            Notice::Change("a".into()),
+            Notice::Event("set".into(), "a".into()),
+        ],
+        ..Page::default()
+    };
+    [
+        order.encode(),
+        Findings::default().encode(),
+        Poll::default().encode(),
+        page.encode(),
+    ]
+    .map(Vec::from)
     .into()
 }

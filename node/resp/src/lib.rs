@@ -21,6 +21,7 @@
 //!    `routine` runs a script as a program, and then sends what it has published.
 //!    `waiters` queues the blocking commands by key, and `blocking` runs them.
 //!    `sentinel` chooses a node for clients by the `standing` of all nodes.
+//!    `notifier` publishes keyspace events, and passes changes to `tracking`, which queues `invalidations`.
 //! 6. `commands` has one file for each family of commands, and checks them against the user's rights.
 //! 7. `connection` serves a socket, and keeps the commands of a pipeline in order.
 //! 8. `port` accepts connections, and `translator` runs the handlers of commands outside a node.
@@ -39,6 +40,7 @@ mod dispatch;
 mod fanout;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod invalidations;
 mod key_counts;
 mod limits;
 mod lobby;
@@ -46,6 +48,7 @@ mod log_limit;
 mod login;
 mod long_work;
 mod node;
+mod notifier;
 mod port;
 mod program;
 mod protocol;
@@ -57,6 +60,7 @@ mod scripts;
 mod sentinel;
 mod standing;
 mod task;
+mod tracking;
 mod translator;
 mod visibility;
 mod waiters;
@@ -106,6 +110,7 @@ pub async fn serve(
         () = serve_clients(node.clone(), ports, shutdown) => {}
         () = node.bus.maintain() => {}
         () = node.runner.maintain() => {}
+        () = node.notifier.maintain() => {}
         () = blocking::poll(&node) => {}
         () = node.sentinel.maintain(&node.bus, uses_tls) => {}
     }

@@ -11,6 +11,8 @@ use crate::key_counts::KeyCounts;
 use crate::limits::{REFUSAL_LOG_INTERVAL, TIMED_EVERY};
 use crate::lobby::Lobby;
 use crate::log_limit::LogLimit;
+use crate::notifier::Notifier;
+use crate::notifier::wire::Poll;
 use crate::program::{ProgramCounters, Runner};
 use crate::protocol::spec::Spec;
 use crate::room::Room;
@@ -78,6 +80,8 @@ pub struct RespOptions {
     pub standing: watch::Receiver<Standing>,
     /// The addresses and the names for Sentinel clients.
     pub sentinel: SentinelOptions,
+    /// The letters that select the keyspace notifications, until a client changes them.
+    pub keyspace_events: String,
 }
 
 impl Default for RespOptions {
@@ -102,6 +106,7 @@ impl Default for RespOptions {
             top: Arc::default(),
             standing: watch::channel(Standing::Ready).1,
             sentinel: SentinelOptions::default(),
+            keyspace_events: String::new(),
         }
     }
 }
@@ -222,6 +227,7 @@ pub(crate) struct Node {
     pub(crate) lobby: Arc<Lobby>,
     pub(crate) bus: Arc<Bus>,
     pub(crate) waiters: Arc<Waiters>,
+    pub(crate) notifier: Arc<Notifier>,
     pub(crate) sentinel: Arc<Sentinel>,
     pub(crate) denials: Denials,
     /// The limits on the warnings about values that are too long, and about flushes that are disabled.
@@ -248,6 +254,7 @@ impl Node {
             options.standing.clone(),
         ));
         let node = Node {
+            notifier: Notifier::new(service.clone(), bus.clone(), &options.keyspace_events),
             sentinel,
             runner,
             scripts,
@@ -344,6 +351,7 @@ fn listen(node: &Node) {
         Arc::downgrade(&node.sentinel),
     );
     let (bus, scripts) = (Arc::downgrade(&node.bus), Arc::downgrade(&node.scripts));
+    let notifier = Arc::downgrade(&node.notifier);
     let runtime = tokio::runtime::Handle::try_current().ok();
     node.service.listen(Box::new(move |message, respond| {
         if let Some(key) = changed_key(&message) {
@@ -354,6 +362,12 @@ fn listen(node: &Node) {
         } else if let Some((order, runtime)) = Order::decode(&message).zip(runtime.as_ref()) {
             let directory = directory.clone();
             return drop(runtime.spawn(async move { respond(Some(directory.execute(&order).encode())) }));
+        } else if let Some(poll) = Poll::decode(&message)
+            && let Some((notifier, runtime)) = notifier.upgrade().zip(runtime.as_ref())
+        {
+            return drop(
+                runtime.spawn(async move { respond(notifier.serve(poll).await.map(|page| page.encode())) }),
+            );
         }
         let Some((bus, scripts)) = bus.upgrade().zip(scripts.upgrade()) else {
             return respond(None);
@@ -378,6 +392,9 @@ impl Drop for Registration<'_> {
             .counters
             .connections_open
             .fetch_sub(1, Ordering::Relaxed);
-        self.node.clients().remove(&self.id);
+        if let Some(client) = self.node.clients().remove(&self.id) {
+            client.is_closed.store(true, Ordering::Relaxed);
+        }
+        self.node.notifier.trackers.remove(self.id);
     }
 }

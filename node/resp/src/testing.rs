@@ -401,8 +401,9 @@ fn answer(
 ) -> Bytes {
     if kind == Kind::Write {
         let mut applier = Applier::begin_within(state, span);
+        applier.notices.is_on = interests.journal.is_on();
         let answer = applier.command(now, payload);
-        interests.on_change(&applier.changed_collections);
+        interests.on_change(&applier.changed_collections, std::mem::take(&mut applier.notices));
         applier.finish();
         return answer;
     }
@@ -458,6 +459,10 @@ impl Service for MemoryService {
 
     fn node(&self) -> NodeId {
         self.node
+    }
+
+    fn journal(&self) -> Option<&flotilla_service::journal::Journal> {
+        Some(&self.interests.journal)
     }
 
     fn peers(&self) -> Vec<NodeId> {

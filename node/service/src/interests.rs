@@ -6,7 +6,9 @@
 //!
 //! The table is not replicated, and a notification is not repeated. Gateways therefore also poll.
 
+use crate::journal::Journal;
 use bytes::Bytes;
+use flotilla_kv::notices::Notices;
 use flotilla_kv::program::awaited;
 use multiraft::NodeId;
 use std::collections::HashMap;
@@ -30,6 +32,8 @@ pub type Deliver = Box<dyn Fn(NodeId, Bytes) + Send + Sync>;
 pub struct Interests {
     table: Mutex<Table>,
     deliver: OnceLock<Deliver>,
+    /// The changes for the gateways that are interested in all keys.
+    pub journal: Journal,
 }
 
 #[derive(Default)]
@@ -63,8 +67,10 @@ impl Interests {
         }
     }
 
-    /// Notifies the nodes that are interested in `keys`. Call this when reads can see the changes.
-    pub fn on_change(&self, keys: &[Bytes]) {
+    /// Notifies the nodes that are interested in `keys`, and adds `notices` to the journal. Call this when
+    /// reads can see the changes.
+    pub fn on_change(&self, keys: &[Bytes], notices: Notices) {
+        self.journal.add(notices);
         let Some(deliver) = self.deliver.get().filter(|_| !keys.is_empty()) else {
             return;
         };

@@ -7,9 +7,11 @@
 //! In the server, `requests::Requests` implements the trait, and does the routing, forwarding and retries.
 //! Gateway tests use a single in-memory group instead. The crate also holds two diagnostics that all gateways
 //! share: the slow log ([`slow`]), and the sampling of the busiest keys and clients ([`top`]).
-//! [`interests`] wakes the gateways whose clients wait for a key, and [`once`] makes their writes safe to repeat.
+//! [`interests`] wakes the gateways whose clients wait for a key, [`journal`] tells them about all changes,
+//! and [`once`] makes their writes safe to repeat.
 
 pub mod interests;
+pub mod journal;
 pub mod once;
 mod slots;
 pub mod slow;
@@ -180,6 +182,11 @@ pub trait Service: Send + Sync {
         let _ = key;
         false
     }
+    /// Returns the journal of the ranges that this node leads, if it keeps one.
+    fn journal(&self) -> Option<&journal::Journal> {
+        None
+    }
+
     /// Returns the ID of this node.
     fn node(&self) -> NodeId {
         NodeId(1)

@@ -53,6 +53,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("certs.client_ca", "/etc/ssl/flotilla/applications.crt"),
     ("resp.advertise", "redis1.example.com:6379"),
     ("resp.advertise_tls", "redis1.example.com:6380"),
+    ("resp.notify_keyspace_events", "Ex"),
     ("storage.log_dir", "/mnt/fast/flotilla"),
     ("resp.password", EXAMPLE_PASSWORDS[0]),
     ("security_log.file", "/var/log/flotilla/security.log"),

@@ -548,6 +548,15 @@ pub const TABLE: &[OptionSpec] = &[
         set: |o, v| values::services(v).map(|names| o.resp.services = names),
     },
     OptionSpec {
+        key: "resp.notify_keyspace_events",
+        form: "LETTERS",
+        default: "",
+        doc: "The keyspace notifications to publish, such as `Ex` for expired keys. CONFIG SET overrides it. By \
+             default, there are none. See docs/reference/redis-notifications.md.",
+        scope: Scope::Any,
+        set: |o, v| values::event_classes(v).map(|letters| o.resp.notify_keyspace_events = letters),
+    },
+    OptionSpec {
         key: "resp.allow_flush",
         form: SWITCH,
         default: "false",

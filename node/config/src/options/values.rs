@@ -128,6 +128,17 @@ pub fn members(text: &str) -> Result<Vec<(NodeId, String)>, String> {
     Ok(members.into_iter().collect())
 }
 
+/// Parses the letters that select keyspace notifications.
+pub fn event_classes(text: &str) -> Result<String, String> {
+    const LETTERS: &str = "KEAg$lshzxetdn";
+    match text.chars().find(|letter| !LETTERS.contains(*letter)) {
+        Some(other) => Err(format!(
+            "`{other}` is not a class of events: use some of `{LETTERS}`"
+        )),
+        None => Ok(text.to_owned()),
+    }
+}
+
 /// Parses a comma-separated list of service names.
 pub fn services(text: &str) -> Result<Vec<String>, String> {
     let check = |name: &str| match (1..=128).contains(&name.len())

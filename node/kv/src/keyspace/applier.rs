@@ -5,6 +5,7 @@
 
 use super::budget::Budget;
 use super::head::{Summary, weight};
+use super::notices::{News, Notices};
 use super::row_key::RowKey;
 use super::span::Span;
 use super::state::{
@@ -44,6 +45,8 @@ pub struct Applier<'s, S: State + ?Sized> {
     pub(crate) replayed_at: Option<u64>,
     /// The keys whose collections this batch has changed or deleted. Blocked clients may wait for them.
     pub changed_collections: Vec<Bytes>,
+    /// The changes of this batch, for keyspace notifications and for the caches of clients.
+    pub notices: Notices,
 }
 
 /// A change that the current entry has made. It is stored when the entry ends, so that it does not count against
@@ -79,6 +82,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             budget: Budget::none(),
             replayed_at: None,
             changed_collections: Vec::new(),
+            notices: Notices::default(),
         }
     }
 
@@ -144,6 +148,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
                 self.counters.version += 1;
                 self.state.delete(&found.row);
                 self.record_removal(key, true);
+                self.notices.add(key, News::Expired);
             }
         }
         self.counters.next_expiry = next;
@@ -230,6 +235,14 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     /// Replaces a key's row with `record`, which has this `deadline`.
     pub(super) fn replace(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
         self.retire(found, deadline);
+        self.notices.add(
+            found.key(),
+            if found.live.is_some() {
+                News::Updated
+            } else {
+                News::Created
+            },
+        );
         self.count(&found.row, weight(&record, record.len()));
         self.state.put_borrowed(&found.row, record);
     }
@@ -241,7 +254,7 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
 
     /// Writes a value without a deadline, replacing any existing value.
     pub(crate) fn overwrite(&mut self, key: &[u8], value: &[u8]) {
-        if self.is_in_feed(key) {
+        if self.notices.is_on || self.is_in_feed(key) {
             return self.write(&self.find_charged(key, false), None, &[value]);
         }
         self.counters.version += 1;
@@ -260,6 +273,9 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     fn retire(&mut self, old: &KeyLookup, deadline: Option<u64>) {
         if let Some(bytes) = old.weight() {
             self.uncount(&old.row, bytes);
+            if old.live.is_none() && !self.is_mirrored(old.key()) {
+                self.notices.add(old.key(), News::Expired);
+            }
         }
         if old.stored_deadline != deadline {
             self.move_deadline(old, deadline);
@@ -274,6 +290,14 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
             self.move_deadline(found, None);
             self.state.delete(&found.row);
             self.record_removal(found.key(), found.live.is_none());
+            self.notices.add(
+                found.key(),
+                if found.live.is_some() {
+                    News::Deleted
+                } else {
+                    News::Expired
+                },
+            );
         }
     }
 

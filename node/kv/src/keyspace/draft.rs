@@ -62,7 +62,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn with_draft<T>(&mut self, run: impl FnOnce(&mut Applier<'_, Draft<'_>>) -> (bool, T)) -> T {
         let mut state = &mut *self.state;
         let mut draft = Draft::over(&mut state);
-        let changed_before = self.changed_collections.len();
+        let (changed_before, noticed) = (self.changed_collections.len(), self.notices.mark());
         let mut drafted = Applier {
             state: &mut draft,
             loaded: self.counters.clone(),
@@ -76,9 +76,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
             budget: self.budget.clone(),
             replayed_at: self.replayed_at,
             changed_collections: std::mem::take(&mut self.changed_collections),
+            notices: std::mem::take(&mut self.notices),
         };
         let (is_kept, result) = run(&mut drafted);
-        self.changed_collections = drafted.changed_collections;
+        (self.changed_collections, self.notices) = (drafted.changed_collections, drafted.notices);
         if is_kept {
             (self.counters, self.spans) = (drafted.counters, drafted.spans);
             (self.steps, self.largest_change) = (drafted.steps, drafted.largest_change);
@@ -86,6 +87,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
             draft.keep();
         } else {
             self.changed_collections.truncate(changed_before);
+            self.notices.roll_back(noticed);
         }
         result
     }

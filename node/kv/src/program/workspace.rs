@@ -14,6 +14,7 @@ use crate::keyspace::budget::Budget;
 use crate::keyspace::change::{Change, CollectionChange, Content};
 use crate::keyspace::head::{Summary, weight};
 use crate::keyspace::members;
+use crate::keyspace::notices::{Notices, NoticesMark};
 use crate::keyspace::overlay::{self, Changes, Direction};
 use crate::keyspace::state::{Counters, State, Visit, user_key, user_rows};
 use crate::limits::REWRITE_REMOVED_MIN;
@@ -39,6 +40,9 @@ pub struct Workspace<'s> {
     version: u64,
     /// See [`Install::sampled`].
     sampled: Option<(Bytes, Bytes)>,
+    /// The notices of the commands, and their state at the last checkpoint.
+    pub notices: Notices,
+    noticed: NoticesMark,
 }
 
 struct Rows<'s> {
@@ -66,6 +70,8 @@ impl<'s> Workspace<'s> {
             source,
             version: FIRST_VERSION,
             sampled: None,
+            notices: Notices::default(),
+            noticed: NoticesMark::default(),
         }
     }
 
@@ -98,8 +104,9 @@ impl<'s> Workspace<'s> {
         applier.budget = replayed_at.map_or_else(Budget::of_program, |_| Budget::unlimited());
         applier.replayed_at = replayed_at;
         applier.counters = Counters::of_copies(self.source.time(), self.version);
+        applier.notices = std::mem::take(&mut self.notices);
         let answer = applier.step(&decoded);
-        self.version = applier.counters.version;
+        (self.version, self.notices) = (applier.counters.version, applier.notices);
         answer
     }
 
@@ -111,10 +118,12 @@ impl<'s> Workspace<'s> {
     /// Keeps the changes so far, so that [`Self::roll_back`] no longer undoes them.
     pub fn checkpoint(&mut self) {
         self.rows.undo.clear();
+        self.noticed = self.notices.mark();
     }
 
     /// Undoes the changes since the last checkpoint.
     pub fn roll_back(&mut self) {
+        self.notices.roll_back(self.noticed);
         for (row, old) in std::mem::take(&mut self.rows.undo) {
             self.rows.set_entry(row, old);
         }

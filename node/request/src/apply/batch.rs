@@ -3,6 +3,7 @@
 //! Both state machines keep the group clock in the same row, so a timestamp has the same meaning in each.
 
 use bytes::Bytes;
+use flotilla_kv::notices::Notices;
 use flotilla_kv::trial::{CachedState, TrialRows};
 use flotilla_kv::txn::Place;
 use flotilla_kv::txn::locks::Locks;
@@ -63,11 +64,21 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
         }
     }
 
-    /// Returns the keys whose collections the batch has changed or deleted, and forgets them.
-    pub(super) fn take_changed_collections(&mut self) -> Vec<Bytes> {
+    /// Makes the batch keep a notice of each change if `is_on` is set.
+    pub(super) fn keep_notices(&mut self, is_on: bool) {
+        if let Batch::Keys(applier, _) = self {
+            applier.notices.is_on = is_on;
+        }
+    }
+
+    /// Returns the keys whose collections the batch has changed or deleted and its notices, and forgets them.
+    pub(super) fn take_changes(&mut self) -> (Vec<Bytes>, Notices) {
         match self {
-            Batch::Keys(applier, _) => std::mem::take(&mut applier.changed_collections),
-            Batch::Meta(_) => Vec::new(),
+            Batch::Keys(applier, _) => (
+                std::mem::take(&mut applier.changed_collections),
+                std::mem::take(&mut applier.notices),
+            ),
+            Batch::Meta(_) => Default::default(),
         }
     }
 

@@ -261,7 +261,12 @@ impl Registry {
 
     /// Sends a message of this node itself to those of its subscribers for whose IDs `is_meant` returns
     /// `true`.
-    pub(crate) fn announce(&mut self, channel: &'static str, payload: Bytes, is_meant: &dyn Fn(u64) -> bool) {
+    pub(crate) fn announce(
+        &mut self,
+        channel: impl Into<Bytes>,
+        payload: Bytes,
+        is_meant: &dyn Fn(u64) -> bool,
+    ) {
         let message = Message {
             kind: Kind::Channel,
             channel: channel.into(),

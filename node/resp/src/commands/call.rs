@@ -20,6 +20,7 @@ use crate::protocol::spec::{Spec, takes};
 use crate::pubsub::{Message, Subscriptions};
 use crate::routine::Routine;
 use crate::task::Task;
+use crate::tracking::Mode;
 use crate::visibility::Visibility;
 use bytes::{Bytes, BytesMut};
 use flotilla_access::{Applied, EditError};
@@ -364,6 +365,9 @@ impl<'a> Call<'a> {
 
     /// Runs `handler`. The keys among the arguments that it sees are the stored keys of the selected database.
     pub(crate) fn run(&mut self, handler: &'static Handler) -> Outcome {
+        if let Some(mode) = self.session.tracking {
+            self.track(mode);
+        }
         let database = self.database();
         if database == Database::ZERO || !self.spec.has_keys() {
             self.keys().try_for_each(|key| database.key(key).map(drop))?;
@@ -389,6 +393,22 @@ impl<'a> Call<'a> {
             reads_left: self.reads_left.as_deref_mut(),
         };
         call.run_sampled(handler)
+    }
+
+    /// Notes the keys that a client with a cache is about to read or to write.
+    fn track(&self, mode: Mode) {
+        let (trackers, id) = (&self.node.notifier.trackers, self.session.client.id);
+        let is_cached = match mode {
+            Mode::Reads => true,
+            Mode::OptIn => self.session.has_opted,
+            Mode::OptOut => !self.session.has_opted,
+            Mode::Broadcast => return,
+        };
+        if self.spec.flags.contains(&"write") {
+            trackers.note_write(id, self.keys());
+        } else if is_cached && self.spec.flags.contains(&"readonly") {
+            trackers.note_read(id, self.keys());
+        }
     }
 
     /// Runs `handler`, and records one of the keys in the hot-key statistics if the sampler selects the command.
@@ -484,6 +504,10 @@ pub(crate) struct SessionState {
     pub(crate) subscriptions: Subscriptions,
     /// Whether this is the copy that a script uses, and not the state of the connection itself.
     pub(crate) is_script: bool,
+    /// The mode of CLIENT TRACKING, if it is on.
+    pub(crate) tracking: Option<Mode>,
+    /// Whether CLIENT CACHING precedes the current command or transaction.
+    pub(crate) has_opted: bool,
 }
 
 impl SessionState {
@@ -503,6 +527,8 @@ impl SessionState {
             transaction: None,
             watches: Vec::new(),
             is_script: false,
+            tracking: None,
+            has_opted: false,
         }
     }
 
@@ -512,6 +538,8 @@ impl SessionState {
             protocol: self.protocol,
             database: self.database,
             is_script: true,
+            tracking: self.tracking,
+            has_opted: self.has_opted,
             ..SessionState::new(self.login.snapshot(), self.client.clone())
         }
     }

@@ -1,9 +1,9 @@
 //! The commands that manage the connection, such as HELLO, AUTH, CLIENT and QUIT.
 
 use super::call::{Call, Handler, Outcome, Replies, SYNTAX, commands, wrong_arity};
-use super::clients;
 use super::listed::check_count;
 use super::permission::{self, UNSYNCHRONIZED};
+use super::{clients, tracking};
 use crate::database::Database;
 use crate::limits::{CLIENT_NAME_BYTES_MAX, LISTED_ACTIONS_MAX};
 use crate::node::COMPATIBLE_VERSION;
@@ -18,7 +18,8 @@ use tokio::time::Instant;
 pub(crate) const COMMANDS: &[Handler] = commands! {
     "auth" -2 [noscript loading stale fast no_auth allow_busy] (0 0 0) connection "Authenticate." => auth;
     "client" -2 [] (0 0 0) connection "Inspect and configure connections." => client, {
-        "getname" 2 "help" 2 "id" 2 "info" 2 "kill" -3 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
+        "caching" 3 "getname" 2 "getredir" 2 "help" 2 "id" 2 "info" 2 "kill" -3 "list" -2 "no-evict" 3 "reply" 3 "setinfo" 4 "setname" 3
+            "tracking" -3 "trackinginfo" 2
         "unblock" -3
     };
     "echo" 2 [loading stale fast] (0 0 0) connection "Return the argument." => echo;
@@ -59,6 +60,7 @@ fn quit(call: &mut Call<'_>) -> Outcome {
 
 fn reset(call: &mut Call<'_>) -> Outcome {
     super::pubsub::reset(call);
+    tracking::stop(call);
     call.session.protocol = Protocol::Two;
     call.session.login.reset();
     call.session.replies = Replies::On;
@@ -216,6 +218,10 @@ fn client(call: &mut Call<'_>) -> Outcome {
             call.reply().verbatim(&line);
         }
         "help" => call.help(),
+        "caching" => tracking::caching(call)?,
+        "getredir" => tracking::getredir(call),
+        "tracking" => return tracking::tracking(call),
+        "trackinginfo" => tracking::info(call),
         "kill" => return clients::kill(call),
         "list" => return clients::list(call),
         "no-evict" => on_or_off(call, 2).map(|_| call.reply().ok())?,

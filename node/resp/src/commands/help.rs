@@ -36,8 +36,12 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
     (
         "client",
         &[
+            "CACHING (YES|NO)",
+            "    Choose whether the keys of the next command are tracked, with OPTIN or OPTOUT.",
             "GETNAME",
             "    Return the name of the current connection.",
+            "GETREDIR",
+            "    Return the ID of the connection that gets this one's invalidations.",
             "ID",
             "    Return the ID of the current connection.",
             "INFO",
@@ -61,6 +65,10 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
             "    Set the name or the version of the client library.",
             "SETNAME <name>",
             "    Assign the name <name> to the current connection.",
+            "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN] [OPTOUT] [NOLOOP]",
+            "    Get a message when a key that the client has cached changes.",
+            "TRACKINGINFO",
+            "    Return the options of TRACKING.",
             "UNBLOCK <id> [TIMEOUT|ERROR]",
             "    End the blocking command of a client of any node.",
         ],
@@ -92,7 +100,7 @@ pub(crate) const HELP: &[(&str, &[&str])] = &[
             "GET <pattern>",
             "    Return parameters matching the glob-like <pattern> and their values.",
             "SET <directive> <value>",
-            "    Fails unless <directive> already has this <value>. Change settings in flotilla.toml.",
+            "    Set notify-keyspace-events on all nodes. Change other settings in flotilla.toml.",
         ],
     ),
     (

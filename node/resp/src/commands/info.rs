@@ -94,7 +94,7 @@ fn server(call: &Call<'_>) -> String {
 fn clients(call: &Call<'_>) -> String {
     let options = &call.node.options;
     let open = options.counters.connections_open.load(Ordering::Relaxed);
-    let most = options.clients_max;
+    let (most, (trackers, _)) = (options.clients_max, call.node.notifier.trackers.counts());
     let blocked = call
         .node
         .clients()
@@ -103,7 +103,8 @@ fn clients(call: &Call<'_>) -> String {
         .count();
     let subscribers = options.counters.pubsub.subscribers.load(Ordering::Relaxed);
     format!(
-        "connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:{blocked}\r\npubsub_clients:{subscribers}\r\n"
+        "connected_clients:{open}\r\nmaxclients:{most}\r\nblocked_clients:{blocked}\r\n\
+         pubsub_clients:{subscribers}\r\ntracking_clients:{trackers}\r\n"
     )
 }
 
@@ -156,7 +157,18 @@ fn stats(call: &Call<'_>) -> String {
         ("total_net_output_bytes", now(&counters.bytes_out)),
         ("rejected_connections", now(&counters.connections_refused)),
         ("total_error_replies", now(&counters.errors)),
+        (
+            "expired_keys",
+            call.node
+                .service
+                .journal()
+                .map_or(0, |journal| now(&journal.expired_keys)),
+        ),
         ("evicted_keys", 0),
+        (
+            "tracking_total_keys",
+            call.node.notifier.trackers.counts().1 as u64,
+        ),
         ("keyspace_hits", now(&counters.lookups[1])),
         ("keyspace_misses", now(&counters.lookups[0])),
         ("pubsub_channels", subscribed(wire::Kind::Channel)),

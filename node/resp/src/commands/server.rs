@@ -2,10 +2,12 @@
 
 use super::call::{Call, Handler, Outcome, SYNTAX, Work, commands};
 use super::info::info;
+use super::tracking::{check_nodes, reply_when_settled};
 use crate::fanout::counts::Count;
 use crate::fanout::flush::Flush;
 use crate::fanout::gather::{Gather, Join};
 use crate::limits::{CONFIG_PATTERN_STEPS, PATTERN_STEPS_MAX};
+use crate::notifier::wire::Setting;
 use crate::protocol::reply::Refused;
 use flotilla_access::EventKind;
 use flotilla_kv::glob;
@@ -14,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The server commands and their handlers. The macro `commands!` explains the columns.
 pub(crate) const COMMANDS: &[Handler] = commands! {
-    "config" -2 [] (0 0 0) server "Read the configuration." => config, {
+    "config" -2 [] (0 0 0) server "Read the configuration, or select keyspace notifications." => config, {
         "get" -3 "help" 2 "set" -4
     };
     "dbsize" 1 [readonly fast] (0 0 0) server "Count the keys of the database." => dbsize;
@@ -124,16 +126,18 @@ fn asked_settings<'n>(call: &Call<'_>, settings: &[(&'n str, String)]) -> Option
     Some(asked)
 }
 
-/// Executes CONFIG SET, which never changes a setting. It succeeds only if every given parameter already has
-/// the given value.
+/// The only parameter that CONFIG SET changes.
+const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
+
+/// Executes CONFIG SET. Every parameter except `KEYSPACE_EVENTS` must already have the given value.
 fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
     if !call.arguments.len().is_multiple_of(2) {
         return Err(SYNTAX.into());
     }
-    let failed = |name: &str, why: &str| {
+    let failed = |name: &str, why: &str| -> Refused {
         format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
     };
-    let mut seen: Vec<&str> = Vec::new();
+    let (mut seen, mut events) = (Vec::new(), None);
     for at in (2..call.arguments.len()).step_by(2) {
         let Some((name, value)) = settings.iter().find(|(name, _)| call.is(at, name)) else {
             let before = "ERR Unknown option or number of arguments for CONFIG SET - '";
@@ -142,10 +146,26 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
         if seen.contains(name) {
             return Err(failed(name, "duplicate parameter"));
         }
-        if !call.is(at + 1, value) {
+        if *name == KEYSPACE_EVENTS {
+            let letters = str::from_utf8(call.argument(at + 1))
+                .ok()
+                .filter(|letters| letters.len() < 100)
+                .and_then(Setting::normalize);
+            events = Some(
+                letters
+                    .ok_or_else(|| failed(name, "Invalid event class character. Use 'Ag$lshzxeKEtdn'."))?,
+            );
+        } else if !call.is(at + 1, value) {
             return Err(failed(name, "can't set immutable config"));
         }
-        seen.push(name);
+        seen.push(*name);
+    }
+    if let Some(letters) = events {
+        if !letters.is_empty() {
+            check_nodes(call)?;
+        }
+        call.node.notifier.set(letters);
+        return Ok(reply_when_settled(call));
     }
     call.reply().ok();
     Ok(None)
@@ -162,7 +182,7 @@ fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
         ("maxclients", options.clients_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),
-        ("notify-keyspace-events", String::new()),
+        (KEYSPACE_EVENTS, call.node.notifier.setting().letters),
         ("port", call.session.client.local.port().to_string()),
         ("proto-max-bulk-len", options.value_bytes_max.to_string()),
         ("save", String::new()),

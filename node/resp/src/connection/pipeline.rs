@@ -206,6 +206,11 @@ impl Pipeline {
         self.slots.is_empty()
     }
 
+    /// Returns the number of replies that have not been written.
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Returns `true` if no command waits for an answer.
     pub(crate) fn is_answered(&self) -> bool {
         self.incomplete == 0

@@ -18,6 +18,7 @@ use crate::limits::{
 };
 use bytes::Bytes;
 use flotilla_kv::limits::KEYS_AT_ONCE_MAX;
+use flotilla_kv::notices::News;
 use flotilla_kv::program::Workspace;
 use flotilla_kv::{Answer, Command, Install, Slice, Watched};
 use flotilla_service::once::Marker;
@@ -190,6 +191,8 @@ impl Batch<'_> {
         if self.jobs.len() > 1 {
             workspace.sample(&self.jobs[0].job.keys);
         }
+        let journal = self.service.journal().filter(|journal| journal.wants_events());
+        workspace.notices.is_on = journal.is_some();
         let limit = self.run_programs(&mut workspace, &remote);
         let ended = match (remote.fault.take(), limit) {
             (Some(fault), _) => Err(fault),
@@ -201,6 +204,14 @@ impl Batch<'_> {
                 None => self.conclude(&workspace, &remote, false).map(Ok),
             },
         };
+        if let (Some(journal), Ok(Ok(()))) = (journal, &ended) {
+            // The ranges report which keys have changed, but do not know the commands.
+            workspace
+                .notices
+                .list
+                .retain(|(_, news)| matches!(news, News::Event(..)));
+            journal.add(workspace.notices);
+        }
         if matches!(ended, Err(Fault::Reserved | Fault::Scouted))
             || (self.has_scouted() && matches!(ended, Err(Fault::Changed)))
         {

@@ -167,6 +167,7 @@ pub(crate) fn resp_options(overview: &Overview, counters: &Arc<RespCounters>) ->
         allow_flush: options.resp.allow_flush,
         databases: options.resp.databases,
         strict: options.resp.strict,
+        keyspace_events: options.resp.notify_keyspace_events.clone(),
         exactly_once: options.resp.exactly_once,
         key_bytes_max: options.limits.key_bytes_max,
         value_bytes_max: options.limits.value_bytes_max,

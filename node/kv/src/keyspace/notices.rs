@@ -1,0 +1,54 @@
+//! The changes of keys that a node reports to its Redis clients. They are not stored, and do not affect the
+//! state.
+
+use bytes::Bytes;
+
+/// The news about a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum News {
+    /// The key was written, and did not exist before.
+    Created,
+    /// The key was written.
+    Updated,
+    /// A command has deleted the key.
+    Deleted,
+    /// The key was deleted because its deadline had passed.
+    Expired,
+    /// A command has caused the keyspace event with this class and this name (`events.rs`).
+    Event(char, &'static str),
+}
+
+/// The notices of a batch of entries, or of programs.
+#[derive(Debug, Default)]
+pub struct Notices {
+    /// Whether `list` is kept. It is off unless a client wants the notices.
+    pub is_on: bool,
+    /// The stored keys with their news, in the order of the changes.
+    pub list: Vec<(Bytes, News)>,
+    /// The number of expired keys, which is always counted.
+    pub expired_keys: u64,
+}
+
+/// A state of [`Notices`] to which they can return.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct NoticesMark(usize, u64);
+
+impl Notices {
+    #[inline]
+    pub(crate) fn add(&mut self, key: &[u8], news: News) {
+        self.expired_keys += u64::from(matches!(news, News::Expired));
+        if self.is_on {
+            self.list.push((Bytes::copy_from_slice(key), news));
+        }
+    }
+
+    pub(crate) fn mark(&self) -> NoticesMark {
+        NoticesMark(self.list.len(), self.expired_keys)
+    }
+
+    /// Forgets the notices since `mark`, because their changes were discarded.
+    pub(crate) fn roll_back(&mut self, mark: NoticesMark) {
+        self.list.truncate(mark.0);
+        self.expired_keys = mark.1;
+    }
+}

@@ -1,0 +1,169 @@
+//! CLIENT TRACKING and its relatives, with which a client keeps a cache of keys up to date.
+
+use super::call::{Call, Outcome, SYNTAX, Work};
+use super::listed::check_count;
+use crate::protocol::reply::Refused;
+use crate::task::{self, Class, Task};
+use crate::tracking::{Mode, TrackingOptions};
+use bytes::Bytes;
+use std::sync::atomic::Ordering;
+
+const PREFIXES_MAX: usize = 256;
+const MODES: [(&str, Mode); 3] = [
+    ("bcast", Mode::Broadcast),
+    ("optin", Mode::OptIn),
+    ("optout", Mode::OptOut),
+];
+
+pub(super) fn tracking(call: &mut Call<'_>) -> Outcome {
+    let mut options = parse(call)?;
+    if !call.one_of(2, [("on", true), ("off", false)])? {
+        stop(call);
+        call.reply().ok();
+        return Ok(None);
+    }
+    check_nodes(call)?;
+    let (notifier, client) = (&call.node.notifier, &call.session.client);
+    if call.session.tracking.is_some_and(|mode| mode != options.mode) {
+        return Err("ERR You can't switch the mode before disabling tracking for this client".into());
+    } else if options.mode != Mode::Broadcast && !options.prefixes.is_empty() {
+        return Err("ERR PREFIX option requires BCAST mode to be enabled".into());
+    } else if options.mode == Mode::Broadcast && call.visibility().is_restricted() {
+        return Err("NOPERM BCAST reveals the names of keys, so the user must be allowed to read all keys of all databases".into());
+    } else if options.mode == Mode::Broadcast && options.prefixes.is_empty() {
+        options.prefixes.insert(Bytes::new());
+    }
+    options
+        .prefixes
+        .extend(notifier.trackers.options(client.id).unwrap_or_default().prefixes);
+    check_count("prefixes", options.prefixes.len(), PREFIXES_MAX)?;
+    call.session.tracking = Some(options.mode);
+    notifier.trackers.add(client, options);
+    notifier.follow_trackers();
+    Ok(reply_when_settled(call))
+}
+
+fn parse(call: &Call<'_>) -> Result<TrackingOptions, Refused> {
+    let (mut options, mut places) = (TrackingOptions::default(), 3..call.arguments.len());
+    check_count("arguments", places.len(), 4 * PREFIXES_MAX)?;
+    while let Some(at) = places.next() {
+        if call.is(at, "redirect") {
+            let id = call.integer(places.next().ok_or(SYNTAX)?)?.cast_unsigned();
+            options.redirect = Some(
+                call.node
+                    .clients()
+                    .get(&id)
+                    .cloned()
+                    .ok_or("ERR The client ID you want redirect to does not exist on this node")?,
+            );
+        } else if call.is(at, "prefix") {
+            let prefix = call.argument(places.next().ok_or(SYNTAX)?);
+            call.check_key(prefix)?;
+            options.prefixes.insert(Bytes::copy_from_slice(prefix));
+        } else if call.is(at, "noloop") {
+            options.knows_own_writes = true;
+        } else if ![Mode::Reads, call.one_of(at, MODES)?].contains(&options.mode) {
+            return Err("ERR only one of BCAST, OPTIN and OPTOUT can be used".into());
+        } else {
+            options.mode = call.one_of(at, MODES)?;
+        }
+    }
+    Ok(options)
+}
+
+/// Ends the tracking for the connection.
+pub(super) fn stop(call: &mut Call<'_>) {
+    if call.session.tracking.take().is_some() {
+        call.node.notifier.trackers.remove(call.session.client.id);
+    }
+}
+
+/// Returns an error if some node keeps no journal.
+pub(super) fn check_nodes(call: &Call<'_>) -> Result<(), Refused> {
+    match call.node.service.has_older_leaders() {
+        true => Err("ERR changes of keys cannot be reported until all nodes are upgraded".into()),
+        false => Ok(()),
+    }
+}
+
+/// Replies OK once the nodes record the notices that the command has asked for. A transaction does not wait
+/// for that.
+pub(super) fn reply_when_settled(call: &mut Call<'_>) -> Option<Work> {
+    let (id, protocol) = (call.session.client.id, call.session.protocol);
+    // Only tests and fuzz targets run a session without a runtime.
+    if call.is_queued || tokio::runtime::Handle::try_current().is_err() {
+        call.node.notifier.trackers.confirm(id);
+        call.reply().ok();
+        return None;
+    }
+    Some(Work::Task(Task::new(Class::Alone, 0, move |node, ticket| {
+        let notifier = node.notifier.clone();
+        tokio::spawn(async move {
+            notifier.settle().await;
+            notifier.trackers.confirm(id);
+            task::answer(&ticket, protocol, |reply| reply.ok());
+        });
+    })))
+}
+
+pub(super) fn caching(call: &mut Call<'_>) -> Result<(), Refused> {
+    let mode = call.session.tracking.ok_or("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled")?;
+    match call.one_of(2, [("yes", Mode::OptIn), ("no", Mode::OptOut)])? {
+        needed if needed == mode => call.session.has_opted = true,
+        Mode::OptIn => {
+            return Err("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.".into());
+        }
+        _ => {
+            return Err("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.".into());
+        }
+    }
+    call.reply().ok();
+    Ok(())
+}
+
+/// Returns the ID of the connection that gets the invalidations, or 0 if there is none, or -1 without
+/// tracking.
+fn redirect_id(options: Option<&TrackingOptions>) -> i64 {
+    options.map_or(-1, |options| {
+        options
+            .redirect
+            .as_ref()
+            .map_or(0, |client| client.id.cast_signed())
+    })
+}
+
+pub(super) fn getredir(call: &mut Call<'_>) {
+    let options = call.node.notifier.trackers.options(call.session.client.id);
+    call.reply().integer(redirect_id(options.as_ref()));
+}
+
+pub(super) fn info(call: &mut Call<'_>) {
+    let options = call.node.notifier.trackers.options(call.session.client.id);
+    let (redirect, options) = (redirect_id(options.as_ref()), options.unwrap_or_default());
+    let flags = [
+        Some(if redirect < 0 { "off" } else { "on" }),
+        MODES
+            .into_iter()
+            .find(|(_, mode)| *mode == options.mode)
+            .map(|(name, _)| name),
+        (call.session.has_opted && options.mode == Mode::OptIn).then_some("caching-yes"),
+        (call.session.has_opted && options.mode == Mode::OptOut).then_some("caching-no"),
+        options.knows_own_writes.then_some("noloop"),
+        options
+            .redirect
+            .is_some_and(|client| client.is_closed.load(Ordering::Relaxed))
+            .then_some("broken_redirect"),
+    ];
+    let mut reply = call.reply();
+    reply.map(3);
+    reply.bulk(b"flags");
+    reply.set(flags.iter().flatten().count());
+    flags
+        .iter()
+        .flatten()
+        .for_each(|flag| reply.bulk(flag.as_bytes()));
+    reply.bulk(b"redirect");
+    reply.integer(redirect);
+    reply.bulk(b"prefixes");
+    reply.keys(options.prefixes.iter().map(|prefix| &prefix[..]));
+}

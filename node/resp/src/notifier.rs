@@ -1,0 +1,256 @@
+//! Reads the journals of all nodes (`flotilla_service::journal`), and tells this node's clients about changed
+//! keys.
+//!
+//! Events go to the subscribers of keyspace notifications, and changes to the clients that cache keys
+//! (`tracking.rs`). Those clients must drop their whole cache if a journal has a gap or cannot be read. While
+//! no client wants either, nothing is recorded or sent.
+//!
+//! The polls also spread the setting `notify-keyspace-events`, so a node that restarts gets it from the
+//! others.
+
+pub(crate) mod wire;
+
+use crate::bus::Bus;
+use crate::limits::PEER_TIMEOUT;
+use crate::tracking::Trackers;
+use bytes::Bytes;
+use flotilla_kv::database;
+use flotilla_service::journal::{Cursor, Notice, Topics};
+use flotilla_service::once::now_ms;
+use flotilla_service::{Service, ask_peer};
+use multiraft::NodeId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use wire::{Page, Poll, Setting};
+
+/// The time for which a poll waits for a notice, and the time after which it has failed.
+const POLL_WAIT: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause after a page, in which further notices gather, and the pause after a failure.
+const PAGE_PAUSE: Duration = Duration::from_millis(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The interval at which caches are dropped while a node does not respond. Its ranges normally get new
+/// leaders, but it might also keep serving them.
+const SILENCE_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval at which the list of nodes is read.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The notices that this gateway wants.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Wish {
+    setting: Setting,
+    has_trackers: bool,
+}
+
+impl Wish {
+    fn topics(&self) -> Topics {
+        self.setting.topics().with(if self.has_trackers {
+            Topics::CHANGES
+        } else {
+            Topics::NONE
+        })
+    }
+}
+
+/// The reader of all journals for one gateway.
+pub(crate) struct Notifier {
+    service: Arc<dyn Service>,
+    bus: Arc<Bus>,
+    pub(crate) trackers: Arc<Trackers>,
+    wish: watch::Sender<Wish>,
+    /// The wish of the last poll that each node has answered or failed to answer.
+    polled: watch::Sender<BTreeMap<NodeId, Wish>>,
+}
+
+impl Notifier {
+    /// Returns a notifier whose setting has these `letters` until a client changes it.
+    pub(crate) fn new(service: Arc<dyn Service>, bus: Arc<Bus>, letters: &str) -> Arc<Notifier> {
+        let setting = Setting {
+            time: 0,
+            letters: Setting::normalize(letters).unwrap_or_default(),
+        };
+        Arc::new(Notifier {
+            service,
+            bus,
+            trackers: Arc::default(),
+            wish: watch::Sender::new(Wish {
+                setting,
+                has_trackers: false,
+            }),
+            polled: watch::Sender::default(),
+        })
+    }
+
+    pub(crate) fn setting(&self) -> Setting {
+        self.wish.borrow().setting.clone()
+    }
+
+    /// Changes the setting on all nodes.
+    pub(crate) fn set(&self, letters: String) {
+        self.adopt(Setting {
+            time: now_ms().max(self.setting().time + 1),
+            letters,
+        });
+    }
+
+    /// Takes `setting` if it is newer. An option applies only to its own node, so that a rolling restart can
+    /// remove it.
+    fn adopt(&self, setting: Setting) {
+        self.wish.send_if_modified(|wish| {
+            let is_newer = setting.time > 0 && setting > wish.setting;
+            if is_newer {
+                wish.setting = setting;
+            }
+            is_newer
+        });
+    }
+
+    /// Asks for the changes of keys if, and only if, some client tracks them.
+    pub(crate) fn follow_trackers(&self) {
+        self.wish.send_if_modified(|wish| {
+            std::mem::replace(&mut wish.has_trackers, !self.trackers.is_empty()) != wish.has_trackers
+        });
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        [self.service.peers(), vec![self.service.node()]].concat()
+    }
+
+    /// Waits briefly until all nodes that respond record what this gateway wants.
+    pub(crate) async fn settle(&self) {
+        let (nodes, mut polled) = (self.nodes(), self.polled.subscribe());
+        let is_settled = |polled: &BTreeMap<NodeId, Wish>| {
+            nodes
+                .iter()
+                .all(|node| polled.get(node) == Some(&*self.wish.borrow()))
+        };
+        drop(timeout(PEER_TIMEOUT, polled.wait_for(is_settled)).await);
+    }
+
+    /// Serves the poll of a gateway, which may be this one.
+    pub(crate) async fn serve(&self, mut poll: Poll) -> Option<Page> {
+        let is_news = poll.setting.time > self.setting().time;
+        self.adopt(poll.setting);
+        if is_news {
+            // The reply to CONFIG SET must not precede the first event that this node's subscribers get.
+            self.settle().await;
+        }
+        let journal = self.service.journal()?;
+        let grown = journal.grown.notified();
+        let notices = journal.read(poll.from, poll.topics, &mut poll.cursor, Instant::now());
+        // The poll may be outdated after its wait, so a new one fetches the notices.
+        if notices.is_empty() && poll.waits {
+            drop(timeout(POLL_WAIT, grown).await);
+        }
+
+        Some(Page {
+            notices,
+            cursor: poll.cursor,
+            setting: self.setting(),
+        })
+    }
+
+    /// Keeps a reader running for each node. The function never returns.
+    pub(crate) async fn maintain(self: &Arc<Self>) {
+        let (mut tasks, mut readers) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
+        drop(
+            self.wish
+                .subscribe()
+                .wait_for(|wish| *wish != Wish::default())
+                .await,
+        );
+        loop {
+            let nodes = self.nodes();
+            for (_, reader) in readers.extract_if(.., |node, _| !nodes.contains(node)) {
+                reader.abort();
+                self.trackers.invalidate_all();
+            }
+            while tasks.try_join_next().is_some() {}
+            for node in nodes {
+                readers
+                    .entry(node)
+                    .or_insert_with(|| tasks.spawn(self.clone().read(node)));
+            }
+            // pace: The service reports no event for a new node, whose first page begins with a gap anyway.
+            sleep(TICK).await;
+            self.follow_trackers();
+        }
+    }
+
+    /// Polls the journal of `node` for as long as this gateway wants notices.
+    async fn read(self: Arc<Self>, node: NodeId) {
+        let (mut wishes, mut cursor, mut invalidated) =
+            (self.wish.subscribe(), Cursor::default(), None::<Instant>);
+        loop {
+            let wish = wishes.borrow_and_update().clone();
+            let waits = self.polled.borrow().get(&node) == Some(&wish);
+            let poll = Poll {
+                from: self.service.node().0,
+                topics: wish.topics(),
+                cursor,
+                setting: wish.setting.clone(),
+                waits,
+            };
+            let page = tokio::select! {
+                _ = wishes.changed(), if waits => continue,
+                page = self.send(node, poll), if !waits || wish.topics() != Topics::NONE => page,
+            };
+            let pause = page
+                .as_ref()
+                .map_or(Some(RETRY_PAUSE), |page| page.notices.first().map(|_| PAGE_PAUSE));
+            if let Some(page) = page {
+                (cursor, invalidated) = (page.cursor, None);
+                self.adopt(page.setting);
+                self.deliver(page.notices, &wish.setting).await;
+            } else if invalidated.is_none_or(|at| at.elapsed() >= SILENCE_INTERVAL) {
+                self.trackers.invalidate_all();
+                invalidated = Some(Instant::now());
+            }
+            if !waits {
+                self.polled.send_modify(|polled| drop(polled.insert(node, wish)));
+            }
+            if let Some(pause) = pause {
+                // pace: A busy journal is read in batches, and an unreachable node fails its calls at once.
+                sleep(pause).await;
+            }
+        }
+    }
+
+    async fn send(&self, node: NodeId, poll: Poll) -> Option<Page> {
+        match node == self.service.node() {
+            true => self.serve(poll).await,
+            false => Page::decode(
+                &timeout(POLL_TIMEOUT, ask_peer(&*self.service, node, poll.encode()))
+                    .await
+                    .ok()??,
+            ),
+        }
+    }
+
+    async fn deliver(&self, notices: Vec<Notice>, setting: &Setting) {
+        for notice in notices {
+            match notice {
+                Notice::Gap => self.trackers.invalidate_all(),
+                Notice::Change(key) => self.trackers.invalidate(database::split(&key).1),
+                Notice::Event(name, key) => self.publish(name.as_bytes(), &key, setting),
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    fn publish(&self, event: &[u8], stored_key: &[u8], setting: &Setting) {
+        let (database, key) = database::split(stored_key);
+        for (letter, kind, name, payload) in [('K', "keyspace", key, event), ('E', "keyevent", event, key)] {
+            if setting.letters.contains(letter) {
+                let channel = [format!("__{kind}@{database}__:").as_bytes(), name].concat();
+                self.bus
+                    .registry()
+                    .announce(channel, Bytes::copy_from_slice(payload), &|_| true);
+            }
+        }
+    }
+}
