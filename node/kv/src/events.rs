@@ -103,6 +103,14 @@ fn of_typed(typed: &Typed<'_>, key: &[u8], news: News) -> Events {
         TypedOperation::Set(operation) => ('s', of_set(operation, is_key(0))),
         TypedOperation::SortedSet(operation) => ('z', of_sorted_set(operation)),
         TypedOperation::Stream(operation) => ('t', of_stream(operation)),
+        TypedOperation::Geo(_) => (
+            'z',
+            Some(if is_key(0) {
+                "geosearchstore"
+            } else {
+                "georadiusstore"
+            }),
+        ),
         TypedOperation::Sort(_) => ('l', Some("sortstore")),
         TypedOperation::HyperLogLog(_) => ('$', Some("pfadd")),
         TypedOperation::Bitfield(_) => ('$', Some("setbit")),

@@ -9,6 +9,7 @@
 pub mod bitfield;
 pub mod dump;
 pub mod elements;
+pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
 pub(crate) mod keys;

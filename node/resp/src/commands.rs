@@ -12,6 +12,7 @@ pub(crate) mod collection;
 pub(crate) mod connection;
 pub(crate) mod dump;
 pub(crate) mod exec_program;
+mod geo;
 pub(crate) mod hash;
 pub(crate) mod help;
 pub(crate) mod hyperloglog;

@@ -23,6 +23,7 @@ use crate::waiters::Waiters;
 use crate::workload::Workload;
 use bytes::Bytes;
 use flotilla_access::{DefaultUser, Guard};
+use flotilla_kv::feature_level::WINDOW_LEVEL;
 use flotilla_service::Service;
 use flotilla_service::interests::changed_key;
 use flotilla_service::slow::SlowLog;
@@ -319,6 +320,15 @@ impl Node {
         // change.
         client.uses_cluster.store(true, Ordering::Relaxed);
         !self.is_cut_off()
+    }
+
+    /// Returns `true` if the command `spec` should wait, because the node has just started and does not know
+    /// yet that all nodes support it.
+    pub(crate) fn awaits_level(&self, spec: &Spec) -> bool {
+        (spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
+            && !self.service.allows(WINDOW_LEVEL)
+            && !self.service.has_older_leaders()
+            && self.started.elapsed() < self.options.request_timeout
     }
 
     /// Closes the connections that use keys or channels, if the node is cut off.

@@ -28,7 +28,7 @@ const NOW: Stamp = Stamp(1_000);
 /// The names of the members in the seeds. The first one is also the name of a stream's group and of its consumer.
 const NAMES: [Slice<'_>; 3] = [Slice(&[1]), Slice(b"2"), Slice(b"three")];
 /// For each variant of `TypedOperation`, the type that it works on and the number of its operations that have seeds.
-const OPERATIONS: [(Kind, u8); 8] = [
+const OPERATIONS: [(Kind, u8); 10] = [
     (Kind::Hash, 17),
     (Kind::List, 13),
     (Kind::SortedSet, 18),
@@ -37,6 +37,8 @@ const OPERATIONS: [(Kind, u8); 8] = [
     (Kind::Set, 3),
     (Kind::Set, 1),
     (Kind::Stream, 15),
+    (Kind::Hash, 1),
+    (Kind::SortedSet, 4),
 ];
 
 /// Installs the collection with which `data` begins, and runs the rest as a query and twice as a command. Checks that

@@ -5,6 +5,7 @@
 
 use super::bitfield::BitfieldOperation;
 use super::dump::DumpOperation;
+use super::geo::GeoOperation;
 use super::hash::HashOperation;
 use super::hyperloglog::HyperLogLogOperation;
 use super::list::ListOperation;
@@ -80,6 +81,8 @@ data_types! {
     Stream(StreamOperation<'a>),
     /// The serialization or the replacement of a whole value.
     Dump(DumpOperation<'a>),
+    /// An operation on the positions in a sorted set.
+    Geo(GeoOperation<'a>),
 }
 
 impl<'a> Typed<'a> {

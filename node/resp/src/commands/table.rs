@@ -7,8 +7,8 @@
 use super::call::{Call, Handler, Outcome, SYNTAX, commands, wrong_arity};
 use super::listed::{check_count, descriptions};
 use super::{
-    bitfield, bitmap, connection, dump, hash, hyperloglog, keys, list, permission, script, sentinel, server,
-    set, sort, sorted_set, stream, string, tools, transaction, users,
+    bitfield, bitmap, connection, dump, geo, hash, hyperloglog, keys, list, permission, script, sentinel,
+    server, set, sort, sorted_set, stream, string, tools, transaction, users,
 };
 use crate::limits::LISTED_NAMES_MAX;
 use crate::node::RespCounters;
@@ -72,6 +72,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<&Handler>> = LazyLock::new(|| {
         bitmap::COMMANDS,
         connection::COMMANDS,
         dump::COMMANDS,
+        geo::COMMANDS,
         hash::COMMANDS,
         list::COMMANDS,
         sorted_set::COMMANDS,

@@ -111,10 +111,14 @@ pub(super) fn caching(call: &mut Call<'_>) -> Result<(), Refused> {
     match call.one_of(2, [("yes", Mode::OptIn), ("no", Mode::OptOut)])? {
         needed if needed == mode => call.session.has_opted = true,
         Mode::OptIn => {
-            return Err("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.".into());
+            return Err(
+                "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.".into(),
+            );
         }
         _ => {
-            return Err("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.".into());
+            return Err(
+                "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.".into(),
+            );
         }
     }
     call.reply().ok();

@@ -92,6 +92,14 @@ impl Spec {
                     .last()?;
                 return Some(store + 1..store + 2);
             }
+            "georadius" | "georadiusbymember" => {
+                let values =
+                    |option: &[u8]| usize::from(matches!(option, b"count" | b"store" | b"storedist"));
+                let store = options(self.arity.unsigned_abs() as usize, values)
+                    .filter(|at| (is(*at, "store") || is(*at, "storedist")) && at + 1 < count)
+                    .last()?;
+                return Some(store + 1..store + 2);
+            }
             "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => 1,
             _ => 2,
         };

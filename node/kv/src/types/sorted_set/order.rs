@@ -30,7 +30,7 @@ pub struct Score([u8; 8]);
 
 impl Score {
     /// Returns the number, or 0 if it is NaN.
-    pub(super) fn get(self) -> f64 {
+    pub(in crate::types) fn get(self) -> f64 {
         nan_as_zero(f64::from_be_bytes(self.0))
     }
 }
@@ -60,7 +60,7 @@ pub(super) fn nan_as_zero(number: f64) -> f64 {
 }
 
 /// Returns an integer that sorts as `score` does. Both zeros have the same one.
-pub(super) fn sortable(score: f64) -> u64 {
+pub(in crate::types) fn sortable(score: f64) -> u64 {
     if score < 0.0 {
         !score.to_bits()
     } else {
@@ -81,7 +81,7 @@ pub(super) fn score_in(bytes: &[u8]) -> f64 {
 }
 
 /// Returns the beginning of the ordered parts whose score has this sortable form.
-pub(super) fn prefix(sortable: u64) -> Vec<u8> {
+pub(in crate::types) fn prefix(sortable: u64) -> Vec<u8> {
     [&[FAMILY], &sortable.to_be_bytes()[..]].concat()
 }
 
@@ -107,7 +107,7 @@ pub(super) fn sort(members: &mut [ScoredMember]) {
 }
 
 /// Returns the score of the member `name`.
-pub(super) fn score(set: &Collection<'_>, name: &[u8]) -> Result<Option<f64>, Failure> {
+pub(in crate::types) fn score(set: &Collection<'_>, name: &[u8]) -> Result<Option<f64>, Failure> {
     Ok(set.get_named(name)?.map(|value| score_in(&value)))
 }
 

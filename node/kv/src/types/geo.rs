@@ -1,0 +1,354 @@
+//! Geospatial indexes, which are sorted sets whose scores are positions.
+//!
+//! As in Redis, a score interleaves 26 bits of the longitude with 26 bits of the latitude. Each prefix of it
+//! therefore names a rectangular *cell*, whose members are consecutive. A search reads the cells that cover
+//! its area, and measures the distance of each member.
+
+use super::sorted_set::Score;
+use super::sorted_set::order;
+use crate::answer::Failure;
+use crate::collection::{Collection, Context, Effect, Interval, Operate, Outcome, Stop};
+use crate::encoding::Slice;
+use crate::feature_level::WINDOW_LEVEL;
+use crate::keyspace::head::Kind;
+use crate::keyspace::overlay::Direction;
+use crate::tree::Tree;
+use bytes::Bytes;
+use libm::{asin, cos, sin};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::f64::consts::FRAC_PI_2;
+
+/// The number of bits of each coordinate.
+const BITS: u32 = 26;
+/// The greatest longitude and latitude, which are those of the Web Mercator projection.
+const LIMITS: [f64; 2] = [180.0, 85.051_128_78];
+/// The radius of the earth that Redis uses, in metres.
+const EARTH_RADIUS: f64 = 6_372_797.560_856;
+/// The maximum number of cells that a search reads.
+const CELLS_MAX: i64 = 16;
+
+/// A longitude and a latitude in degrees.
+#[derive(Clone, Copy, Debug)]
+pub struct Point(pub [f64; 2]);
+
+/// Returns the number of the smallest cell that holds a coordinate between `-limit` and `limit`.
+fn cell_of(degrees: f64, limit: f64) -> i64 {
+    ((degrees + limit) / (2.0 * limit) * f64::from(1 << BITS)).floor() as i64
+}
+
+fn interleave([east, north]: [i64; 2]) -> u64 {
+    (0..u32::BITS)
+        .map(|bit| ((east >> bit & 1) << 1 | north >> bit & 1).cast_unsigned() << (2 * bit))
+        .sum()
+}
+
+impl Point {
+    /// Returns the score of a member at this point, or `None` if the point lies outside the limits.
+    pub fn score(self) -> Option<f64> {
+        (0..2)
+            .all(|axis| self.0[axis].abs() <= LIMITS[axis])
+            .then(|| self.bits(LIMITS) as f64)
+    }
+
+    fn bits(self, limits: [f64; 2]) -> u64 {
+        interleave([0, 1].map(|axis| cell_of(self.0[axis], limits[axis])))
+    }
+
+    /// Returns the centre of the cell that `score` names.
+    fn of(score: f64) -> Point {
+        Point([0, 1].map(|axis| {
+            let (bits, limit) = (score as u64 >> (1 - axis), LIMITS[axis]);
+            let cell: u64 = (0..u32::BITS).map(|bit| (bits >> (2 * bit) & 1) << bit).sum();
+            let edge = |cell: u64| cell as f64 / f64::from(1 << BITS) * (2.0 * limit) - limit;
+            edge(cell).midpoint(edge(cell + 1)).clamp(-limit, limit)
+        }))
+    }
+
+    /// Returns the distance to `other` on a sphere, in metres.
+    fn distance(self, other: Point) -> f64 {
+        let [[east, north], [other_east, other_north]] =
+            [self, other].map(|point| point.0.map(f64::to_radians));
+        let (across, along) = (sin((other_east - east) / 2.0), sin((other_north - north) / 2.0));
+        match across == 0.0 {
+            true => EARTH_RADIUS * (other_north - north).abs(),
+            false => {
+                2.0 * EARTH_RADIUS
+                    * asin(
+                        (along * along + cos(north) * cos(other_north) * across * across)
+                            .sqrt()
+                            .min(1.0),
+                    )
+            }
+        }
+    }
+
+    /// Returns the standard geohash. Its last character is always `0`, because a score has too few bits for
+    /// it.
+    fn geohash(self) -> Tree {
+        let bits = self.bits([180.0, 90.0]);
+        let digits = (1..=10)
+            .map(|at| b"0123456789bcdefghjkmnpqrstuvwxyz"[(bits >> (2 * BITS - 5 * at) & 31) as usize]);
+        Tree::Bulk(digits.chain([b'0']).collect())
+    }
+
+    fn coordinates(self) -> Tree {
+        Tree::Array(self.0.map(Tree::Double).into())
+    }
+}
+
+/// The centre of a search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Centre<'a> {
+    /// The position of a member.
+    Member(#[serde(borrow)] Slice<'a>),
+    /// A longitude and a latitude.
+    Point([Score; 2]),
+}
+
+/// The shape of a search, with its sizes in metres.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Area {
+    /// A circle with this radius.
+    Circle(Score),
+    /// A box with this width and this height.
+    Box([Score; 2]),
+}
+
+impl Area {
+    /// Returns the greatest distances from the centre to the east and to the north.
+    fn reach(self) -> [f64; 2] {
+        match self {
+            Area::Circle(radius) => [radius.get(); 2],
+            Area::Box(sizes) => sizes.map(|size| size.get() / 2.0),
+        }
+    }
+
+    fn contains(self, centre: Point, point: Point) -> bool {
+        let ([east, north], corner) = (self.reach(), Point([centre.0[0], point.0[1]]));
+        match self {
+            Area::Circle(_) => centre.distance(point) <= east,
+            Area::Box(_) => centre.distance(corner) <= north && point.distance(corner) <= east,
+        }
+    }
+
+    /// Returns intervals of scores that cover the area, in ascending order.
+    fn cells(self, centre: Point) -> BTreeSet<[u64; 2]> {
+        let [east, north] = self.reach().map(|metres| metres.abs() / EARTH_RADIUS);
+        // A degree of longitude is shortest at the edge that is nearest to a pole.
+        let edge = (centre.0[1].abs().to_radians() + north).min(LIMITS[1].to_radians());
+        let angles = [
+            2.0 * asin((sin((east / 2.0).min(FRAC_PI_2)) / cos(edge)).min(1.0)),
+            north,
+        ];
+        let [columns, rows] = [0, 1].map(|axis| {
+            [-1.0, 1.0].map(|side| {
+                cell_of(
+                    (centre.0[axis] + side * angles[axis].to_degrees()).clamp(-360.0, 360.0),
+                    LIMITS[axis],
+                )
+            })
+        });
+        let rows = rows.map(|row| row.clamp(0, (1 << BITS) - 1));
+        let count = |[low, high]: [i64; 2], shift: u32| (high >> shift) - (low >> shift) + 1;
+        let shift = (0..BITS)
+            .find(|shift| count(columns, *shift) * count(rows, *shift) <= CELLS_MAX)
+            .unwrap_or(BITS);
+        // A point exactly on the eastern or the northern limit has a score beyond all cells.
+        let mut cells = BTreeSet::from([[1 << (2 * BITS), 4 << (2 * BITS)]]);
+        for column in columns[0] >> shift..=columns[1] >> shift {
+            for row in rows[0] >> shift..=rows[1] >> shift {
+                let cell = interleave([column.rem_euclid(1 << (BITS - shift)), row]);
+                cells.insert([cell, cell + 1].map(|cell| cell << (2 * shift)));
+            }
+        }
+        cells
+    }
+}
+
+/// The use of the members that a search finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Output {
+    /// The answer holds their names, and their distances, their scores and their coordinates as far as these
+    /// flags say.
+    Answer([bool; 3]),
+    /// They replace the value of one of two keys, and the other key is searched.
+    Stored {
+        /// Whether the first key is the destination.
+        is_first: bool,
+        /// Whether their scores are their distances instead of their positions.
+        has_distances: bool,
+    },
+}
+
+/// The arguments of GEOSEARCH and its variants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Search<'a> {
+    /// The centre of the area.
+    #[serde(borrow)]
+    pub centre: Centre<'a>,
+    /// The shape of the area.
+    pub area: Area,
+    /// The unit of distances in the result, in metres.
+    pub unit: Score,
+    /// The order of the members by distance, if they are sorted.
+    pub order: Option<Direction>,
+    /// The maximum number of members.
+    pub count: u64,
+    /// Whether the search stops once it has found `count` members.
+    pub takes_any: bool,
+    /// The use of the members.
+    pub output: Output,
+}
+
+/// An operation on a geospatial index. New variants must be appended, because their order defines the log's
+/// format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GeoOperation<'a> {
+    /// Answers with the coordinates of members.
+    Positions(#[serde(borrow)] Vec<Slice<'a>>),
+    /// Answers with the geohashes of members.
+    Hashes(Vec<Slice<'a>>),
+    /// Answers with the distance between two members, in a unit that is given in metres.
+    Distance([Slice<'a>; 2], Score),
+    /// Finds the members in an area.
+    Search(Search<'a>),
+}
+
+impl Operate for GeoOperation<'_> {
+    fn effect(&self) -> Effect {
+        match self {
+            Self::Search(Search {
+                output: Output::Stored { .. },
+                ..
+            }) => Effect::Grows,
+            _ => Effect::Reads,
+        }
+    }
+
+    fn level(&self) -> u16 {
+        WINDOW_LEVEL
+    }
+
+    fn run(&self, context: &Context<'_>) -> Outcome {
+        let points = |names: &[Slice<'_>]| -> Result<Vec<Option<Point>>, Stop> {
+            let set = context.open(context.key(0)?, Kind::SortedSet)?;
+            names
+                .iter()
+                .map(|name| Ok(order::score(&set, name.0)?.map(Point::of)))
+                .collect()
+        };
+        Ok(match self {
+            Self::Positions(names) => Tree::Array(
+                points(names)?
+                    .iter()
+                    .map(|point| point.map_or(Tree::NilArray, Point::coordinates))
+                    .collect(),
+            ),
+            Self::Hashes(names) => Tree::Array(
+                points(names)?
+                    .iter()
+                    .map(|point| point.map_or(Tree::Nil, Point::geohash))
+                    .collect(),
+            ),
+            Self::Distance(names, unit) => match points(names)?[..] {
+                [Some(one), Some(other)] => distance_answer(one.distance(other) / unit.get()),
+                _ => Tree::Nil,
+            },
+            Self::Search(search) => search.run(context)?,
+        })
+    }
+}
+
+fn distance_answer(distance: f64) -> Tree {
+    Tree::Bulk(format!("{distance:.4}").into())
+}
+
+struct Match {
+    name: Bytes,
+    score: f64,
+    distance: f64,
+}
+
+impl Match {
+    fn answer(self, [has_distance, has_score, has_coordinates]: [bool; 3]) -> Tree {
+        let details = [
+            has_distance.then(|| distance_answer(self.distance)),
+            has_score.then_some(Tree::Integer(self.score as i64)),
+            has_coordinates.then(|| Point::of(self.score).coordinates()),
+        ];
+        match details {
+            [None, None, None] => self.name.into(),
+            details => Tree::Array(
+                [self.name.into()]
+                    .into_iter()
+                    .chain(details.into_iter().flatten())
+                    .collect(),
+            ),
+        }
+    }
+}
+
+impl Search<'_> {
+    fn run(&self, context: &Context<'_>) -> Outcome {
+        let source = usize::from(matches!(self.output, Output::Stored { is_first: true, .. }));
+        let set = context.open(context.key(source)?, Kind::SortedSet)?;
+        let mut found = match self.centre {
+            _ if !set.exists() => Vec::new(),
+            Centre::Member(name) => self.find(
+                &set,
+                Point::of(order::score(&set, name.0)?.ok_or("ERR could not decode requested zset member")?),
+            )?,
+            Centre::Point(point) => self.find(&set, Point(point.map(Score::get)))?,
+        };
+        match self.order {
+            Some(Direction::Forward) => found.sort_by(|one, other| one.distance.total_cmp(&other.distance)),
+            Some(Direction::Backward) => found.sort_by(|one, other| other.distance.total_cmp(&one.distance)),
+            None => {}
+        }
+        found.truncate(self.count as usize);
+        match self.output {
+            Output::Answer(details) => Ok(Tree::Array(
+                found.into_iter().map(|found| found.answer(details)).collect(),
+            )),
+            Output::Stored { has_distances, .. } => {
+                let mut stored = context.create(context.key(1 - source)?, Kind::SortedSet);
+                for found in &found {
+                    order::put(
+                        &mut stored,
+                        &found.name,
+                        if has_distances {
+                            found.distance
+                        } else {
+                            found.score
+                        },
+                    )?;
+                }
+                context.save(stored);
+                Ok(Tree::count(found.len()))
+            }
+        }
+    }
+
+    fn find(&self, set: &Collection<'_>, centre: Point) -> Result<Vec<Match>, Failure> {
+        let mut found = Vec::new();
+        for cell in self.area.cells(centre) {
+            let [start, end] = cell.map(|score| order::prefix(order::sortable(score as f64)));
+            for row in set.iter(Interval { start, end }, Direction::Forward) {
+                let (name, score) = order::scored(row?);
+                let point = Point::of(score);
+                if self.area.contains(centre, point) {
+                    found.push(Match {
+                        name,
+                        score,
+                        distance: centre.distance(point) / self.unit.get(),
+                    });
+                }
+                if self.takes_any && found.len() as u64 >= self.count {
+                    return Ok(found);
+                }
+            }
+        }
+        Ok(found)
+    }
+}

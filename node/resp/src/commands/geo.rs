@@ -1,0 +1,232 @@
+//! The commands on geospatial indexes.
+
+use super::call::{Call, Handler, Outcome, SYNTAX, commands};
+use super::collection::parse_score;
+use crate::protocol::reply::Refused;
+use flotilla_kv::types::geo::{Area, Centre, GeoOperation, Output, Point, Search};
+use flotilla_kv::types::sorted_set::{AddOptions, SortedSetOperation};
+use flotilla_kv::{Direction, Slice};
+
+/// The commands and their handlers. The macro `commands!` explains the columns.
+pub(crate) const COMMANDS: &[Handler] = commands! {
+    "geoadd" -5 [write denyoom] (1 1 1 Write) geo "Add members at positions, or move them." => geoadd;
+    "geodist" -4 [readonly] (1 1 1 Read) geo "Return the distance between two members." => geodist;
+    "geohash" -2 [readonly] (1 1 1 Read) geo "Return the geohashes of members." => geohash;
+    "geopos" -2 [readonly] (1 1 1 Read) geo "Return the coordinates of members." => geopos;
+    "georadius" -6 [write denyoom movablekeys] (1 1 1 Read Write) geo
+        "Return or store the members around a position." => search;
+    "georadius_ro" -6 [readonly] (1 1 1 Read) geo "Return the members around a position." => search;
+    "georadiusbymember" -5 [write denyoom movablekeys] (1 1 1 Read Write) geo
+        "Return or store the members around a member." => search;
+    "georadiusbymember_ro" -5 [readonly] (1 1 1 Read) geo "Return the members around a member." => search;
+    "geosearch" -7 [readonly] (1 1 1 Read) geo "Return the members in a circle or a box." => search;
+    "geosearchstore" -8 [write denyoom] (1 2 1 Write Read) geo
+        "Store the members in a circle or a box." => search;
+};
+
+fn geoadd(call: &mut Call<'_>) -> Outcome {
+    let (mut options, mut first, end) = (AddOptions::default(), 2, call.arguments.len());
+    while first < end
+        && let Ok(flag) = call.one_of(
+            first,
+            [
+                ("nx", &mut options.only_new),
+                ("xx", &mut options.only_existing),
+                ("ch", &mut options.counts_changed),
+            ],
+        )
+    {
+        (*flag, first) = (true, first + 1);
+    }
+    if first == end || !(end - first).is_multiple_of(3) || (options.only_new && options.only_existing) {
+        return Err(SYNTAX.into());
+    }
+    let members = (first..end)
+        .step_by(3)
+        .map(|at| Ok((point(call, at)?.1.into(), Slice(call.argument(at + 2)))));
+    call.operate(SortedSetOperation::Add(
+        options,
+        members.collect::<Result<_, Refused>>()?,
+    ))
+}
+
+fn geodist(call: &mut Call<'_>) -> Outcome {
+    let unit = match call.arguments.len() {
+        4 => 1.0,
+        5 => unit(call, 4)?,
+        _ => return Err(SYNTAX.into()),
+    };
+    call.operate(GeoOperation::Distance(
+        [2, 3].map(|at| Slice(call.argument(at))),
+        unit.into(),
+    ))
+}
+
+fn geohash(call: &mut Call<'_>) -> Outcome {
+    call.operate(GeoOperation::Hashes(call.rest(2)))
+}
+
+fn geopos(call: &mut Call<'_>) -> Outcome {
+    call.operate(GeoOperation::Positions(call.rest(2)))
+}
+
+/// Parses a longitude and a latitude from the index `at` on, and returns them with their score.
+fn point(call: &Call<'_>, at: usize) -> Result<(Centre<'static>, f64), Refused> {
+    let [longitude, latitude] = [call.double(at)?, call.double(at + 1)?];
+    let score = Point([longitude, latitude])
+        .score()
+        .ok_or_else(|| format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))?;
+    Ok((Centre::Point([longitude.into(), latitude.into()]), score))
+}
+
+/// Returns the length of the unit at index `at` in metres.
+fn unit(call: &Call<'_>, at: usize) -> Result<f64, Refused> {
+    call.one_of(at, [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)])
+        .or(Err(
+            "ERR unsupported unit provided. please use M, KM, FT, MI".into()
+        ))
+}
+
+/// Parses the sizes of a box or a circle and their unit from the index `at` on.
+fn area(call: &Call<'_>, at: usize, is_box: bool) -> Result<(Area, f64), Refused> {
+    let size = |at, name| parse_score(call.argument(at)).ok_or_else(|| format!("ERR need numeric {name}"));
+    let (sizes, names) = match is_box {
+        true => ([size(at, "width")?, size(at + 1, "height")?], "height or width"),
+        false => ([size(at, "radius")?; 2], "radius"),
+    };
+    if sizes.iter().any(|size| *size < 0.0) {
+        return Err(format!("ERR {names} cannot be negative").into());
+    }
+    let unit = unit(call, at + 1 + usize::from(is_box))?;
+    let sizes = sizes.map(|size| (size * unit).into());
+    Ok((
+        if is_box {
+            Area::Box(sizes)
+        } else {
+            Area::Circle(sizes[0])
+        },
+        unit,
+    ))
+}
+
+#[derive(Default)]
+struct SearchOptions<'a> {
+    centre: Option<Centre<'a>>,
+    area: Option<(Area, f64)>,
+    order: Option<Direction>,
+    count: Option<u64>,
+    takes_any: bool,
+    /// Whether WITHDIST, WITHHASH and WITHCOORD are given.
+    details: [bool; 3],
+    /// Whether the stored scores are distances, or `None` if the result is not stored.
+    stores_distances: Option<bool>,
+}
+
+impl<'a> SearchOptions<'a> {
+    /// Parses the option at index `at`, and returns the number of its values.
+    fn parse(&mut self, call: &Call<'a>, at: usize) -> Result<usize, Refused> {
+        let (name, is_radius) = (
+            call.argument(at).to_ascii_lowercase(),
+            call.spec.name.starts_with("georadius"),
+        );
+        let values = match &name[..] {
+            b"bybox" => 3,
+            b"fromlonlat" | b"byradius" => 2,
+            b"count" | b"frommember" => 1,
+            b"store" | b"storedist" => usize::from(is_radius),
+            _ => 0,
+        };
+        let is_write = call.spec.flags.contains(&"write");
+        match &name[..] {
+            _ if at + values >= call.arguments.len() => return Err(SYNTAX.into()),
+            b"withdist" => self.details[0] = true,
+            b"withhash" => self.details[1] = true,
+            b"withcoord" => self.details[2] = true,
+            b"any" => self.takes_any = true,
+            b"asc" => self.order = Some(Direction::Forward),
+            b"desc" => self.order = Some(Direction::Backward),
+            b"count" => {
+                self.count = Some(call.integer(at + 1).and(call.at_least(
+                    at + 1,
+                    1,
+                    "ERR COUNT must be > 0",
+                ))?)
+            }
+            b"store" if is_write && is_radius => self.stores_distances = Some(false),
+            b"storedist" if is_write => self.stores_distances = Some(true),
+            b"frommember" if self.centre.is_none() => {
+                self.centre = Some(Centre::Member(Slice(call.argument(at + 1))))
+            }
+            b"fromlonlat" if self.centre.is_none() => self.centre = Some(point(call, at + 1)?.0),
+            b"byradius" | b"bybox" if self.area.is_none() => {
+                self.area = Some(area(call, at + 1, name == b"bybox")?)
+            }
+            _ => return Err(SYNTAX.into()),
+        }
+        Ok(values)
+    }
+}
+
+fn search(call: &mut Call<'_>) -> Outcome {
+    let (mut at, centre) = match call.spec.name.trim_end_matches("_ro") {
+        "georadius" => (6, Some(point(call, 2)?.0)),
+        "georadiusbymember" => (5, Some(Centre::Member(Slice(call.argument(2))))),
+        _ => (1 + call.keys().count(), None),
+    };
+    let is_first = call.spec.name == "geosearchstore";
+    let mut options = SearchOptions {
+        centre,
+        area: centre.map(|_| area(call, at - 2, false)).transpose()?,
+        stores_distances: is_first.then_some(false),
+        ..SearchOptions::default()
+    };
+    while at < call.arguments.len() {
+        at += 1 + options.parse(call, at)?;
+    }
+    let SearchOptions {
+        count,
+        takes_any,
+        details,
+        ..
+    } = options;
+    if options.stores_distances.is_some() && details.contains(&true) {
+        let name = if is_first {
+            "GEOSEARCHSTORE"
+        } else {
+            "STORE option in GEORADIUS"
+        };
+        return Err(
+            format!("ERR {name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options").into(),
+        );
+    }
+    let missing = |options| {
+        Refused::quoting(
+            &format!("ERR exactly one of {options} can be specified for "),
+            call.argument(0),
+            "",
+        )
+    };
+    let centre = options
+        .centre
+        .ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
+    let (area, unit) = options.area.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
+    if takes_any && count.is_none() {
+        return Err("ERR the ANY argument requires COUNT argument".into());
+    }
+    call.operate(GeoOperation::Search(Search {
+        centre,
+        area,
+        unit: unit.into(),
+        order: options
+            .order
+            .or((count.is_some() && !takes_any).then_some(Direction::Forward)),
+        count: count.unwrap_or(u64::MAX),
+        takes_any,
+        output: options
+            .stores_distances
+            .map_or(Output::Answer(details), |has_distances| Output::Stored {
+                is_first,
+                has_distances,
+            }),
+    }))
+}
