@@ -9,6 +9,7 @@ use flotilla_config::options::{
 };
 use flotilla_server::start;
 use std::ffi::OsString;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 
 /// The flags of `flotilla start`.
@@ -41,6 +42,15 @@ pub(super) struct DevArguments {
     /// The Redis port of the first node. Each further node adds 1.
     #[arg(long, default_value_t = 6380, value_name = "PORT", value_parser = port())]
     resp_port: u16,
+    /// Restart, pause and cut off nodes, and split, merge and move ranges, every few seconds.
+    ///
+    /// Run an application against the cluster to see whether it survives. See
+    /// docs/getting-started/rehearsing-failures.md.
+    #[arg(long)]
+    faults: bool,
+    /// Repeat the order of the faults of an earlier run [default: a random one].
+    #[arg(long, requires = "faults", value_name = "N")]
+    seed: Option<u64>,
     /// Read options from this TOML file. See docs/reference/config.md.
     ///
     /// Options that are specific to a single node are ignored.
@@ -128,7 +138,14 @@ pub(super) fn dev(arguments: &DevArguments) -> Result<(), Failure> {
     let options = dev_options(arguments)?;
     let directory = &arguments.data_dir;
     leave_profile(directory, &options.all())?;
-    start::run_dev(options, |nodes| leave_profile(directory, nodes))
+    let seed = || {
+        arguments
+            .seed
+            .unwrap_or_else(|| RandomState::new().hash_one(()) % 1_000_000)
+    };
+    start::run_dev(options, arguments.faults.then(seed), |nodes| {
+        leave_profile(directory, nodes)
+    })
 }
 
 /// Writes the client profile, so that the other commands find the `dev` cluster without flags.
@@ -148,7 +165,24 @@ fn dev_options(arguments: &DevArguments) -> Result<DevOptions, Failure> {
     let mut shared = with_layers(&arguments.config, &arguments.flags.given, |layers| {
         Ok(resolve_shared(layers)?)
     })?;
+    if arguments.faults && arguments.nodes < 3 {
+        return Err(Failure::new(
+            Code::Usage,
+            "a cluster with fewer than 3 nodes cannot survive a fault",
+        )
+        .hint("use --faults with --nodes 3 or more"));
+    }
     mute_slow_requests(&mut shared);
+    // Each fault causes warnings, which would hide the lines that describe the faults.
+    if arguments.faults
+        && shared
+            .settings
+            .iter()
+            .any(|it| it.key == "log.level" && it.origin == DEV)
+    {
+        "error".clone_into(&mut shared.log.level);
+        shared.note("log.level", "error", DEV);
+    }
     let options = DevOptions {
         data_dir: arguments.data_dir.clone(),
         nodes: arguments.nodes as usize,

@@ -1,6 +1,9 @@
 //! Implements `flotilla dev`, which runs a whole cluster in one process. Creates any missing certificates,
 //! waits until all groups have leaders, and prints how to connect.
 
+mod faults;
+mod ranges;
+
 use super::threads::{self, Resources};
 use crate::cluster::cluster_file::ClusterFile;
 use crate::start::node::Node;
@@ -41,9 +44,10 @@ const CLIENTS_NEEDED: usize = 100;
 /// process immediately.
 ///
 /// If nodes have been removed from the cluster, `on_fewer_nodes` receives the remaining ones before the banner is
-/// printed.
+/// printed. With a `fault_seed`, the cluster suffers faults in the order that the seed selects.
 pub fn run_dev(
     mut options: DevOptions,
+    fault_seed: Option<u64>,
     on_fewer_nodes: impl FnOnce(&[NodeOptions]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let started = Instant::now();
@@ -66,7 +70,19 @@ pub fn run_dev(
         .nodes
         .iter()
         .for_each(|node| node.watch_port(signals.shutdown_sender()));
-    let ended = match signals.next() {
+    let start_node = |id| {
+        let node = options.node(id);
+        let listeners = Listeners::bind(&node.listen)?;
+        Node::start(plan(node, listeners, options.nodes)?, &|_| false)
+    };
+    let faults = faults::Faults {
+        nodes: &mut cluster.nodes,
+        ranges: ranges::RangeFaults::new(&options),
+        signals: &signals,
+        start_node: &start_node,
+        print: print_text,
+    };
+    let ended = match fault_seed.map_or_else(|| signals.next(), |seed| faults.run(seed)) {
         ProcessEvent::GiveUp(why) => Err(why),
         ProcessEvent::Stop | ProcessEvent::Reload => Ok(()),
     };

@@ -231,6 +231,20 @@ impl Node {
         wait_for_none(|| self.view.led_here_with(&live()).len());
     }
 
+    /// Makes the node silent towards the other nodes while `wait` runs, and towards its clients too if
+    /// `is_whole` is set.
+    pub(super) fn freeze<T>(&self, is_whole: bool, wait: impl FnOnce() -> T) -> T {
+        let gate = Arc::default();
+        self.network.freeze(&gate);
+        if is_whole {
+            self.gateways.freeze(&gate);
+            self.background.freeze(&gate);
+        }
+        let result = wait();
+        gate.get_or_init(|| ());
+        result
+    }
+
     /// Runs the checks of `/livez`, and returns `true` if they pass.
     pub(crate) fn is_live(&self) -> bool {
         self.health.report(Kind::Live).passed

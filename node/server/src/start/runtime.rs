@@ -7,6 +7,7 @@
 
 use flotilla_config::exit::{Code, Failure};
 use std::sync::mpsc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
@@ -59,6 +60,14 @@ impl Runtime {
         &self.handle
     }
 
+    /// Keeps all threads from running tasks until `gate` is set.
+    pub(super) fn freeze(&self, gate: &Arc<OnceLock<()>>) {
+        for _ in 0..self.handle.metrics().num_workers() {
+            let gate = gate.clone();
+            self.handle.spawn(async move { *gate.wait() });
+        }
+    }
+
     /// Cancels all tasks. Waits up to `patience` for the runtime to shut down, in case a task does not yield.
     pub(crate) fn stop(self, patience: Duration) {
         let (last, ended) = mpsc::channel();
@@ -77,7 +86,6 @@ pub(super) async fn stopped(mut stopping: watch::Receiver<bool>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
 
     const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
