@@ -188,6 +188,10 @@ impl Follower {
     pub fn check(&mut self) -> LocalBoxFuture<'_, Result<Option<&Import>>> {
         Box::pin(async move {
             if self.checked.is_none() && matches!(self.checkpoint.phase, Phase::Preparing | Phase::Copying) {
+                // A newer snapshot would hold writes that the stored commands repeat.
+                if self.options.spool.snapshot_end()? != self.checkpoint.snapshot_end {
+                    return Err(self.options.spool.damaged(SNAPSHOT));
+                }
                 let input = self.options.spool.with(SNAPSHOT, |path| {
                     Ok(Input {
                         file: File::open(path)?,
@@ -506,6 +510,6 @@ async fn begin(
         Ok::<_, Error>((connection, position.offset))
     });
     let (connection, offset) = download.await.expect("the download runs to its end")?;
-    checkpoint.offset = offset;
+    (checkpoint.offset, checkpoint.snapshot_end) = (offset, options.spool.snapshot_end()?);
     Ok(connection)
 }

@@ -80,6 +80,14 @@ fn plain_form(name: &[u8], words: &[Bytes]) -> Option<Vec<Bytes>> {
         // Redis 8 sends this form for HINCRBYFLOAT.
         (b"hsetex", [option, _, _, pairs @ ..]) if is(option, "keepttl") => renamed("HSET", pairs),
         (b"hgetdel", [_, _, fields @ ..]) => renamed("HDEL", fields),
+        // Since 7.2, Redis uses only the low 32 bits of the index in a short list.
+        (b"lset", [index, element]) => renamed(
+            "LSET",
+            &[
+                (flotilla_kv::number::parse(index)? as i32).to_string().into(),
+                element.clone(),
+            ],
+        ),
         (b"delex", _) => renamed("DEL", &[]),
         (b"set", [_, _, _, ..]) => Some(without_options(
             words,

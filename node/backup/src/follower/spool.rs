@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -87,6 +87,8 @@ pub struct Checkpoint {
     pub(super) replaces: bool,
     /// The number of the snapshot's windows that are copied.
     pub(super) windows: u64,
+    /// See `Spool::snapshot_end`.
+    pub(super) snapshot_end: (u64, [u8; 8]),
     /// The highest step that a range may have seen.
     pub(super) step: u64,
     pub(super) redo: Redo,
@@ -210,6 +212,15 @@ impl Spool {
         })?;
         bytes.map_or(Ok(T::default()), |bytes| {
             decode(&bytes).ok_or_else(|| self.damaged(name))
+        })
+    }
+
+    /// Returns the length of the snapshot and its last bytes, which are its checksum.
+    pub(super) fn snapshot_end(&self) -> Result<(u64, [u8; 8])> {
+        self.with(SNAPSHOT, |path| {
+            let (length, mut last) = (path.metadata()?.len(), [0; 8]);
+            File::open(path)?.read_at(&mut last, length.saturating_sub(8))?;
+            Ok((length, last))
         })
     }
 

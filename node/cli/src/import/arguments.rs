@@ -24,10 +24,10 @@ pub(crate) struct ImportArguments {
     /// from the variable REDISCLI_AUTH.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Import only into this database [default: all databases, and 0 for lines that name none].
+    /// The database for JSON lines that name none [default: 0].
     ///
-    /// It receives the database of Redis with the same number, or the one that the URL names. JSON lines that
-    /// name a database keep it.
+    /// With an RDB file or a Redis, it limits the import to one database, which receives the database with
+    /// the same number or the one that the URL names.
     #[arg(long, alias = "db", value_name = "N")]
     pub(super) database: Option<u16>,
     /// Check the keys against the cluster's limits, list the commands of a Redis that Flotilla lacks, and
