@@ -36,6 +36,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("prefix", "The start of all keys that the command works on."),
     ("rate", "The most bytes to copy in a second."),
     ("replace", "Overwrite the keys or users that exist."),
+    ("seed", "The number that repeats a sequence of random choices."),
     ("share", "The part of the work that this process does."),
     ("storage-log-dir", "The node option storage.log_dir."),
     ("to", "The node that receives a replica or the leadership."),

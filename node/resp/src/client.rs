@@ -1,6 +1,6 @@
 //! The part of a connection that other connections and nodes can reach.
 
-use crate::invalidations::Invalidations;
+use crate::invalidations::Mailbox;
 use crate::lobby::Task;
 use crate::waiters::Waiter;
 use flotilla_service::Caller;
@@ -33,8 +33,9 @@ pub(crate) struct Client {
     pub(crate) uses_cluster: AtomicBool,
     is_dismissed: AtomicBool,
     pub(crate) is_closed: AtomicBool,
-    invalidations: Mutex<Invalidations>,
-    has_invalidations: AtomicBool,
+    /// The invalidations of the keys that this connection has read, and those that others redirect to it.
+    pub(crate) invalidations: Mailbox,
+    pub(crate) redirected: Mailbox,
 }
 
 /// The settings that a client has made with AUTH, SELECT, CLIENT SETNAME and CLIENT SETINFO.
@@ -77,8 +78,8 @@ impl Client {
             uses_cluster: AtomicBool::new(false),
             is_dismissed: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
-            invalidations: Mutex::default(),
-            has_invalidations: AtomicBool::new(false),
+            invalidations: Mailbox::default(),
+            redirected: Mailbox::default(),
         }
     }
 
@@ -91,23 +92,6 @@ impl Client {
     /// Returns `true` if [`Self::dismiss`] was called.
     pub(crate) fn is_dismissed(&self) -> bool {
         self.is_dismissed.load(Ordering::Relaxed)
-    }
-
-    /// Changes the invalidations that wait for the connection, and wakes it.
-    pub(crate) fn invalidate(&self, change: impl FnOnce(&mut Invalidations)) {
-        change(&mut self.invalidations.lock().unwrap_or_else(PoisonError::into_inner));
-        if !self.has_invalidations.swap(true, Ordering::AcqRel) {
-            self.wake.notify_one();
-        }
-    }
-
-    /// Removes and returns the waiting invalidations, if there are any.
-    #[inline]
-    pub(crate) fn take_invalidations(&self) -> Option<Invalidations> {
-        let has_any = self.has_invalidations.load(Ordering::Acquire)
-            && self.has_invalidations.swap(false, Ordering::AcqRel);
-        has_any
-            .then(|| std::mem::take(&mut *self.invalidations.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
     /// Returns the client's settings.

@@ -6,6 +6,7 @@
 mod batch;
 mod blocked;
 mod group_order;
+mod invalidator;
 mod lane;
 mod pipeline;
 pub(crate) mod session;

@@ -10,10 +10,19 @@ use crate::program::{Environment, Limit, Program};
 use flotilla_kv::cost::{is_cheaper_as_program, is_too_costly};
 use flotilla_kv::limits::TRANSACTION_KEYS_MAX;
 use flotilla_kv::program::{Involvement, involvement};
+use flotilla_service::journal::Journal;
 use flotilla_service::{Kind, Request};
 use multiraft::{Outcome, Refusal, Ticket};
 use std::sync::Arc;
 use std::time::Instant;
+
+/// Returns `true` if `request` needs a program for its keyspace events. The ranges of a transaction only
+/// install its results, and do not know its commands.
+pub(crate) fn has_events(node: &Node, request: &Request) -> bool {
+    request.kind == Kind::Write
+        && node.service.journal().is_some_and(Journal::wants_events)
+        && dispatch::spans_ranges(node, request)
+}
 
 /// Submits a request as `dispatch::submit` does, unless it is too costly for its range.
 pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, ticket: Ticket) {
@@ -22,13 +31,16 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, ticket:
     let needs_program = request.target.group().is_none()
         && is_too_costly(step)
         && (request.kind == Kind::Write || involvement(step) == Involvement::Reads);
-    if !needs_program {
+    let has_events = has_events(node, &request);
+    if !needs_program && !has_events {
         return dispatch::submit(node, origin, request, ticket);
     }
-    long_work::run(true, || {
+    long_work::run(needs_program, || {
         let mut job = dispatch::job(&origin, request.clone(), ticket.clone());
         let step = step_of(request.kind, &request.payload);
-        if job.keys.len() > TRANSACTION_KEYS_MAX || !is_cheaper_as_program(step, job.keys.len()) {
+        if job.keys.len() > TRANSACTION_KEYS_MAX
+            || !(has_events || is_cheaper_as_program(step, job.keys.len()))
+        {
             return dispatch::submit(node, origin, request, ticket);
         }
         job.program = Box::new(CostlyProgram {

@@ -14,7 +14,7 @@ use flotilla_kv::program::{Involvement, involvement};
 use flotilla_kv::query::multi_get::is_dated;
 use flotilla_kv::txn::footprint::Footprint;
 use flotilla_kv::{Slice, Step, answer};
-use flotilla_service::journal::Journal;
+
 use flotilla_service::{Kind, Request, Source, Target, is_wanted};
 use multiraft::{AnswerSink, Outcome, Term, Ticket};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -53,14 +53,7 @@ pub(crate) fn submit(node: &Arc<Node>, origin: Origin, request: Request, mut tic
         return quiet_read::submit(node.service.clone(), origin.source, request, ticket);
     }
     let involvement = involvement(step_of(request.kind, &request.payload));
-    // The ranges of a transaction only install its results, so only a program knows the events of its
-    // commands.
-    if request.kind == Kind::Write
-        && node.service.journal().is_some_and(Journal::wants_events)
-        && spans_ranges(node, &request)
-    {
-        return node.runner.submit(job(&origin, request, ticket));
-    }
+
     // A transaction is a write even if it only reads collections.
     let is_marked = request.kind == Kind::Write
         && (involvement >= Involvement::Reads
@@ -99,7 +92,8 @@ fn can_lose_answer(node: &Node, target: &Target) -> bool {
     !node.service.has_only_replica(group)
 }
 
-fn spans_ranges(node: &Node, request: &Request) -> bool {
+/// Returns `true` if `request` is atomic, and has keys in several ranges.
+pub(crate) fn spans_ranges(node: &Node, request: &Request) -> bool {
     matches!(request.target, Target::Keys(_)) && {
         let keys = keys_of(request.kind, &request.payload);
         keys.first().map(|key| node.service.group_of(key))

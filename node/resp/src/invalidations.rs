@@ -3,6 +3,9 @@
 use crate::protocol::reply::{Protocol, Reply};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use tokio::sync::Notify;
 
 /// The size of the waiting keys in bytes at which they are replaced by the invalidation of all keys.
 const BYTES_MAX: usize = 256 << 10;
@@ -13,8 +16,6 @@ pub(crate) struct Invalidations {
     keys: BTreeSet<Bytes>,
     bytes: usize,
     has_all_keys: bool,
-    /// The ID of a connection that should have got this client's invalidations, but has closed.
-    pub(crate) broken_redirect: Option<u64>,
 }
 
 impl Invalidations {
@@ -31,7 +32,17 @@ impl Invalidations {
         }
     }
 
-    /// Writes the messages. In RESP2, the connection must have a subscription.
+    /// Adds all of `other`.
+    pub(crate) fn merge(&mut self, other: &Invalidations) {
+        other
+            .keys
+            .iter()
+            .map(|key| Some(&key[..]))
+            .chain(other.has_all_keys.then_some(None))
+            .for_each(|key| self.add(key));
+    }
+
+    /// Writes the message. In RESP2, the connection must have a subscription.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         let header: &[&[u8]] = match reply.protocol {
             Protocol::Two => &[b"message", b"__redis__:invalidate"],
@@ -45,10 +56,28 @@ impl Invalidations {
                 false => reply.keys(self.keys.iter().map(|key| &key[..])),
             }
         }
-        if let Some(id) = self.broken_redirect.filter(|_| reply.protocol == Protocol::Three) {
-            reply.push(2);
-            reply.bulk(b"tracking-redir-broken");
-            reply.integer(id.cast_signed());
+    }
+}
+
+/// Invalidations that other tasks pass to a connection. Checking for them takes no lock.
+#[derive(Default)]
+pub(crate) struct Mailbox {
+    waiting: Mutex<Invalidations>,
+    has_any: AtomicBool,
+}
+
+impl Mailbox {
+    /// Changes the waiting invalidations, and signals `wake`.
+    pub(crate) fn post(&self, wake: &Notify, change: impl FnOnce(&mut Invalidations)) {
+        change(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        if !self.has_any.swap(true, Ordering::AcqRel) {
+            wake.notify_one();
         }
+    }
+
+    #[inline]
+    pub(crate) fn take(&self) -> Option<Invalidations> {
+        let has_any = self.has_any.load(Ordering::Acquire) && self.has_any.swap(false, Ordering::AcqRel);
+        has_any.then(|| std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 }

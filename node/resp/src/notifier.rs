@@ -71,6 +71,7 @@ impl Notifier {
     pub(crate) fn new(service: Arc<dyn Service>, bus: Arc<Bus>, letters: &str) -> Arc<Notifier> {
         let setting = Setting {
             time: 0,
+            origin: 0,
             letters: Setting::normalize(letters).unwrap_or_default(),
         };
         Arc::new(Notifier {
@@ -93,6 +94,7 @@ impl Notifier {
     pub(crate) fn set(&self, letters: String) {
         self.adopt(Setting {
             time: now_ms().max(self.setting().time + 1),
+            origin: self.service.node().0,
             letters,
         });
     }
@@ -133,10 +135,11 @@ impl Notifier {
 
     /// Serves the poll of a gateway, which may be this one.
     pub(crate) async fn serve(&self, mut poll: Poll) -> Option<Page> {
-        let is_news = poll.setting.time > self.setting().time;
+        let is_news = !poll.waits && poll.from == poll.setting.origin && poll.from != self.service.node().0;
         self.adopt(poll.setting);
         if is_news {
-            // The reply to CONFIG SET must not precede the first event that this node's subscribers get.
+            // The reply to CONFIG SET waits for this poll, and this node's subscribers must get all events
+            // after it.
             self.settle().await;
         }
         let journal = self.service.journal()?;
@@ -165,10 +168,11 @@ impl Notifier {
         );
         loop {
             let nodes = self.nodes();
-            for (_, reader) in readers.extract_if(.., |node, _| !nodes.contains(node)) {
+            for (_, reader) in readers.iter().filter(|(node, _)| !nodes.contains(node)) {
                 reader.abort();
                 self.trackers.invalidate_all();
             }
+            readers.retain(|node, _| nodes.contains(node));
             while tasks.try_join_next().is_some() {}
             for node in nodes {
                 readers

@@ -627,7 +627,7 @@ fn keys_and_values_have_limits_that_do_not_end_the_connection() {
     );
     assert_eq!(
         rig.send("SET k 123456789\n"),
-        "-ERR argument too long: 9 bytes, but the limit is 8 bytes\r\n"
+        "-ERR argument too long: 9 bytes, but the limit is 8 bytes (limits.value_bytes_max)\r\n"
     );
     assert_eq!(rig.send("SET k 12345678\n"), "+OK\r\n");
     assert!(

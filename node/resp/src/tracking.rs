@@ -8,7 +8,6 @@ use crate::client::Client;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The memory for the noted keys at which some are invalidated to make room, in bytes.
@@ -50,15 +49,9 @@ struct Tracker {
 
 impl Tracker {
     fn tell(&self, key: Option<&[u8]>) {
-        match &self.options.redirect {
-            Some(gone) if gone.is_closed.load(Ordering::Relaxed) => self
-                .client
-                .invalidate(|waiting| waiting.broken_redirect = Some(gone.id)),
-            redirect => redirect
-                .as_ref()
-                .unwrap_or(&self.client)
-                .invalidate(|waiting| waiting.add(key)),
-        }
+        self.client
+            .invalidations
+            .post(&self.client.wake, |waiting| waiting.add(key));
     }
 }
 

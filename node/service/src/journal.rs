@@ -156,6 +156,7 @@ impl Journal {
                 .flat_map(|(key, news)| match news {
                     News::Event(class, name) => [event(class, name, key), None],
                     News::Expired => [change(key.clone()), event('x', "expired", key)],
+                    News::Rewritten => [None, None],
                     News::Created | News::Updated | News::Deleted => [change(key), None],
                 })
                 .flatten(),

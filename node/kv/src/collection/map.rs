@@ -109,13 +109,19 @@ impl<'c> Collection<'c> {
         }
     }
 
-    /// Returns the size of the rows that saving the collection changes, in bytes.
-    pub(super) fn changed_bytes(&self) -> u64 {
+    /// Returns the number of the rows that saving the collection changes, the size of their keys, and that of
+    /// their values.
+    pub(super) fn changed_rows(&self) -> [usize; 3] {
         let prefix = members::prefix_key(&self.key, 0).len();
         self.changes
             .iter()
-            .map(|(part, value)| (prefix + part.len() + value.as_ref().map_or(0, Bytes::len)) as u64)
-            .sum()
+            .fold([0; 3], |[rows, keys, values], (part, value)| {
+                [
+                    rows + 1,
+                    keys + prefix + part.len(),
+                    values + value.as_ref().map_or(0, Bytes::len),
+                ]
+            })
     }
 
     /// Fills an empty handle from the key's stored `head`.
@@ -325,14 +331,15 @@ impl<'c> Collection<'c> {
         count: u64,
         mut visit: impl FnMut(u64, &[u8]),
     ) -> Result<u64, Failure> {
-        let Some((low, _)) = start
+        let Some((low, high)) = start
             .first()
             .and_then(|family| self.extent(*family))
             .filter(|_| count > 0)
         else {
             return Ok(0);
         };
-        let (start, mut passed) = (start.max(&low), 0);
+        let after_high = join(&high, &[0]);
+        let (start, end, mut passed) = (start.max(&low), end.min(&after_high), 0);
         let below = |visit: Visit<'_>| {
             let Some(prefix) = &self.prefix else { return };
             let [start, end] = [start, end].map(|part| join(prefix, part));

@@ -5,7 +5,9 @@
 
 use super::map::Collection;
 use crate::answer::Failure;
-use crate::limits::{PROGRAM_CHANGED_ROWS_MAX, REWRITE_REMOVED_MIN, REWRITTEN_BYTES_MAX};
+use crate::limits::{
+    PROGRAM_BUDGET_BYTES, PROGRAM_CHANGED_ROWS_MAX, REWRITE_REMOVED_MIN, REWRITTEN_BYTES_MAX,
+};
 
 impl<'c> Collection<'c> {
     /// Returns `true` if [`Self::rewrite`] can succeed for some number of elements.
@@ -30,10 +32,22 @@ impl<'c> Collection<'c> {
         }
         let mut successor = self.successor();
         copy(self, &mut successor)?;
-        let fits = successor.changed_bytes() <= REWRITTEN_BYTES_MAX;
-        if fits {
+        let ([rows, keys, values], removed) = (
+            successor.changed_rows().map(|count| count as u64),
+            self.length - kept,
+        );
+        // A removal reads values, but writes only the keys of rows. A larger copy could make its transaction
+        // too large.
+        let [removed_rows, removed_keys] =
+            [rows, keys].map(|count| count.saturating_mul(removed) / kept.max(1));
+        let can_remove = removed_rows < PROGRAM_CHANGED_ROWS_MAX as u64
+            && self.member_bytes < PROGRAM_BUDGET_BYTES as u64
+            && removed < PROGRAM_CHANGED_ROWS_MAX as u64;
+        let is_better =
+            keys + values <= REWRITTEN_BYTES_MAX && (keys + values <= removed_keys || !can_remove);
+        if is_better {
             *self = successor;
         }
-        Ok(fits)
+        Ok(is_better)
     }
 }

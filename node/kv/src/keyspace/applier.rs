@@ -235,14 +235,9 @@ impl<'s, S: State + ?Sized> Applier<'s, S> {
     /// Replaces a key's row with `record`, which has this `deadline`.
     pub(super) fn replace(&mut self, found: &KeyLookup, deadline: Option<u64>, record: Bytes) {
         self.retire(found, deadline);
-        self.notices.add(
-            found.key(),
-            if found.live.is_some() {
-                News::Updated
-            } else {
-                News::Created
-            },
-        );
+        if self.notices.is_on {
+            self.notices.add(found.key(), found.news(&record));
+        }
         self.count(&found.row, weight(&record, record.len()));
         self.state.put_borrowed(&found.row, record);
     }
@@ -350,6 +345,26 @@ impl KeyLookup {
 
     pub(crate) fn key(&self) -> &[u8] {
         user_key(&self.row).expect("a found row is a user key's")
+    }
+
+    /// Returns the news that replacing the key's row with `row` is.
+    fn news(&self, row: &Bytes) -> News {
+        let is_same = |old: &Record| {
+            old.deadline.is_some()
+                && !old.is_collection
+                && self.stored_bytes == Some(row.len())
+                && Record::decode(row.clone()).is_some_and(|new| {
+                    Record {
+                        version: old.version,
+                        ..new
+                    } == *old
+                })
+        };
+        match &self.live {
+            None => News::Created,
+            Some(old) if is_same(old) => News::Rewritten,
+            Some(_) => News::Updated,
+        }
     }
 
     /// Returns the size of the stored row with its member rows, or `None` if no row is stored.

@@ -122,7 +122,11 @@ impl Sweep {
 impl<S: State + ?Sized> Applier<'_, S> {
     /// Gives a key its new state. The change must be valid.
     pub(crate) fn install(&mut self, change: &Change<'_>) {
-        let found = self.find_head(change.key.0);
+        // Only the whole value shows whether the change is `News::Rewritten`.
+        let found = match self.notices.is_on && change.deadline.is_some() {
+            true => self.find(change.key.0),
+            false => self.find_head(change.key.0),
+        };
         match &change.content {
             Content::Deleted => self.remove(&found),
             Content::String(value) => self.write_until(&found, change.deadline, value.0),

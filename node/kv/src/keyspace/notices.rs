@@ -10,6 +10,9 @@ pub enum News {
     Created,
     /// The key was written.
     Updated,
+    /// The string was written with the value and the deadline that it had. Some clients renew a lock whenever
+    /// it is invalidated, so this must not invalidate it.
+    Rewritten,
     /// A command has deleted the key.
     Deleted,
     /// The key was deleted because its deadline had passed.

@@ -75,7 +75,7 @@ impl FetchedKey {
 pub(super) struct Cache<'s> {
     source: &'s dyn Source,
     pub(super) keys: BTreeMap<Bytes, FetchedKey>,
-    /// The sorted sets in which a command has needed a rank.
+    /// The sorted sets in which the current command needs a rank.
     pub(super) ranked: BTreeSet<Bytes>,
     members: BTreeMap<Bytes, Bytes>,
     /// The disjoint intervals of member rows that `members` holds completely. Each maps its start to its end.

@@ -99,6 +99,7 @@ impl<'s> Workspace<'s> {
             keys if !Footprint::of(keys).has_spans() => {}
             _ => return answer::failed(Failure::Undecodable),
         }
+        self.rows.cache.get_mut().ranked.clear();
         note_ranked(&decoded, self.rows.cache.get_mut());
         let mut applier = Applier::begin(&mut self.rows);
         applier.budget = replayed_at.map_or_else(Budget::of_program, |_| Budget::unlimited());

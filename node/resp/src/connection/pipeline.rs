@@ -206,9 +206,9 @@ impl Pipeline {
         self.slots.is_empty()
     }
 
-    /// Returns the number of replies that have not been written.
-    pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+    /// Returns the sequence numbers of the commands whose replies have not been written.
+    pub(crate) fn unwritten(&self) -> std::ops::Range<u64> {
+        self.first..self.first + self.slots.len() as u64
     }
 
     /// Returns `true` if no command waits for an answer.
@@ -611,7 +611,8 @@ impl Pipeline {
         while out.len() < OUTPUT_BYTES_SOFT && self.slots.front().is_some_and(Slot::is_complete) {
             let slot = self.slots.pop_front().expect("there is a front");
             slot.count_lookups(&self.node.options.counters);
-            if let Some((_, call)) = self.timed.pop_front_if(|(sequence, _)| *sequence == self.first) {
+            if let Some(&(_, call)) = self.timed.front().filter(|(sequence, _)| *sequence == self.first) {
+                self.timed.pop_front();
                 self.node.options.counters.timed(call);
             }
             self.first += 1;

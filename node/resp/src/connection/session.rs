@@ -5,6 +5,7 @@
 //! the commands.
 
 use super::blocked::BlockedCommand;
+use super::invalidator::Invalidator;
 use super::pipeline::Pipeline;
 use super::slot::ReplyFormat;
 use crate::client::Client;
@@ -17,17 +18,16 @@ use crate::commands::transaction::{is_done_at_once, queue};
 use crate::commands::{permission, pubsub, users};
 use crate::limits::{
     CONNECTION_BYTES_MIN, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES, KEPT_OUTPUT_BYTES,
-    OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, PIPELINE_COMMANDS_MAX, READ_BYTES,
+    OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
 };
 use crate::login::Login;
 use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::node::Node;
 use crate::protocol::codec::{Decoder, ProtocolError};
-use crate::protocol::reply::{Protocol, Refused, Reply};
+use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::room::Turn;
-use crate::tracking::Mode;
-use crate::visibility::Visibility;
+
 use bytes::{Buf, Bytes, BytesMut};
 use flotilla_access::{Certificate, CommandId};
 use multiraft::{AnswerSink, Outcome};
@@ -74,6 +74,7 @@ pub(crate) struct Session {
     awaits_replies: bool,
     /// The blocking command that has not been answered yet.
     blocked: Option<BlockedCommand>,
+    invalidator: Invalidator,
     /// The number of reads after which `advance` stops executing commands, so that the caller can yield its thread.
     pub(super) reads_left: usize,
 }
@@ -122,6 +123,7 @@ impl Session {
             edit: None,
             awaits_replies: false,
             blocked: None,
+            invalidator: Invalidator::default(),
             reads_left: usize::MAX,
         };
         if !session.state.login.refresh() {
@@ -334,7 +336,7 @@ impl Session {
             self.state.delayed_until.take_if(|until| *until <= Instant::now());
             self.state.closing |= !self.state.login.refresh();
             self.write_messages();
-            self.queue_invalidations();
+            self.write_invalidations();
             if let Some(blocked) = &mut self.blocked {
                 blocked.review(&self.node, &mut self.state, self.has_ended);
             }
@@ -365,6 +367,7 @@ impl Session {
             self.move_input(left);
         }
         self.drain();
+        self.write_invalidations();
         self.pipeline.flush();
         if self.out.is_empty() && self.out.capacity() > KEPT_OUTPUT_BYTES {
             // A large reply was built and then discarded.
@@ -399,50 +402,12 @@ impl Session {
         self.pipeline.note_unsent(self.out.len());
     }
 
-    /// Queues the waiting invalidations behind the replies that may hold the old values.
-    fn queue_invalidations(&mut self) {
-        // A blocking command may wait for any time, so the invalidations overtake it once the earlier replies
-        // are out.
-        let must_wait = self.out.len() >= OUTPUT_BYTES_SOFT
-            || self.pipeline.len() >= 2 * PIPELINE_COMMANDS_MAX
-            || (self.blocked.is_some() && self.pipeline.len() > 1);
-        let Some(invalidations) = (!must_wait)
-            .then(|| self.state.client.take_invalidations())
-            .flatten()
-        else {
-            return;
-        };
-        let (protocol, is_direct) = (
-            self.state.protocol,
-            self.blocked.is_some() || self.pipeline.is_empty(),
-        );
-        // The user may have lost the right to see all names since the client has asked for them.
-        let is_allowed = |user| {
-            self.state.tracking != Some(Mode::Broadcast)
-                || !Visibility::new(self.state.database, user).is_restricted()
-        };
-        self.state.closing |= !self.state.login.user().is_some_and(is_allowed);
-        if self.state.closing || (protocol == Protocol::Two && self.state.subscriptions.is_empty()) {
-            return;
-        }
-        invalidations.write(&mut Reply {
-            out: if is_direct {
-                &mut self.out
-            } else {
-                &mut self.scratch
-            },
-            protocol,
-        });
-        if !is_direct {
-            self.pipeline.reply(
-                ReplyFormat {
-                    spec: &UNKNOWN_COMMAND.spec,
-                    protocol,
-                    silent: false,
-                },
-                take_reply(&mut self.scratch),
-            );
-        }
+    fn write_invalidations(&mut self) {
+        let mut unwritten = self.pipeline.unwritten();
+        // A blocking command may wait for any time, so invalidations overtake it.
+        unwritten.end -= u64::from(self.blocked.is_some());
+        self.invalidator
+            .advance(&mut self.state, unwritten, &mut self.out);
     }
 
     /// Unblocks the connection if a postponed edit can start, or if the cluster has answered an edit.

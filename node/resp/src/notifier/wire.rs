@@ -14,6 +14,8 @@ const ALL_CLASSES: &str = "g$lshzxetd";
 pub(crate) struct Setting {
     /// The time of its CONFIG SET in milliseconds since 1970, or 0 if it comes from the node's options.
     pub(crate) time: u64,
+    /// The node that has received that command.
+    pub(crate) origin: u64,
     pub(crate) letters: String,
 }
 

@@ -35,6 +35,9 @@ const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// time in the following attempts.
 const INSTALL_DELAY_MAX: Duration = Duration::from_millis(150);
 
+/// The number of conflicts after which a script gives up the keys that it has found by scouting.
+const SCOUTED_RETRIES_MAX: u64 = 4;
+
 /// The result of a batch.
 pub(super) struct BatchResult {
     /// The number of programs that were finished.
@@ -115,6 +118,13 @@ impl Batch<'_> {
             self.retries += u64::from(matches!(fault, Fault::Changed | Fault::Reserved));
             match fault {
                 Fault::Changed => {
+                    // The keys that keep changing may be ones that the script does not need.
+                    self.round_trips_max = self
+                        .round_trips_max
+                        .filter(|_| self.retries < SCOUTED_RETRIES_MAX || !self.has_scouted());
+                    if self.round_trips_max.is_none() {
+                        self.found_keys.clear();
+                    }
                     reservations.get_or_insert_with(reserve);
                 }
                 Fault::Reserved => reservations = Some(reserve()),
@@ -178,8 +188,8 @@ impl Batch<'_> {
             self.defer_from(1);
             return Err(Fault::Failed(Outcome::Refused(Refusal::Overloaded)));
         }
-        let mut remote = RemoteRows::new(self.service, reservations, self.memory, timing);
-        remote.may_index = self.may_index;
+        let remote = RemoteRows::new(self.service, reservations, self.memory, timing);
+        remote.may_index.set(self.may_index);
         let mut keys: Vec<Bytes> = self
             .jobs
             .iter()
@@ -257,6 +267,12 @@ impl Batch<'_> {
             if remote.scout.has_begun() && !matches!(result, Err(Limit::Killed | Limit::Time)) {
                 return remote.fail(Fault::Scouted);
             }
+            // The earlier programs must not wait for the index.
+            if at > 0 && matches!(*remote.fault.borrow(), Some(Fault::Unindexed(_))) {
+                remote.fault.replace(Some(Fault::Changed));
+                self.defer_from(at);
+                break;
+            }
             if let Some(Fault::Stalled(key)) = &*remote.fault.borrow() {
                 self.jobs[at].stalled_at = Some(key.clone());
             }
@@ -291,7 +307,7 @@ impl Batch<'_> {
         let must_settle =
             self.jobs.iter().any(|entry| !entry.job.is_read) && remote.has_unsettled_write.get();
         // One read of heads shows one moment, and each read of members has checked its key's version.
-        let is_one_moment = remote.head_reads.get() <= 1;
+        let is_one_moment = remote.head_reads.get() <= usize::from(!remote.needs_check.get());
         // A read that needs locks would wait for the batch's own reservations, which only an `Install` passes.
         let needs_locks = || {
             let group = |version: Option<&(Bytes, _)>| version.map(|(key, _)| self.service.group_of(key));

@@ -154,6 +154,11 @@ impl Environment<'_, '_> {
             .ok_or(Limit::Interrupted)
     }
 
+    /// Makes the batch check its keys at its end, even if it has read them at one moment and changes nothing.
+    pub(crate) fn require_check(&self) {
+        self.remote.needs_check.set(true);
+    }
+
     /// Returns `true` if this run only collects the names of keys, and sees a state that never existed.
     pub(crate) fn is_scouting(&self) -> bool {
         self.remote.scout.has_begun()

@@ -89,8 +89,10 @@ pub(super) struct RemoteRows<'s> {
     checked: Cell<(usize, Duration)>,
     pub(super) fault: RefCell<Option<Fault>>,
     pub(super) scout: Scout,
+    /// See `Environment::require_check`.
+    pub(super) needs_check: Cell<bool>,
     /// Whether the attempt may end with `Fault::Unindexed`.
-    pub(super) may_index: bool,
+    pub(super) may_index: Cell<bool>,
     /// All keys that were requested.
     pub(super) keys: RefCell<BTreeSet<Bytes>>,
     /// Whether a key was fetched while its range had an unsettled write (`Service::has_unsettled_write`).
@@ -123,7 +125,8 @@ impl<'s> RemoteRows<'s> {
             checked: Cell::new((0, FIRST_CHECK_AFTER)),
             fault: RefCell::default(),
             scout: Scout::default(),
-            may_index: false,
+            needs_check: Cell::new(false),
+            may_index: Cell::new(false),
             keys: RefCell::default(),
             has_unsettled_write: Cell::new(false),
             head_reads: Cell::new(0),
@@ -361,8 +364,9 @@ impl Source for RemoteRows<'_> {
     fn heads(&self, keys: &[Bytes]) -> Option<Vec<FetchedHead>> {
         let waits = self.reservations.is_some_and(Reservations::is_empty);
         self.keys.borrow_mut().extend(keys.iter().cloned());
+        let named = self.keys.borrow().len();
         if self.scout.skips_fetch() {
-            return match self.keys.borrow().len() <= TRANSACTION_KEYS_MAX {
+            return match named <= self.scout.keys_max(named).min(TRANSACTION_KEYS_MAX) {
                 true => Some(vec![FetchedHead::default(); keys.len()]),
                 false => self.fail(Fault::Scouted),
             };
@@ -384,7 +388,7 @@ impl Source for RemoteRows<'_> {
     }
 
     fn suggest_index(&self, key: &[u8]) {
-        if self.may_index {
+        if self.may_index.get() {
             self.fail::<()>(Fault::Unindexed(Bytes::copy_from_slice(key)));
         }
     }

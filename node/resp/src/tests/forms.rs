@@ -15,6 +15,12 @@ const FORMS: &str = "
     getbit a 1; setbit a 1 1; !asking; !cluster info; !readonly; !readwrite; auth default p; client getname;
     client help; client id; client info; client list; client list id 7; client no-evict on; client reply on;
     client setinfo lib-name x; client setname x; client unblock 1; echo x; hello; ping; quit; reset; select 0;
+    !client caching yes; client getredir; client kill id 99; client tracking on optin; client trackinginfo;
+    sentinel ckquorum s; sentinel get-master-addr-by-name s; sentinel help; sentinel master s; sentinel masters;
+    sentinel myid; sentinel replicas s; sentinel sentinels s; sentinel slaves s; dump a; !restore a 0 x;
+    geoadd a 1 2 x; geodist a f f; geohash a f x; geopos a f x; georadius a 1 2 99999 km store z;
+    georadius_ro a 1 2 99999 km withcoord withdist withhash; georadiusbymember a f 1 m storedist z;
+    georadiusbymember_ro a f 1 m; geosearch a frommember f bybox 1 1 m; geosearchstore z a frommember f byradius 1 m;
     flotilla.scan a zz; flotilla.scan a zz values; flotilla.scan a zz limit 1 values; copy a z replace; del a z;
     exists a z; expire a 99; expireat a 1; expiretime a; keys *; move a 1; object encoding a; object freq a;
     object help; object idletime a; object refcount a; persist a; pexpire a 9999; pexpireat a 1; pexpiretime a; pttl a;
@@ -132,7 +138,18 @@ fn create_keys(admin: &mut Rig, commands: &[&str]) {
 async fn check_all(mode: Mode) {
     let mut admin = Rig::new(RespOptions {
         allow_flush: true,
+        sentinel: crate::SentinelOptions {
+            addresses: [Some("node1:6380".to_owned()), None],
+            services: vec!["s".to_owned()],
+        },
         ..RespOptions::default()
+    });
+    let node = admin.node.clone();
+    tokio::spawn(async move {
+        tokio::join!(
+            node.sentinel.maintain(&node.bus, |_| false),
+            node.notifier.maintain()
+        )
     });
     let mut invalid = Vec::new();
     for form in forms() {

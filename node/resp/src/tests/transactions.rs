@@ -156,7 +156,7 @@ fn locks_and_limits_are_named() {
             "MULTI\nGET a\nGET z\nEXEC",
             Failure::TooManyKeys,
             "-EXECABORT ",
-            "536",
+            "131072",
         ),
     ] {
         let mut rig = rig();

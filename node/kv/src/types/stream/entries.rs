@@ -142,7 +142,7 @@ impl Stream<'_> {
             return Ok(0);
         };
         let ids = IdRange { first: Id::MIN, last };
-        if self.parts.may_rewrite() && allowed(due) >= REWRITE_REMOVED_MIN {
+        if self.parts.may_rewrite() && allowed(due) >= REWRITE_REMOVED_MIN.max(length / 2) {
             let deleted = allowed(due.min(self.parts.count(ids.interval(&[ENTRIES]))?));
             if self.keep_newest(length - deleted)? {
                 return Ok(deleted);

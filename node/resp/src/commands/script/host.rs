@@ -70,6 +70,11 @@ impl ScriptHost<'_, '_, '_> {
     /// Runs one command, and writes its reply to `out`.
     fn execute(&mut self, command: &QueuedCommand, id: CommandId, out: &mut BytesMut) -> Result<(), Limit> {
         let (node, spec) = (self.node, &command.handler.spec);
+        if self.session.tracking.is_some() {
+            // The command notes a key that may have been fetched earlier, so a change in between would
+            // invalidate nothing.
+            self.environment.require_check();
+        }
         let mut call = Call {
             node,
             session: self.session,

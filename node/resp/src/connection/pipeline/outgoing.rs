@@ -82,7 +82,7 @@ impl Pipeline {
             self.origin(slot.format, slot.is_whole()),
             self.ticket(number, may_discard),
         );
-        match claim.weight < JOINED_BYTES_MAX {
+        match claim.weight < JOINED_BYTES_MAX && !costly::has_events(&self.node, &request) {
             true => dispatch::submit(&self.node, origin, request, ticket),
             false => costly::submit(&self.node, origin, request, ticket),
         }
