@@ -64,6 +64,11 @@ impl Dev {
         }
     }
 
+    /// Returns the lines that the cluster has printed since the banner or since the last call.
+    pub fn new_lines(&self) -> Vec<String> {
+        self.later_lines.try_iter().collect()
+    }
+
     /// Stops the cluster with SIGTERM, and returns its exit status.
     pub fn stop(self) -> ExitStatus {
         self.end(Signal::TERM).0

@@ -25,7 +25,9 @@ const HOLD_AIM: Duration = Duration::from_millis(50);
 
 /// The commands that a transaction cannot contain, either because they are rejected or because they run at once.
 const NEVER_QUEUED: &str = "acl|deluser acl|setuser discard exec multi psubscribe pubsub|channels pubsub|numpat \
-    pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe quit reset ssubscribe subscribe sunsubscribe \
+    pubsub|numsub pubsub|shardchannels pubsub|shardnumsub punsubscribe quit reset \
+    sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|master sentinel|masters sentinel|myid \
+    sentinel|replicas sentinel|sentinels sentinel|slaves ssubscribe subscribe sunsubscribe \
     unsubscribe watch";
 
 /// Returns the names of the gateway's commands, and those of its subcommands in the form `command|subcommand`.

@@ -94,6 +94,11 @@ fn a_slow_request_is_logged_with_the_stage_that_delayed_it() {
     client
         .set::<_, _, ()>("private", "w")
         .expect_err("there is no majority");
+    // The node has closed that connection before the request has ended.
+    let mut client = connect(&cluster.nodes[leader], "operator");
+    wait_until("the log tells of it", || {
+        log(&cluster.nodes[leader]).contains("outcome=\"unknown\"")
+    });
     type Entry = (u64, u64, u64, Vec<String>, String, String);
     let entries: Vec<Entry> = redis::cmd("SLOWLOG")
         .arg(&["GET", "1"])
@@ -113,9 +118,6 @@ fn a_slow_request_is_logged_with_the_stage_that_delayed_it() {
     );
     redis::cmd("SLOWLOG").arg("RESET").exec(&mut client).unwrap();
     assert_eq!(redis::cmd("SLOWLOG").arg("LEN").query(&mut client), Ok(0));
-    wait_until("the log tells of it", || {
-        log(&cluster.nodes[leader]).contains("outcome=\"unknown\"")
-    });
     assert!(
         cluster.nodes.iter().all(|node| !log(node).contains("private")),
         "log.keys is false"

@@ -3,6 +3,7 @@
 //! They share one binary, because every test binary takes equally long to link. For example, `cargo test -p
 //! flotilla-tests --test product scrub::` runs the tests of `scrub.rs`.
 
+mod applications;
 mod audits;
 mod backup_age;
 mod backup_repositories;

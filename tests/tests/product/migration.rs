@@ -2,7 +2,7 @@
 //! RESTORE.
 
 mod page;
-mod server;
+pub(crate) mod server;
 
 use crate::backups::site::{Process, Site, assert_fails};
 use crate::collections::random_commands;

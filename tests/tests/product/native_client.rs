@@ -216,10 +216,10 @@ fn several_keys(client: &Client) -> TestResult {
 }
 
 fn failures_of_some_keys(client: &Client) -> TestResult {
-    let large = vec![0; (1 << 20) + 1];
+    let large = vec![0; (8 << 20) + 1];
     let pairs = [("{f}b", &large[..]), ("alone", b"v"), ("{f}a", b"v")];
     let incomplete = client.put_many(&pairs).expect_err("a value is too large");
-    let too_large = Error::ValueTooLarge(1 << 20);
+    let too_large = Error::ValueTooLarge(8 << 20);
     assert_eq!(incomplete.failed, [(0, too_large.clone()), (2, too_large)]);
     assert_eq!(client.get_many(&["{f}a", "alone"])?, [None, Some("v".into())]);
     Ok(())

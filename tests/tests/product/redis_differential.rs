@@ -314,9 +314,16 @@ fn commands_are_described_as_in_redis() {
     pair.ours.send(&[words(&["COMMAND", "LIST"])]);
     let names = elements(&pair.ours.reply());
     assert!(names.len() > 70, "{} commands", names.len());
-    // Skip one command that only Flotilla has, and those whose subcommands all have their key at the same
+    // Skip two commands that a Redis server lacks, and those whose subcommands all have their key at the same
     // position.
-    let others: [&[u8]; 5] = [b"flotilla.scan", b"memory", b"object", b"xgroup", b"xinfo"];
+    let others: [&[u8]; 6] = [
+        b"flotilla.scan",
+        b"sentinel",
+        b"memory",
+        b"object",
+        b"xgroup",
+        b"xinfo",
+    ];
     for name in names.into_iter().filter(|name| !others.contains(&&name[..])) {
         let [theirs, ours] = pair.ask(&vec![b"COMMAND".to_vec(), b"INFO".to_vec(), name]);
         let ours = ours.strip_suffix(LEFT_OUT).expect("they are left out");

@@ -145,7 +145,7 @@ fn a_freeze_that_is_committed_after_its_merge_failed_is_undone() {
         cluster.nodes[1].spawn();
     }
     wait_until("the range serves its key", || {
-        redis::cmd("GET").arg(key).query(&mut connection) == Ok(7)
+        redis::cmd("GET").arg(key).query(&mut connect(&cluster, 1)) == Ok(7)
     });
 }
 
@@ -159,6 +159,13 @@ fn freeze_without_left_range(cluster: &mut Cluster, key: &[u8]) {
         run(cluster, 1, "range show 3 --timeout 1s")
             .1
             .contains("into range 2, which began")
+    });
+    // A node without a majority of the nodes closes its connections. Node 3 has no replica of range 2.
+    cluster.nodes[2].spawn();
+    wait_until("node 1 serves clients", || {
+        redis::cmd("INFO")
+            .query::<String>(&mut connect(cluster, 1))
+            .is_ok_and(|info| info.contains("flotilla_serving:1"))
     });
     let read = redis::cmd("GET").arg(key).query::<u64>(&mut connect(cluster, 1));
     let error = read.expect_err("the range is frozen").to_string();

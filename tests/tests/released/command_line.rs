@@ -75,8 +75,13 @@ fn current_head(command: &str, head: &str) -> Option<String> {
 fn complaint(command: &str, line: &str, entries: &[String]) -> Option<String> {
     let (head, old) = quoted(line)?;
     let find = |head: &str| {
-        // A value that had to follow `=` may also follow a blank, and a flag may have gained a letter.
-        let forms = [format!("{head} "), format!("{} ", head.replace("[=<", " [<"))];
+        // A value that had to follow `=` may also follow a blank, an argument may have become repeatable, and
+        // a flag may have gained a letter.
+        let forms = [
+            format!("{head}... "),
+            format!("{head} "),
+            format!("{} ", head.replace("[=<", " [<")),
+        ];
         let mut entries = entries.iter().flat_map(|entry| [entry, without_letter(entry)]);
         entries.find_map(|entry| forms.iter().find_map(|form| entry.strip_prefix(form)))
     };
@@ -109,6 +114,13 @@ fn every_command_accepts_its_released_arguments() {
             missing.extend(complaint(
                 command,
                 &line.replace("default: info", "default: warn"),
+                &help,
+            ));
+        } else if line.starts_with("* ") && line.contains("--limits-value-bytes-max") {
+            // This default was raised on purpose, which only turns refusals into successes.
+            missing.extend(complaint(
+                command,
+                &line.replace("default: 1MiB", "default: 8MiB"),
                 &help,
             ));
         } else if line.starts_with("* ") && line.contains("--workers") {

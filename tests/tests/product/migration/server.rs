@@ -34,15 +34,15 @@ for i, item in ipairs(odd) do redis.call('set', odd[i % 8 + 1] .. i, item, 'pxat
 ";
 
 /// A server process, which is killed when dropped.
-pub(super) struct RedisServer {
+pub(crate) struct RedisServer {
     process: Child,
-    pub(super) port: u16,
-    pub(super) directory: tempfile::TempDir,
+    pub(crate) port: u16,
+    pub(crate) directory: tempfile::TempDir,
 }
 
 impl RedisServer {
     /// Starts `program` with further `flags`. It loads the file `snapshot`, if one is given.
-    pub(super) fn start(program: &str, flags: &str, snapshot: Option<&Path>) -> RedisServer {
+    pub(crate) fn start(program: &str, flags: &str, snapshot: Option<&Path>) -> RedisServer {
         let (directory, port) = (tempfile::tempdir().expect("a directory"), free_ports(1)[0][0]);
         if let Some(snapshot) = snapshot {
             std::fs::copy(snapshot, directory.path().join("dump.rdb")).expect("a snapshot");
@@ -67,7 +67,7 @@ impl RedisServer {
         server
     }
 
-    pub(super) fn filled(program: &str, flags: &str) -> RedisServer {
+    pub(crate) fn filled(program: &str, flags: &str) -> RedisServer {
         let server = RedisServer::start(program, flags, None);
         redis::cmd("EVAL")
             .arg(FILL)
@@ -77,18 +77,18 @@ impl RedisServer {
         server
     }
 
-    pub(super) fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("redis://127.0.0.1:{}", self.port)
     }
 
     /// Runs commands that are separated by semicolons.
-    pub(super) fn run(&self, lines: &str) {
+    pub(crate) fn run(&self, lines: &str) {
         let link = &mut connect(self.port);
         lines.split("; ").for_each(|line| ask(link, line, b""));
     }
 
     /// Returns a new snapshot.
-    pub(super) fn save(&self) -> Vec<u8> {
+    pub(crate) fn save(&self) -> Vec<u8> {
         wait_until("no other snapshot is being written", || {
             redis::cmd("SAVE").exec(&mut connect(self.port)).is_ok()
         });
@@ -107,12 +107,12 @@ fn try_connect(port: u16) -> redis::RedisResult<Connection> {
     redis::Client::open(("127.0.0.1", port))?.get_connection()
 }
 
-pub(super) fn connect(port: u16) -> Connection {
+pub(crate) fn connect(port: u16) -> Connection {
     try_connect(port).expect("the server listens")
 }
 
 /// Returns the reply to `line`, in which `KEY` stands for `key`.
-pub(super) fn ask<T: FromRedisValue>(link: &mut Connection, line: &str, key: &[u8]) -> T {
+pub(crate) fn ask<T: FromRedisValue>(link: &mut Connection, line: &str, key: &[u8]) -> T {
     let words: Vec<_> = line
         .split(' ')
         .map(|word| if word == "KEY" { key } else { word.as_bytes() })
@@ -125,7 +125,7 @@ pub(super) fn ask<T: FromRedisValue>(link: &mut Connection, line: &str, key: &[u
 
 /// Asserts that the servers on two ports have the same keys, values and deadlines.
 #[track_caller]
-pub(super) fn assert_same(expected: u16, found: u16) {
+pub(crate) fn assert_same(expected: u16, found: u16) {
     // Redis 6.2 cannot report a deadline, and sends its replicas only the time to live.
     let has_deadlines = redis::cmd("PEXPIRETIME")
         .arg("")

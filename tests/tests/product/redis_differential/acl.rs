@@ -5,11 +5,21 @@ use flotilla_access::CommandId;
 use flotilla_access::catalog::Category;
 
 /// The commands of the catalog that Redis 7.0 lacks.
-const NOT_IN_REDIS: [&str; 5] = [
+const NOT_IN_REDIS: [&str; 15] = [
     "client|no-touch",
     "client|setinfo",
     "cluster|myshardid",
     "flotilla.scan",
+    "sentinel",
+    "sentinel|ckquorum",
+    "sentinel|get-master-addr-by-name",
+    "sentinel|help",
+    "sentinel|master",
+    "sentinel|masters",
+    "sentinel|myid",
+    "sentinel|replicas",
+    "sentinel|sentinels",
+    "sentinel|slaves",
     "waitaof",
 ];
 

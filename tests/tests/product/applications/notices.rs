@@ -1,0 +1,181 @@
+//! Tests keyspace notifications against a real Redis, and the caches of clients through failures.
+
+use super::reply;
+use crate::migration::server::{RedisServer, ask, connect};
+use crate::redis_differential::layouts::{hex, start};
+use flotilla_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
+use redis::{Connection, FromRedisValue, PushInfo, PushKind};
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, channel};
+
+/// A connection in RESP3, with the messages that it has been pushed.
+struct Listener(Connection, Receiver<PushInfo>);
+
+impl Listener {
+    fn new(port: u16, line: &str) -> Listener {
+        let (mut link, (sender, pushes)) = (
+            redis::Client::open(format!("redis://127.0.0.1:{port}/?protocol=resp3"))
+                .and_then(|client| client.get_connection())
+                .expect("a connection"),
+            channel(),
+        );
+        link.set_push_sender(sender);
+        link.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
+        match line.strip_prefix("PSUBSCRIBE ") {
+            Some(pattern) => link.psubscribe_resp3(pattern).expect("a subscription"),
+            None => ask(&mut link, line, b""),
+        }
+        let mut listener = Listener(link, pushes);
+        listener.take();
+        listener
+    }
+
+    /// Returns the events and the invalidated keys that have arrived. `*` stands for all keys.
+    fn take(&mut self) -> Vec<String> {
+        ask::<()>(&mut self.0, "PING", b"");
+        let texts = |value| {
+            Option::<Vec<String>>::from_redis_value(value)
+                .expect("texts")
+                .unwrap_or_else(|| vec!["*".to_owned()])
+        };
+        self.1
+            .try_iter()
+            .flat_map(|mut push| match push.kind {
+                PushKind::Invalidate => texts(push.data.remove(0)),
+                PushKind::PMessage => vec![texts(redis::Value::Array(push.data))[1..].join(" ")],
+                _ => Vec::new(),
+            })
+            .collect()
+    }
+
+    /// Waits for `count` messages, and returns them sorted.
+    fn wait_for(&mut self, count: usize, cause: &str) -> Vec<String> {
+        let mut all = Vec::new();
+        wait_until(&format!("{count} messages follow {cause}"), || {
+            all.extend(self.take());
+            all.len() >= count
+        });
+        all.sort();
+        all
+    }
+
+    fn run(&mut self, lines: &str) {
+        lines.split("; ").for_each(|line| ask(&mut self.0, line, b""));
+    }
+}
+
+const WRITES: &str = "SET a 1; SET a 2 NX; SET a 2 EX 99; PERSIST a; INCR a; INCRBYFLOAT a 1; APPEND a 1; SETRANGE a 0 1; SETBIT a 99 1; GETEX a EX 9; \
+    RENAME a z; COPY z a; MOVE a 1; GETDEL z; MSET a 1 z 1; EXPIRE a 0; DEL a z; HSET a f 1; HINCRBY a f 1; HDEL a none; HDEL a f; \
+    RPUSH a 1 2 3 4; LSET a 0 5; LMOVE a a LEFT RIGHT; LMOVE a z LEFT LEFT; BRPOP z 1; SORT a STORE z; LREM a 0 5; LTRIM a 1 0; \
+    SADD a 1 2; SUNIONSTORE z a; SREM z 1; SMOVE a z 1; SPOP a; SINTERSTORE z a; ZADD a 1 m 2 n; ZADD a 1 m; ZINCRBY a 5 m; ZUNIONSTORE z 1 a; \
+    ZPOPMAX a; ZREMRANGEBYRANK a 0 -1; XADD a 1 f v; XGROUP CREATE a g 0; XDEL a 1; PFADD p 1; INCR a; MULTI; INCR b; INCR y; EXEC; \
+    EVAL redis.call('set','b',1);redis.call('del','y') 0";
+
+#[test]
+fn events_are_those_of_redis_on_every_node_and_survive_a_restart() {
+    let (redis, mut cluster) = (RedisServer::start("redis-server", "", None), start(&[hex(b"m")]));
+    let ports = |node: usize| [redis.port, cluster.nodes[node].resp_port];
+    let [mut theirs, mut ours] = ports(0).map(|port| Listener::new(port, "PSUBSCRIBE __key*"));
+    for port in ports(1) {
+        ask::<()>(&mut connect(port), "CONFIG SET notify-keyspace-events KEAn", b"");
+    }
+    let mut writers = ports(2).map(connect);
+    for line in WRITES.split("; ") {
+        assert_eq!(reply(&mut writers[0], line), reply(&mut writers[1], line));
+        let expected = theirs.wait_for(0, line);
+        assert_eq!(ours.wait_for(expected.len(), line), expected, "{line}");
+    }
+    ask::<()>(&mut writers[1], "CONFIG SET notify-keyspace-events Ex", b"");
+    cluster.nodes[0].kill();
+    cluster.nodes[0].spawn();
+    cluster.wait_ready();
+    let mut ours = Listener::new(cluster.nodes[0].resp_port, "PSUBSCRIBE __key*");
+    wait_until("the node has the setting", || {
+        ask::<BTreeMap<String, String>>(&mut ours.0, "CONFIG GET notify*", b"")["notify-keyspace-events"]
+            == "xE"
+    });
+    ours.run("SELECT 2; SET session 1 PX 1500");
+    assert_eq!(ours.wait_for(1, "an expiry"), ["__keyevent@2__:expired session"]);
+}
+
+#[test]
+fn each_mode_of_tracking_selects_its_keys() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let listen = |line: &str| Listener::new(cluster.nodes[0].resp_port, line);
+    let mut writer = listen("SET a 1");
+    for (options, reads, expected) in [
+        ("", "GET a; EVAL redis.call('get','b') 0", "a b"),
+        (
+            " OPTIN",
+            "GET a; CLIENT CACHING YES; MULTI; PTTL b; GET b; EXEC; GET c",
+            "b",
+        ),
+        (" OPTOUT", "CLIENT CACHING NO; GET a; GET c", "c"),
+        (" BCAST PREFIX c PREFIX b", "GET a", "b c"),
+    ] {
+        let mut client = listen(&format!("CLIENT TRACKING ON{options}"));
+        client.run(reads);
+        writer.run("MSET a 1 b 1 c 1");
+        assert_eq!(
+            client.wait_for(expected.split(' ').count(), reads).join(" "),
+            expected
+        );
+    }
+    // A lock that is renewed without a change must not be invalidated, or its holder would renew it in a
+    // loop.
+    let mut holder = listen("CLIENT TRACKING ON BCAST NOLOOP");
+    writer.run("SET lock 012345678901234567890123456789012345678901234567890123456789 PXAT 4102444800000");
+    assert_eq!(holder.wait_for(1, "SET"), ["lock"]);
+    holder.run("EVAL redis.call('pexpireat','lock','4102444800000') 0");
+    writer.run("SET b 2");
+    assert_eq!(holder.wait_for(1, "SET"), ["b"]);
+    let mut client = listen(&format!(
+        "CLIENT TRACKING ON REDIRECT {}",
+        ask::<u64>(&mut writer.0, "CLIENT ID", b"")
+    ));
+    client.run("GET a; CLIENT TRACKINGINFO");
+    writer.run("DEL a");
+    assert_eq!(
+        (writer.wait_for(1, "DEL"), client.take()),
+        (vec!["a".to_owned()], vec![])
+    );
+}
+
+#[test]
+fn a_cache_keeps_no_stale_value_when_leaders_die_with_their_journals() {
+    let mut cluster = start(&["b", "c", "d", "e", "f"].map(|key| hex(key.as_bytes())));
+    let (mut client, mut writer) = (
+        Listener::new(cluster.nodes[0].resp_port, "CLIENT TRACKING ON"),
+        connect(cluster.nodes[1].resp_port),
+    );
+    let mut cache = BTreeMap::new();
+    for round in 1..=4 {
+        // While the client's node is frozen, it cannot read what node 3 records.
+        let is_lossy = round % 2 == 0;
+        if is_lossy {
+            cluster.nodes[0].freeze();
+        }
+        for key in ["x", "a", "b", "c", "d", "e", "f"] {
+            wait_until("the key is written", || {
+                reply(&mut writer, &format!("SET {key} {round}")).is_ok()
+            });
+        }
+        if is_lossy {
+            cluster.nodes[2].kill();
+            cluster.nodes[0].thaw();
+            cluster.nodes[2].spawn();
+            cluster.wait_ready();
+        }
+        wait_until("the cache is up to date", || {
+            for invalid in client.take() {
+                cache.retain(|key, _| invalid != "*" && invalid != *key);
+            }
+            ["a", "b", "c", "d", "e", "f"].into_iter().all(|key| {
+                *cache
+                    .entry(key)
+                    .or_insert_with(|| ask::<u64>(&mut client.0, "GET KEY", key.as_bytes()))
+                    == round
+            })
+        });
+    }
+}

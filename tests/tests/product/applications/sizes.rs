@@ -1,0 +1,180 @@
+//! Compares large values, clean-ups, leaderboards and scripts with many keys with a real Redis.
+
+use super::reply;
+use crate::migration::server::{RedisServer, ask, assert_same, connect};
+use flotilla_tests::cluster::{Cluster, Node};
+use redis::{Connection, Value};
+
+/// A Redis and a node with the same keys.
+struct Twins {
+    redis: RedisServer,
+    cluster: Cluster,
+    links: [Connection; 2],
+}
+
+impl Twins {
+    fn start() -> Twins {
+        let redis = RedisServer::start("redis-server", "", None);
+        let cluster = Cluster::start_prepared(1, 1, |node| {
+            node.forget("--ranges");
+            node.add_flags(&[
+                "--split-keys=job:5",
+                "--storage-ring-bytes=256MiB",
+                "--limits-request-timeout=40s",
+            ]);
+        });
+        let mut twins = Twins {
+            links: [redis.port, cluster.nodes[0].resp_port].map(connect),
+            redis,
+            cluster,
+        };
+        // DUMP waits until the node uses its feature level.
+        twins.run("DUMP none");
+        twins
+    }
+
+    fn node(&self) -> &Node {
+        &self.cluster.nodes[0]
+    }
+
+    /// Runs commands that are separated by semicolons.
+    #[track_caller]
+    fn run(&mut self, lines: &str) {
+        for line in lines.split("; ") {
+            let [theirs, ours] = self.links.each_mut().map(|link| reply(link, line));
+            assert!(
+                theirs.is_ok() && theirs == ours,
+                "{line:.80}: {:.300}",
+                format!("{ours:?}")
+            );
+        }
+    }
+
+    #[track_caller]
+    fn eval(&mut self, script: &str) {
+        let [theirs, ours] = self
+            .links
+            .each_mut()
+            .map(|link| ask::<Value>(link, "EVAL KEY 0", script.as_bytes()));
+        assert_eq!(theirs, ours, "{script}");
+    }
+
+    /// Calls a command with these Lua `arguments` for each `i` below `count`.
+    fn fill(&mut self, count: usize, arguments: &str) {
+        for first in (0..count).step_by(10_000) {
+            self.eval(&format!(
+                "for i = {first}, {first} + 9999 do redis.call({arguments}) end"
+            ));
+        }
+    }
+
+    /// Returns the number of reads that the node has sent to its ranges.
+    fn reads(&self) -> f64 {
+        self.node()
+            .metric("flotilla_requests_total{api=\"resp\",code=\"ok\",op=\"read\"}")
+    }
+
+    fn assert_same(&self) {
+        assert_same(self.redis.port, self.node().resp_port);
+    }
+}
+
+#[test]
+fn values_of_eight_mebibytes_work_and_refusals_are_logged_once() {
+    let (mut twins, value) = (Twins::start(), "v".repeat(8 << 20));
+    twins.run(&"SET a @; GET a; HSET h f @; HGET h f; RPUSH l @; LMOVE l b LEFT LEFT; LPOP b; SADD s @; SPOP s; XADD x 1 f @; XRANGE x - +".replace('@', &value));
+    for (line, option) in [
+        (format!("SET a v{value}"), "limits.value_bytes_max"),
+        ("FLUSHDB".to_owned(), "resp.allow_flush"),
+    ] {
+        (0..3).for_each(|_| assert!(reply(&mut twins.links[1], &line).unwrap_err().contains(option)));
+        let warnings = || {
+            std::fs::read_to_string(&twins.node().log)
+                .unwrap()
+                .lines()
+                .filter(|line| line.contains("refused") && line.contains(option))
+                .count()
+        };
+        flotilla_tests::cluster::wait_until("the refusal is logged", || warnings() > 0);
+        assert_eq!(warnings(), 1);
+    }
+}
+
+#[test]
+fn clean_ups_remove_more_rows_than_one_entry_can_change() {
+    let mut twins = Twins::start();
+    twins.fill(140_000, "'zadd', 'z', i, i");
+    twins.fill(270_000, "'rpush', 'l', i");
+    twins.fill(270_000, "'xadd', 'x', i + 1, 'f', i");
+    twins.run("XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 300 STREAMS x >; EXPIREAT z 4102444800; EXPIREAT l 4102444800; EXPIREAT x 4102444800");
+    twins.run("ZREMRANGEBYSCORE z (70 139000; LTRIM l -900 -8; XTRIM x MINID 269500; ZADD z 500 500; LPUSH l a; RPUSH l b; XADD x 300000 f v; XACK x g 7; XLEN x; XINFO GROUPS x");
+    twins.assert_same();
+    for (arguments, line) in [
+        ("'zadd', 'z', i, i", "ZREMRANGEBYRANK z 3 -4"),
+        ("'zadd', 'y', 0, i", "ZREMRANGEBYLEX y (100 [99"),
+        ("'xadd', 'x', i + 400000, 'f', i", "XADD x MAXLEN 5 500000 f v"),
+        ("'xadd', 'w', i + 1, 'f', i", "XTRIM w MAXLEN 0"),
+    ] {
+        twins.fill(20_000, arguments);
+        twins.run(line);
+    }
+    twins.assert_same();
+}
+
+#[test]
+fn a_rank_takes_one_read_once_a_set_has_its_index() {
+    let mut twins = Twins::start();
+    twins.fill(40_000, "'zadd', 'z', i * 7919 % 1000, i");
+    let reads = "ZREVRANK z 20500; ZRANK z 501; ZCOUNT z 250 (700; ZCOUNT z 700 250; ZCOUNT z -inf 500; ZRANGE z 20000 20300; ZREVRANGE z 15000 15003; \
+        ZRANGEBYSCORE z 100 900 LIMIT 17000 5; ZREVRANGEBYSCORE z 900 100 LIMIT 17000 5; ZRANGEBYSCORE z 100 200 LIMIT 4030 -1; ZRANGEBYSCORE z 1 2 LIMIT 9000 1";
+
+    for write in [
+        "ZREVRANK z 20500",
+        "ZREMRANGEBYRANK z 9000 13000; ZPOPMIN z 700; ZINCRBY z 3 501",
+        "RENAME z y; ZADD y 1 new; RENAME y z; ZRANK z 20500",
+    ] {
+        twins.run(write);
+        twins.fill(10_000, "'zincrby', 'z', i % 50, i * 5");
+        let before = twins.reads();
+        twins.run(reads);
+        // A walk to the middle would take about thirty reads.
+        assert!(before > 0.0 && twins.reads() - before < 20.0, "{write}");
+    }
+}
+
+#[test]
+fn scripts_and_transactions_visit_many_keys_and_keys_sees_a_scripts_changes() {
+    let mut twins = Twins::start();
+
+    twins.fill(70_000, "'set', 'job:' .. i, i + 1");
+    let before = twins.reads();
+    twins.eval(
+        "local sum = 0 for i = 0, 69999 do sum = sum + (redis.call('get', 'job:' .. i) or 0) end return sum",
+    );
+    assert!(
+        before > 0.0 && twins.reads() - before < 7000.0,
+        "{} reads",
+        twins.reads() - before
+    );
+    // Neither the state that these scripts see while they scout nor their failures there may have an effect.
+    twins.eval("local at = 0 for i = 1, 300 do at = redis.call('get', 'job:' .. at) + 0 end return at");
+    twins.eval("for i = 1, 300 do redis.call('incr', 'job:' .. i) end return redis.call('get', 'job:300')");
+    twins.eval("for i = 1, 100 do while redis.call('exists', 'job:' .. i) == 0 do end end return 1");
+    let mut deletes = redis::pipe();
+    (1000..71_000).for_each(|job| {
+        deletes.del(format!("job:{job}"));
+    });
+    for link in &mut twins.links {
+        assert_eq!(
+            deletes
+                .atomic()
+                .query::<Vec<u64>>(link)
+                .unwrap()
+                .iter()
+                .sum::<u64>(),
+            69_000
+        );
+    }
+    twins.eval("redis.call('mset', 'job:new', 1, 'other', 1) local n = 0 repeat local keys = redis.call('keys', 'job:*') for _, key in ipairs(keys) do n = n + redis.call('del', key) end until #keys == 0 return n");
+    twins.assert_same();
+}
