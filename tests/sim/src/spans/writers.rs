@@ -19,6 +19,8 @@ const RESTORE_PAUSE: Nanos = 1000 * MS;
 const RESTORED_SPANS: usize = 3;
 /// The distance between the least versions of two restores.
 const VERSION_STEP: u64 = 100;
+/// The number of steps with which a span is mirrored.
+const MIRROR_STEPS: u64 = 3;
 
 /// Writes keys with and without a deadline, and deletes them.
 pub(super) async fn write_volatile(mut port: Port) {
@@ -85,14 +87,14 @@ async fn restore(port: &mut Port, spans: &[KeySpan], number: u64) {
         };
         port.write_all(span, fence).await;
     }
-    for span in spans {
+    for (span, steps_before) in spans.iter().zip((0..).step_by(MIRROR_STEPS as usize)) {
         let load = |span| SpanRequest::Load {
             records: vec![record(&span)],
             restore: name.clone(),
             span,
         };
         match number % 2 {
-            0 => mirror(port, span, &name, &record(span)).await,
+            0 => mirror(port, span, &name, &record(span), steps_before).await,
             _ => port.write_all(span, load).await,
         }
         if bugs::unfences_early(port.bug) {
@@ -116,8 +118,8 @@ async fn restore(port: &mut Port, spans: &[KeySpan], number: u64) {
 
 /// Leaves only `record` in a fenced span, as a follower of Redis would. The key first gets another value and
 /// a deadline in the past. A copy of that step arrives again at the end, when the range may have been split
-/// or merged.
-async fn mirror(port: &mut Port, span: &KeySpan, fence: &str, record: &Record) {
+/// or merged. Several spans can share a range, so the numbers of the steps continue after `steps_before`.
+async fn mirror(port: &mut Port, span: &KeySpan, fence: &str, record: &Record, steps_before: u64) {
     let bug = port.bug;
     let request = |step: u64, part: KeySpan| {
         let (value, deadline) = if step == 2 {
@@ -136,7 +138,7 @@ async fn mirror(port: &mut Port, span: &KeySpan, fence: &str, record: &Record) {
             end: part.end.as_deref(),
         }
         .into();
-        let step = bugs::mirror_step(bug, step);
+        let step = bugs::mirror_step(bug, steps_before + step);
         SpanRequest::WriteRows(
             Write {
                 span,
@@ -145,7 +147,7 @@ async fn mirror(port: &mut Port, span: &KeySpan, fence: &str, record: &Record) {
             .encode(),
         )
     };
-    for step in 1..=3 {
+    for step in 1..=MIRROR_STEPS {
         port.write_all(span, |part| request(step, part)).await;
         port.pause(WRITE_PAUSE).await;
     }
