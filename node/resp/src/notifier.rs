@@ -62,7 +62,8 @@ pub(crate) struct Notifier {
     bus: Arc<Bus>,
     pub(crate) trackers: Arc<Trackers>,
     wish: watch::Sender<Wish>,
-    /// The wish of the last poll that each node has answered or failed to answer.
+    /// The wish of the last poll that each node has answered. A node that has been silent for
+    /// `PEER_TIMEOUT` counts as if it had answered.
     polled: watch::Sender<BTreeMap<NodeId, Wish>>,
 }
 
@@ -189,6 +190,7 @@ impl Notifier {
     async fn read(self: Arc<Self>, node: NodeId) {
         let (mut wishes, mut cursor, mut invalidated) =
             (self.wish.subscribe(), Cursor::default(), None::<Instant>);
+        let mut silent_since = None::<Instant>;
         loop {
             let wish = wishes.borrow_and_update().clone();
             let waits = self.polled.borrow().get(&node) == Some(&wish);
@@ -206,6 +208,7 @@ impl Notifier {
             let pause = page
                 .as_ref()
                 .map_or(Some(RETRY_PAUSE), |page| page.notices.first().map(|_| PAGE_PAUSE));
+            silent_since = page.is_none().then(|| silent_since.unwrap_or_else(Instant::now));
             if let Some(page) = page {
                 (cursor, invalidated) = (page.cursor, None);
                 self.adopt(page.setting);
@@ -214,7 +217,9 @@ impl Notifier {
                 self.trackers.invalidate_all();
                 invalidated = Some(Instant::now());
             }
-            if !waits {
+            // One failure proves little. After a link has come up, calls fail at once until a ping has
+            // returned.
+            if !waits && silent_since.is_none_or(|since| since.elapsed() >= PEER_TIMEOUT) {
                 self.polled.send_modify(|polled| drop(polled.insert(node, wish)));
             }
             if let Some(pause) = pause {
