@@ -139,7 +139,13 @@ impl Directory {
         let ask = |peer| {
             let (service, message) = (service.clone(), message.clone());
             tokio::time::timeout(PEER_TIMEOUT, async move {
-                Findings::decode(&ask_peer(&*service, peer, message).await?)
+                loop {
+                    match ask_peer(&*service, peer, message.clone()).await {
+                        Some(response) => return Findings::decode(&response),
+                        // pace: After a link has come up, calls fail at once until a ping has returned.
+                        None => tokio::time::sleep(PEER_TIMEOUT / 4).await,
+                    }
+                }
             })
         };
         for findings in JoinSet::from_iter(service.peers().into_iter().map(ask))
