@@ -76,6 +76,18 @@ fn long_run_other_versions_of_redis_and_valkey_can_be_left_and_rejoined() {
     }
 }
 
+/// Returns `true` if `server` accepts a stream of Debian's Redis that has a value of 16,378 bytes. Redis 8.8
+/// encodes this length differently, and no encoding suits both (see the known limitations).
+fn reads_padded_trailers(server: &mut redis::Connection) -> bool {
+    let debian = RedisServer::start(DEBIAN, "", None);
+    let link = &mut connect(debian.port);
+    ask::<()>(link, "XADD probe 1 f KEY", &[b'v'; 16_378]);
+    let payload: Vec<u8> = ask(link, "DUMP probe", b"");
+    let restored = redis::cmd("RESTORE").arg(("probe", 0, payload)).exec(server);
+    ask::<()>(server, "DEL probe", b"");
+    restored.is_ok()
+}
+
 fn move_files(program: &str) {
     let (source, site) = (RedisServer::filled(program, ""), start(1));
     std::fs::write(site.path("in.rdb"), source.save()).expect("a file");
@@ -87,6 +99,12 @@ fn move_files(program: &str) {
     ask::<()>(ours, "SET surplus 1", b"");
     assert_fails(&site.run("import keys.jsonl --replace"), 4, "not confirmed");
     ok(&site, "import keys.jsonl --replace --yes");
+    if !reads_padded_trailers(theirs) {
+        assert_same(source.port, port(&site));
+        for line in ["x12", "x200", "x9000"].map(|key| format!("XDEL {key} 700000-1")) {
+            assert_eq!((ask(theirs, &line, b""), ask(ours, &line, b"")), (1, 1));
+        }
+    }
     ok(&site, "export --file out.rdb");
     assert_same(
         source.port,
