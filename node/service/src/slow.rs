@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const LOG_TARGET: &str = "flotilla::slow";
 
 /// The number of entries that the slow log keeps, as in Redis.
-const KEPT: usize = 128;
+pub const KEPT: usize = 128;
 /// The maximum number of bytes of a key that are shown.
 const KEY_BYTES: usize = 48;
 /// The minimum interval between two log lines, because one stall makes thousands of requests slow.

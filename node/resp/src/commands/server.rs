@@ -172,7 +172,7 @@ fn config_set(call: &mut Call<'_>, settings: &[(&str, String)]) -> Outcome {
 }
 
 /// Returns the Redis parameters that CONFIG GET supports, with values that describe this node.
-fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
+fn settings(call: &Call<'_>) -> [(&'static str, String); 12] {
     let options = &call.node.options;
     let idle = options.idle_timeout.map_or(0, |timeout| timeout.as_secs());
     [
@@ -186,6 +186,7 @@ fn settings(call: &Call<'_>) -> [(&'static str, String); 11] {
         ("port", call.session.client.local.port().to_string()),
         ("proto-max-bulk-len", options.value_bytes_max.to_string()),
         ("save", String::new()),
+        ("slowlog-max-len", flotilla_service::slow::KEPT.to_string()),
         ("timeout", idle.to_string()),
     ]
 }
