@@ -151,7 +151,7 @@ pub(crate) const WAITED_KEYS_MAX: usize = 1024;
 pub(crate) const WAITED_KEYS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of entries from each stream that a read without COUNT returns after it has waited, as in Redis.
 pub(crate) const BLOCKED_STREAM_COUNT_DEFAULT: u64 = 1000;
-/// The maximum size of a published message with its channel, and of the names in a call of PUBSUB, in bytes. With
+/// The maximum size of a published message, and of the names in a call of PUBSUB, in bytes. With
 /// `BUS_BATCH_BYTES_SOFT`, it must fit into a call to another node.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The size in bytes at which no more messages are added to a batch for another node.
@@ -256,7 +256,9 @@ pub(crate) const JOINED_STRING_WRITES_MAX: u8 = 4;
 pub(crate) const PRERENDERED_BYTES_MIN: usize = 256 << 10;
 
 const _: () = assert!(PROGRAM_CHANGED_BYTES_MAX < PAYLOAD_BYTES_MAX);
-const _: () = assert!(MESSAGE_BYTES_MAX + BUS_BATCH_BYTES_SOFT < flotilla_service::PEER_MESSAGE_BYTES_MAX);
+const _: () = assert!(
+    MESSAGE_BYTES_MAX + LONGEST_KEY_BYTES + BUS_BATCH_BYTES_SOFT < flotilla_service::PEER_MESSAGE_BYTES_MAX
+);
 const _: () = assert!(RETAINED_BYTES_MAX < OUTBOX_BYTES_SOFT && OUTBOX_BYTES_SOFT < OUTBOX_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX > BULK_BYTES_MAX && PAYLOAD_BYTES_MAX >= BULK_BYTES_MAX);
 const _: () = assert!(COMMAND_BYTES_MAX >= PAYLOAD_BYTES_MAX && PIPELINE_BYTES_MAX >= PAYLOAD_BYTES_MAX);

@@ -89,7 +89,7 @@ fn check_not_queued(call: &Call<'_>) -> Result<(), Refused> {
 fn publish(call: &mut Call<'_>) -> Outcome {
     check(call)?;
     let (channel, payload) = (call.argument(1), call.argument(2));
-    check_length("message", channel.len() + payload.len(), MESSAGE_BYTES_MAX)?;
+    check_length("message", payload.len(), MESSAGE_BYTES_MAX)?;
     // Clients would connect to any address in such a message, and send their password there.
     if channel == SWITCH_CHANNEL.as_bytes() {
         return Err(format!("ERR only nodes can publish to the channel {SWITCH_CHANNEL}").into());
