@@ -173,7 +173,14 @@ fn open(path: &Path) -> Result<Input, Failure> {
     let file = file.map_err(|error| {
         let is_missing = error.kind() == ErrorKind::NotFound;
         let code = if is_missing { Code::NotFound } else { Code::Failed };
-        Failure::new(code, format!("cannot read {name}: {error}"))
+        let failure = Failure::new(code, format!("cannot read {name}: {error}"));
+        match &name[..] {
+            "abort" if is_missing => failure.hint("to abort an import, repeat its command with `--abort`"),
+            _ if is_missing && name.contains(':') => {
+                failure.hint("to copy a running Redis, use `--follow redis://HOST:PORT`")
+            }
+            _ => failure,
+        }
     })?;
     Ok(Input { file, name })
 }
