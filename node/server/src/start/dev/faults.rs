@@ -81,7 +81,7 @@ impl Faults<'_> {
         match fault {
             Fault::Restart => {
                 say(&format!(
-                    "restart  node {} stops without notice, and starts again in {seconds} s",
+                    "restart  node {} stops, and starts again in {seconds} s",
                     id.0
                 ));
                 self.nodes.remove(at).stop();
@@ -94,7 +94,7 @@ impl Faults<'_> {
             }
             Fault::Pause => {
                 say(&format!(
-                    "pause    node {} responds to nobody for {seconds} s",
+                    "pause    node {} does not respond for {seconds} s",
                     id.0
                 ));
                 self.nodes[at].freeze(true, || self.wait(OUTAGE))?;
