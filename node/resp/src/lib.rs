@@ -42,6 +42,7 @@ mod fanout;
 pub mod fuzzing;
 mod invalidations;
 mod key_counts;
+mod large_values;
 mod limits;
 mod lobby;
 mod log_limit;

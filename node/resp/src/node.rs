@@ -8,6 +8,7 @@ use crate::denials::Denials;
 use crate::directory::{Directory, Order};
 use crate::fanout::cursors::Cursors;
 use crate::key_counts::KeyCounts;
+use crate::large_values::ValueQueue;
 use crate::limits::{REFUSAL_LOG_INTERVAL, TIMED_EVERY};
 use crate::lobby::Lobby;
 use crate::log_limit::LogLimit;
@@ -233,6 +234,7 @@ pub(crate) struct Node {
     pub(crate) denials: Denials,
     /// The limits on the warnings about values that are too long, and about flushes that are disabled.
     pub(crate) long_value_log: LogLimit,
+    pub(crate) large_values: ValueQueue,
     pub(crate) flush_log: LogLimit,
     pub(crate) started: Instant,
     /// Whether the connections must stop executing commands, because the node shuts down.
@@ -272,6 +274,7 @@ impl Node {
             lobby: Arc::default(),
             denials: Denials::default(),
             long_value_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
+            large_values: ValueQueue::default(),
             flush_log: LogLimit::new(1, REFUSAL_LOG_INTERVAL),
             started: Instant::now(),
             is_stopping: AtomicBool::new(false),
@@ -325,7 +328,9 @@ impl Node {
     /// Returns `true` if the command `spec` should wait, because the node has just started and does not know
     /// yet that all nodes support it.
     pub(crate) fn awaits_level(&self, spec: &Spec) -> bool {
-        (spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
+        // Among the commands on hashes, only those with the argument FIELDS have five or more words.
+        let has_fields = spec.arity <= -5 && spec.group == "hash";
+        (has_fields || spec.group == "geo" || matches!(spec.name, "dump" | "restore"))
             && !self.service.allows(WINDOW_LEVEL)
             && !self.service.has_older_leaders()
             && self.started.elapsed() < self.options.request_timeout

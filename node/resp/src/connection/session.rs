@@ -16,6 +16,7 @@ use crate::commands::call::{
 use crate::commands::table::{self, COMMANDS, IDS};
 use crate::commands::transaction::{is_done_at_once, queue};
 use crate::commands::{permission, pubsub, users};
+use crate::large_values::{SMALL_BYTES_MAX, ValueTurn};
 use crate::limits::{
     CONNECTION_BYTES_MIN, GATHERED_BYTES_MAX, INPUT_BYTES_MAX, KEPT_BUFFER_BYTES, KEPT_OUTPUT_BYTES,
     OUTPUT_BYTES_SOFT, OUTPUT_BYTES_UNAUTHENTICATED, READ_BYTES,
@@ -23,7 +24,7 @@ use crate::limits::{
 use crate::login::Login;
 use crate::long_work::{self, SHORT_BYTES_MAX, SHORT_ITEMS_MAX};
 use crate::node::Node;
-use crate::protocol::codec::{Decoder, ProtocolError};
+use crate::protocol::codec::{Decoder, INVALID_BULK_LENGTH, ProtocolError};
 use crate::protocol::reply::{Refused, Reply};
 use crate::protocol::spec::Spec;
 use crate::room::Turn;
@@ -58,6 +59,7 @@ pub(crate) struct Session {
     memory: CommandMemory,
     /// The connection's request to continue a large command although its memory is exhausted.
     turn: Option<Turn>,
+    value_turn: Option<ValueTurn>,
     /// Whether the client has closed its side of the connection. The commands already received are still
     /// executed, because a client may close its side and continue to read.
     has_ended: bool,
@@ -116,6 +118,7 @@ impl Session {
             input_allocated: 0,
             memory: CommandMemory::Available,
             turn: None,
+            value_turn: None,
             has_ended: false,
             out: BytesMut::new(),
             out_sent: 0,
@@ -219,6 +222,7 @@ impl Session {
             && !is_blocked
             && !self.awaits_replies
             && self.blocked.is_none()
+            && !self.value_turn.as_ref().is_some_and(|turn| turn.is_awaited)
     }
 
     /// Returns `true` if a blocking command would keep the connection open.
@@ -252,7 +256,7 @@ impl Session {
     }
 
     /// Returns the time at which the delay of a failed login ends, the blocking command of a client that has closed its
-    /// side, or the turn for a large reply. The session must then be advanced.
+    /// side, or the turn for a large reply or value. The session must then be advanced.
     pub(crate) fn delayed_until(&self) -> Option<Instant> {
         let blocked = self
             .blocked
@@ -262,7 +266,11 @@ impl Session {
             .state
             .delayed_until
             .or(blocked.map(BlockedCommand::half_closed_until));
-        delay.into_iter().chain(self.pipeline.turn_deadline()).min()
+        delay
+            .into_iter()
+            .chain(self.pipeline.turn_deadline())
+            .chain(self.value_turn.as_ref().and_then(|turn| turn.deadline))
+            .min()
     }
 
     /// Records that the client has closed its side of the connection.
@@ -334,6 +342,8 @@ impl Session {
         let buffered = input.len();
         loop {
             self.state.delayed_until.take_if(|until| *until <= Instant::now());
+            self.value_turn
+                .take_if(|turn| turn.is_over(self.pipeline.is_answered()));
             self.state.closing |= !self.state.login.refresh();
             self.write_messages();
             self.write_invalidations();
@@ -347,6 +357,9 @@ impl Session {
                 Ok(None) => {
                     self.state.closing |= self.has_ended;
                     break;
+                }
+                Ok(Some(length)) if length > SMALL_BYTES_MAX && !self.may_start_large(&input) => {
+                    self.decoder.next()
                 }
                 Ok(Some(length)) => {
                     let items = self.decoder.arguments(&input).len() + self.state.subscriptions.len();
@@ -374,6 +387,16 @@ impl Session {
             self.out = BytesMut::new();
         }
         self.count_memory();
+    }
+
+    /// Returns `false` if the decoded command has a large value, and must wait for its turn.
+    fn may_start_large(&mut self, input: &BytesMut) -> bool {
+        let join = || self.node.large_values.join(&self.state.client.wake);
+        self.decoder
+            .arguments(input)
+            .iter()
+            .all(|argument| argument.len() <= SMALL_BYTES_MAX)
+            || self.value_turn.get_or_insert_with(join).try_use()
     }
 
     /// Moves the completed replies to `out`, unless a failed login delays them.
@@ -456,6 +479,10 @@ impl Session {
             .counters
             .protocol_errors
             .fetch_add(1, Ordering::Relaxed);
+        if *error.0 == *INVALID_BULK_LENGTH.as_bytes() && self.node.long_value_log.admits() {
+            let client = self.address();
+            tracing::warn!(%client, "refused a value whose length is invalid or far above limits.value_bytes_max");
+        }
         self.close_with(&[b"ERR Protocol error: ", &error.0[..]].concat());
     }
 

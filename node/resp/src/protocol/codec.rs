@@ -15,6 +15,9 @@ use std::ops::Range;
 /// The maximum size of one command from an unauthenticated client, in bytes.
 const COMMAND_BYTES_MAX_UNAUTHENTICATED: usize = BULK_BYTES_MAX_UNAUTHENTICATED + (4 << 10);
 
+/// The error for an argument whose length is malformed, or exceeds `BULK_BYTES_MAX`.
+pub(crate) const INVALID_BULK_LENGTH: &str = "invalid bulk length";
+
 /// An error after which the rest of the input cannot be parsed. The gateway sends the error and closes the
 /// connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -190,7 +193,7 @@ impl Decoder {
         }
         let length = number::parse(&line[1..]).and_then(|length| usize::try_from(length).ok());
         let Some(length) = length.filter(|length| *length <= BULK_BYTES_MAX) else {
-            return broken("invalid bulk length");
+            return broken(INVALID_BULK_LENGTH);
         };
         if length > BULK_BYTES_MAX_UNAUTHENTICATED && !trusted {
             return broken("unauthenticated bulk length");

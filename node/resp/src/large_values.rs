@@ -1,0 +1,97 @@
+//! Lets the commands with large values of one node run one at a time.
+//!
+//! All ranges share one log and one link to each peer, so a small write waits behind every large value that
+//! is on its way. The other large values therefore wait at their connections instead.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// The length above which a value is large, in bytes.
+pub(crate) const SMALL_BYTES_MAX: usize = 1 << 20;
+/// The longest turn. A command on an unavailable range must not hold up the others for its whole timeout.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+/// The connections that have a large value, in the order of their turns.
+#[derive(Clone, Default)]
+pub(crate) struct ValueQueue(Arc<Mutex<VecDeque<Arc<Notify>>>>);
+
+impl ValueQueue {
+    /// Adds a connection, which `wake` notifies when its turn begins.
+    pub(crate) fn join(&self, wake: &Arc<Notify>) -> ValueTurn {
+        self.lock().push_back(wake.clone());
+        ValueTurn {
+            queue: self.clone(),
+            wake: wake.clone(),
+            deadline: None,
+            is_used: false,
+            is_awaited: false,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<Notify>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection's place in the queue, which it gives up when it drops this value.
+pub(crate) struct ValueTurn {
+    queue: ValueQueue,
+    wake: Arc<Notify>,
+    /// The end of the turn, once it has begun.
+    pub(crate) deadline: Option<Instant>,
+    is_used: bool,
+    /// Whether the connection's next command waits for the beginning or the end of this turn.
+    pub(crate) is_awaited: bool,
+}
+
+impl ValueTurn {
+    fn poll(&mut self) {
+        if self.deadline.is_none()
+            && self
+                .queue
+                .lock()
+                .front()
+                .is_some_and(|first| Arc::ptr_eq(first, &self.wake))
+        {
+            (self.deadline, self.is_awaited) = (Some(Instant::now() + TURN_MAX), false);
+        }
+    }
+
+    /// Returns `true` if a command may start. A turn serves one command.
+    pub(crate) fn try_use(&mut self) -> bool {
+        self.poll();
+        self.is_awaited = self.deadline.is_none() || std::mem::replace(&mut self.is_used, true);
+        !self.is_awaited
+    }
+
+    /// Returns `true` if the turn has ended, given whether all commands of the connection are answered.
+    pub(crate) fn is_over(&mut self, is_answered: bool) -> bool {
+        self.poll();
+        (self.is_used && is_answered) || self.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+}
+
+impl Drop for ValueTurn {
+    fn drop(&mut self) {
+        let mut queue = self.queue.lock();
+        queue.retain(|other| !Arc::ptr_eq(other, &self.wake));
+        queue.front().inspect(|first| first.notify_one());
+    }
+}
+
+#[test]
+fn turns_follow_each_other_and_serve_one_command_each() {
+    let queue = ValueQueue::default();
+    let [mut first, second, mut third] = [(); 3].map(|()| queue.join(&Arc::default()));
+    assert_eq!(
+        [third.try_use(), first.try_use(), first.try_use()],
+        [false, true, false]
+    );
+    drop(second);
+    assert!(first.is_over(true) && !third.is_over(true) && third.is_awaited);
+    drop(first);
+    assert!(!third.is_over(true) && !third.is_awaited && third.try_use());
+}
